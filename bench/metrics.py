@@ -38,7 +38,7 @@ from kvorum.metrics import catalog, exporter, host, prometheus
 from kvorum.metrics.collector import Collector
 from kvorum.node import record
 from kvorum.node.facts import Sampler
-from kvorum.replication import announcement, failover
+from kvorum.replication.transfer import announcement, contents
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -64,9 +64,9 @@ async def cluster() -> ClusterStore:
         disk = f"local:{vmid}/vm-{vmid}-disk-0.qcow2"
         text = f"memory: 64\nscsi0: {disk},size=1G\n"
         await store.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
-        identity = failover.identity(GuestConfig.parse(vmid, text))
+        identity = contents.identity(GuestConfig.parse(vmid, text))
         copies.append(
-            failover.Copy(job=f"{vmid}-0", vmid=vmid, guest=identity, at=now, disks={"scsi0": disk})
+            contents.Announced(job=f"{vmid}-0", vmid=vmid, guest=identity, at=now, disks={"scsi0": disk})
         )
         counters = dict.fromkeys(("mem", "diskread", "diskwrite", "netin", "netout"), vmid * 7_654_321)
         guests.append(
@@ -85,7 +85,7 @@ async def cluster() -> ClusterStore:
         statistics.KEY: {"n1": msgspec.msgpack.encode(guests)},
         record.KEY: dict.fromkeys(NODES, record.encode(Sampler(lambda: "kvm").record)),
         reports.LRM: dict.fromkeys(NODES, reports.encode(lrm)),
-        announcement.KEYS[0]: {"n2": failover.encode(copies)},
+        announcement.KEYS[0]: {"n2": announcement.encode(copies)},
     }
     return store
 

@@ -114,7 +114,9 @@ async def main():
         for node in three_nodes.NAMES:
             stack.enter_context(pool(node))
         async with running_cluster(Path(tempfile.mkdtemp(dir="/var/tmp"))) as cluster:
-            cluster.patch.setattr("kvorum.replication.following.QUIET_S", 3600)  # only the check starts runs
+            cluster.patch.setattr(
+                "kvorum.replication.jobs.following.QUIET_S", 3600
+            )  # only the check starts runs
             await cluster.call("POST", "/storage", {"type": KIND, "storage": STORAGE, **settings})
             await {"migration": migration, "failover": failover}[CHECK](cluster)
     print("done")

@@ -9,7 +9,7 @@ import pytest
 from three_nodes import DEADLINE_S, Task, ThreeNodes
 
 from kvorum.guests import config_path
-from kvorum.replication.runner import Runner
+from kvorum.replication.jobs.runner import Runner
 from kvorum.store import Rename
 
 LOCAL = "local:0.01,format=qcow2"

@@ -14,11 +14,11 @@ from kvorum.core.errors import Unreachable
 from kvorum.core.features import own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Peers, plain, to_json
-from kvorum.replication.jobs import jobs
-from kvorum.replication.replica import Replica
-from kvorum.replication.source import Sender, Sent
-from kvorum.replication.takeover import Takeovers
-from kvorum.replication.target import Receiver, Request
+from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.source import Sender, Sent
+from kvorum.replication.transfer.target import Receiver, Request
 
 MIB = 1 << 20
 KEYS = ("scsi0", "scsi1")

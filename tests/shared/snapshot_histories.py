@@ -14,7 +14,7 @@ from three_nodes import Task, ThreeNodes, until
 
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.snapshots import tree
-from kvorum.replication.jobs import jobs
+from kvorum.replication.jobs.config import jobs
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool
 

@@ -35,7 +35,7 @@ from kvorum.ha.simulate import host
 from kvorum.ha.simulate.faults import walk
 from kvorum.ha.simulate.walk import Shape, Violation
 from kvorum.ha.timing import Timing
-from kvorum.replication import failover
+from kvorum.replication.transfer import contents
 
 Patch = pytest.MonkeyPatch
 
@@ -120,7 +120,7 @@ def disarm_on_unconfirmed_state(patch: Patch) -> None:
 
 
 def use_a_replica_of_earlier_disks(patch: Patch) -> None:
-    patch.setattr(failover, "newest", lambda needs, vmid, copies: max(copies, key=lambda copy: copy.at))
+    patch.setattr(contents, "newest", lambda needs, vmid, copies: max(copies, key=lambda copy: copy.at))
 
 
 def use_the_oldest_replica(patch: Patch) -> None:

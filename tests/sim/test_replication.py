@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.core import durable
-from kvorum.replication.replica import Point, Replica, Send, send_mode
-from kvorum.replication.replicas import Disk, Replicas, Volumes
+from kvorum.replication.transfer.replica import Point, Replica, Send, send_mode
+from kvorum.replication.transfer.replicas import Disk, Replicas, Volumes
 
 SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if os.environ.get("KVORUM_SOAK") else "40"))
 STEPS = 40

@@ -21,7 +21,7 @@ from kvorum.ha.config import RESOURCES
 from kvorum.ha.prospects import DEVICE_KEY, Prospects
 from kvorum.ha.protection import Gap, Gaps
 from kvorum.interface import Context
-from kvorum.replication.freshness import Unusable
+from kvorum.replication.jobs.freshness import Unusable
 from kvorum.store import File, Store
 
 log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from kvorum.replication.age_limit import is_too_old
+from kvorum.replication.jobs.age_limit import is_too_old
 
 
 def sid_of(vmid: int) -> str:

@@ -29,9 +29,9 @@ from kvorum.ha.daemons.replicas import Coverage
 from kvorum.ha.model import ManagerStatus, Mode, Node, Resource, vmid_of
 from kvorum.ha.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.round import Facts
-from kvorum.replication import announcement
-from kvorum.replication.freshness import Freshness
-from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.freshness import Freshness
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer import announcement
 from kvorum.store import Store
 
 DEVICE_KEY = "ha-qdevice"

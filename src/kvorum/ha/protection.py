@@ -19,7 +19,7 @@ from kvorum.ha.config import RESOURCES
 from kvorum.ha.model import sid_of, vmid_of
 from kvorum.ha.node_loss import Loss
 from kvorum.ha.prospects import Prospects
-from kvorum.replication.freshness import Neglect
+from kvorum.replication.jobs.freshness import Neglect
 from kvorum.store import Store
 
 _ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED})

@@ -33,7 +33,7 @@ from kvorum.metrics.states import State
 from kvorum.node import record
 from kvorum.problems import findings, report
 from kvorum.problems.listing import Rights, may_see
-from kvorum.replication.freshness import Freshness
+from kvorum.replication.jobs.freshness import Freshness
 from kvorum.storage import read_records as read_storages
 from kvorum.store import Store
 

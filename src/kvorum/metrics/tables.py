@@ -12,7 +12,7 @@ from kvorum.guests import GuestRecord
 from kvorum.metrics import catalog
 from kvorum.metrics.catalog import Row, Table
 from kvorum.node.record import NodeRecord
-from kvorum.replication.freshness import Freshness
+from kvorum.replication.jobs.freshness import Freshness
 from kvorum.storage import StorageRecord
 from kvorum.store import Membership
 

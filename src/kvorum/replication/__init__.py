@@ -1,9 +1,8 @@
 """Replicates guests: copies their disks on a schedule to another node, which keeps restore points.
 
-The guest's node is the source of a replication job, and the receiving node is its target. The copy on the
-target is called the replica.
+The guest uses the *primary* copy of its disks. A job keeps a *replica* of them on its target node.
 
-- ``schedule`` decides when a job runs. It does no I/O.
-- ``replica`` decides what the target keeps and how each disk is sent. It does no I/O.
-- ``source`` sends the disks, and ``target`` receives them.
+- ``copies`` records which copy is the primary, and promotes another one.
+- ``jobs`` decides when a job runs, and tells how fresh its replica is.
+- ``transfer`` sends the disks, and keeps the restore points.
 """

@@ -5,8 +5,10 @@ from __future__ import annotations
 from functools import partial
 
 from kvorum.core.sections import Section
-from kvorum.replication import checks, failover, jobs, off_nodes
-from kvorum.replication.freshness_reader import MARKS
+from kvorum.replication.copies import failover, off_nodes
+from kvorum.replication.jobs import checks
+from kvorum.replication.jobs import config as jobs
+from kvorum.replication.jobs.freshness_reader import MARKS
 from kvorum.store.cluster_files import (
     ClusterFile,
     Listed,

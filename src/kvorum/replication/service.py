@@ -7,13 +7,13 @@ from contextlib import asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.guests.disk_ids import follow_hand_edits
-from kvorum.replication.boot_tests import BootTests
-from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.inventory import Inventory
-from kvorum.replication.last_state import LastStates
-from kvorum.replication.runner import Runner
-from kvorum.replication.source import Sender
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.jobs.boot_tests import BootTests
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Store
 
 

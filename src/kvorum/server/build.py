@@ -142,24 +142,24 @@ from kvorum.notifications.states import TargetStates
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.replication import service as replication_service
-from kvorum.replication.boot_tests import BootTests
-from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
-from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.following import Follower
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.inventory import Inventory
-from kvorum.replication.jobless import JoblessReplicas
-from kvorum.replication.last_state import FailoverClaims, LastStateClaims, LastStates
-from kvorum.replication.marks import Marks
-from kvorum.replication.problems import OutdatedReplicas, find_problems
-from kvorum.replication.replicas import Replicas
-from kvorum.replication.requirements import Requirements
-from kvorum.replication.rollback import Rollback
-from kvorum.replication.runner import Runner
-from kvorum.replication.source import Sender
-from kvorum.replication.storages import ReplicaClaims, StorageVolumes
-from kvorum.replication.takeover import Takeovers
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.jobless import JoblessReplicas
+from kvorum.replication.copies.last_state import FailoverClaims, LastStateClaims, LastStates
+from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.jobs.boot_tests import BootTests
+from kvorum.replication.jobs.following import Follower
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.marks import Marks
+from kvorum.replication.jobs.problems import OutdatedReplicas, find_problems
+from kvorum.replication.jobs.requirements import Requirements
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.migration import ReplicaCopies, clean_up_arrived
+from kvorum.replication.transfer.replicas import Replicas
+from kvorum.replication.transfer.rollback import Rollback
+from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.storages import ReplicaClaims, StorageVolumes
+from kvorum.replication.transfer.target import Receiver
 from kvorum.rolling import notices as rolling_notices
 from kvorum.rolling import service as rolling_service
 from kvorum.rolling import stored as rolling_record

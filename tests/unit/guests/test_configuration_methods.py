@@ -21,7 +21,7 @@ from kvorum.guests.preconditions import check_drives
 from kvorum.guests.registry import Registry
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import with_generated_values
-from kvorum.replication.requirements import Requirements
+from kvorum.replication.jobs.requirements import Requirements
 
 CONFIG = GuestConfig.parse(
     100, "scsi0: local:100/a.qcow2,size=1G\nunused0: local:100/b.qcow2\nunused1: local:100/c.qcow2\n"

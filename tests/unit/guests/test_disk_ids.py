@@ -10,8 +10,8 @@ import pytest
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
 from kvorum.guests import GuestConfig, Registry, disk_ids
-from kvorum.replication import failover
-from kvorum.replication.failover import Copy
+from kvorum.replication.transfer import contents
+from kvorum.replication.transfer.contents import Announced
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -32,20 +32,20 @@ class Guest:
             advertised = Advertised("0.2.0", ()) if node == old else own_advertised("0.3.0")
             await self.store.write(version_file_path(node), render_version_file(advertised))
 
-    async def copy(self) -> Copy:
+    async def copy(self) -> Announced:
         """Returns the restore point that a run would make now."""
         config = self.registry.config(100)
         volume = config.disks["scsi0"].file
         ids = await disk_ids.assign(self.store, self.registry.file(100), [volume])
-        return Copy(
-            job="100-0", vmid=100, guest=failover.identity(config), at=1.0, disks={"scsi0": volume},
+        return Announced(
+            job="100-0", vmid=100, guest=contents.identity(config), at=1.0, disks={"scsi0": volume},
             ids={"scsi0": ids[volume].id} if ids is not None else {},
         )  # fmt: skip
 
-    def counts(self, copy: Copy) -> bool:
-        needs = failover.read_needs(self.store, self.registry.config(100))
+    def counts(self, copy: Announced) -> bool:
+        needs = contents.read_needs(self.store, self.registry.config(100))
         assert needs is not None
-        return failover.newest(needs, 100, [copy]) is not None
+        return contents.newest(needs, 100, [copy]) is not None
 
     async def become(
         self, text: str, moved: Mapping[str, str] | None = None, rewritten: tuple[str, ...] = ()
@@ -55,7 +55,7 @@ class Guest:
 
 
 @pytest.fixture(params=["a copy with ids", "a copy from 0.2.0", "a copy from 0.2.0 and a newer one"])
-async def copied(request: pytest.FixtureRequest) -> tuple[Guest, Copy]:
+async def copied(request: pytest.FixtureRequest) -> tuple[Guest, Announced]:
     guest = Guest()
     await guest.set_versions(old="n2" if "0.2.0" in request.param else "")
     await guest.store.write("replication.cfg", "")
@@ -69,7 +69,7 @@ async def copied(request: pytest.FixtureRequest) -> tuple[Guest, Copy]:
     return guest, copy
 
 
-async def test_a_copy_counts_as_long_as_the_disks_history_goes_on(copied: tuple[Guest, Copy]) -> None:
+async def test_a_copy_counts_as_long_as_the_disks_history_goes_on(copied: tuple[Guest, Announced]) -> None:
     guest, copy = copied
     await guest.become(f"unused0: {DISK}\n")
     await guest.become(f"scsi0: {DISK},size=2G\nunused0: local:100/vm-100-disk-1.raw\n")
@@ -82,7 +82,7 @@ async def test_a_copy_counts_as_long_as_the_disks_history_goes_on(copied: tuple[
 
 @pytest.mark.parametrize("way", ["destroyed disk", "rewritten", "failover", "destroyed VM", "damaged file"])
 async def test_a_copy_does_not_count_for_other_content_under_the_same_name(
-    copied: tuple[Guest, Copy], way: str
+    copied: tuple[Guest, Announced], way: str
 ) -> None:
     guest, copy = copied
     if way == "destroyed disk":
@@ -101,7 +101,9 @@ async def test_a_copy_does_not_count_for_other_content_under_the_same_name(
     assert guest.counts(await guest.copy()) and not guest.counts(copy)
 
 
-async def test_a_disk_that_is_removed_and_added_by_hand_is_a_new_disk(copied: tuple[Guest, Copy]) -> None:
+async def test_a_disk_that_is_removed_and_added_by_hand_is_a_new_disk(
+    copied: tuple[Guest, Announced],
+) -> None:
     guest, copy = copied
     newer = await guest.copy()
     changed = asyncio.ensure_future(anext(guest.store.watch(disk_ids.FOLDER)))

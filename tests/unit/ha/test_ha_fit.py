@@ -29,8 +29,8 @@ from kvorum.ha.reports import LRM, LrmReport, encode
 from kvorum.ha.round import Decisions, Facts
 from kvorum.ha.rules import Constraints
 from kvorum.ha.sentences import sentence
-from kvorum.replication import failover
-from kvorum.replication.failover import Copy
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.contents import Announced
 from kvorum.store import MakeDirectory, Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -75,9 +75,9 @@ class Cluster(MemoryStore):
         self.values[LRM] = dict.fromkeys(NODES, encode(LrmReport("active", Mode.ACTIVE, 1)))
         self.values[offers.KEY] = {node: offers.encode(each) for node, each in offered.items()}
         disks = {"scsi0": "local:100/vm-100-disk-0.raw"}
-        identity = failover.identity(GuestConfig.parse(100, text))
-        copy = Copy(job="100-0", vmid=100, guest=identity, at=time.time(), disks=disks)
-        self.values[failover.KEY] = dict.fromkeys(replicas, failover.encode([copy]))
+        identity = contents.identity(GuestConfig.parse(100, text))
+        copy = Announced(job="100-0", vmid=100, guest=identity, at=time.time(), disks=disks)
+        self.values[announcement.KEY] = dict.fromkeys(replicas, announcement.encode([copy]))
 
     def outlook(self) -> str | None:
         return next(each for each in Prospects(self).outlooks() if each.node == "n1").moves.get(SID)
@@ -121,7 +121,7 @@ async def test_all_callers_agree(seed: int) -> None:
     assert bool(refused) == (not able or (CD in needs and len(keeps_cd) < 2)), refused
     for node, each in offered.items():
         facts = TargetFacts(
-            node=Target(node, each), storages=failover.storage_entries(STORAGES), free_bytes={}, owner="n1"
+            node=Target(node, each), storages=contents.storage_entries(STORAGES), free_bytes={}, owner="n1"
         )
         reasons = problems(Request(vmid=100, source="n1", token="", config=text, online=False), facts)
         needed_now = {CD, NIC} - ({NIC} & set(pending)) if disk == LOCAL or NEW_DISK in pending else set()
@@ -273,7 +273,7 @@ async def test_the_kept_answers_are_those_of_a_fresh_look_at_each_node(
         return "".join([disk, *(need for need in needs if need not in pending), "[PENDING]\n", *pending])
 
     await cluster.set_up(configuration(), dict.fromkeys(NODES, offer()), ("n2", "n3"))
-    facts, copy = GuestFacts(cluster), cluster.values[failover.KEY]["n2"]
+    facts, copy = GuestFacts(cluster), cluster.values[announcement.KEY]["n2"]
     for _ in range(25):
         node = chance.choice(NODES)
         match chance.randrange(7):
@@ -284,7 +284,7 @@ async def test_the_kept_answers_are_those_of_a_fresh_look_at_each_node(
                 line = chance.choice(["\tpath /a\n", "\tpath /b\n"])
                 await cluster.write("storage.cfg", STORAGES.replace(line, "".join([line, *options])))
             case 2:
-                cluster.values[failover.KEY] = dict.fromkeys(some("n2", "n3", share=0.7), copy)
+                cluster.values[announcement.KEY] = dict.fromkeys(some("n2", "n3", share=0.7), copy)
             case 3:
                 cluster.values[offers.KEY].pop(node, None)
             case _:

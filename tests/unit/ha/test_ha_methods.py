@@ -30,8 +30,8 @@ from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
 from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
 from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
-from kvorum.replication import failover
-from kvorum.replication.failover import Failover
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover import Failover
 from kvorum.server import packages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

@@ -14,7 +14,7 @@ from kvorum.guests import GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration import source
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.replication.runner import Runner
+from kvorum.replication.jobs.runner import Runner
 from kvorum.server import ha_guests
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.store import Member, Membership

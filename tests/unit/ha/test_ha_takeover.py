@@ -20,8 +20,9 @@ from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, Node, NodeState, Resource, State, Status
 from kvorum.ha.round import Facts, Lock, Takeover
 from kvorum.ha.sentences import sentence
-from kvorum.replication import failover
-from kvorum.replication.failover import Copy
+from kvorum.replication.copies import failover
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.contents import Announced
 from kvorum.store import MakeDirectory, Operation, Rename, Write
 from kvorum.store.memory import MemoryStore
 
@@ -62,10 +63,10 @@ async def test_an_old_replica_on_the_guests_own_node_does_not_count() -> None:
     store = MemoryStore("n2")
     text = "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
     await store.write(TO, text)
-    needs = failover.needs(GuestConfig.parse(100, text), ())
+    needs = contents.needs(GuestConfig.parse(100, text), ())
     assert needs is not None
-    copy = Copy(job="100-0", vmid=100, guest=needs.guest, at=1.0, disks=needs.disks)
-    await store.publish(failover.KEY, failover.encode([copy]))
+    copy = Announced(job="100-0", vmid=100, guest=needs.guest, at=1.0, disks=needs.disks)
+    await store.publish(announcement.KEY, announcement.encode([copy]))
     file = store.read(TO)
     assert file is not None
     assert ReplicaFacts(store).copies(100, file) == {}
@@ -95,10 +96,10 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     await store.write(FROM, text)
     if has_folder:
         await store.transact([MakeDirectory("nodes/n2/qemu-server")])
-    needs = failover.needs(GuestConfig.parse(100, text), ())
+    needs = contents.needs(GuestConfig.parse(100, text), ())
     assert needs is not None
-    copy = Copy(job="100-0", vmid=100, guest=needs.guest, at=time.time() - 12, disks=needs.disks)
-    await store.publish(failover.KEY, failover.encode([copy]))
+    copy = Announced(job="100-0", vmid=100, guest=needs.guest, at=time.time() - 12, disks=needs.disks)
+    await store.publish(announcement.KEY, announcement.encode([copy]))
     crm = Crm(store, tmp_path / "socket", on_event=lambda event: None)
     resources = crm._facts.replicas.copies(100, file) if (file := store.read(FROM)) else None
     assert resources == {"n2": copy.at}
@@ -125,10 +126,10 @@ async def test_a_guest_whose_new_node_fails_before_the_start_can_still_return_to
     text = "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
     await store.write(FROM, text)
     await store.transact([MakeDirectory(f"nodes/{node}/qemu-server") for node in ("n2", "n3")])
-    needs = failover.needs(GuestConfig.parse(100, text), ())
+    needs = contents.needs(GuestConfig.parse(100, text), ())
     assert needs is not None
-    copy = Copy(job="100-1", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
-    await store.publish(failover.KEY, failover.encode([copy]))
+    copy = Announced(job="100-1", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
+    await store.publish(announcement.KEY, announcement.encode([copy]))
     first = failover.Failover(vmid=100, job="100-0", source="n1", target="n2", at=105.0, lost_s=5.0)
     await store.transact(
         [

@@ -29,7 +29,7 @@ from kvorum.ha.prospects import Prospects
 from kvorum.interface import Caller, Identity, NoAudit, NoTasks
 from kvorum.metrics import collector, lines, rationed, states
 from kvorum.problems import report
-from kvorum.replication.freshness import Freshness
+from kvorum.replication.jobs.freshness import Freshness
 from kvorum.server.pveproxy import proxy_services
 from kvorum.store import Rename
 from kvorum.store.memory import MemoryStore

@@ -9,13 +9,13 @@ from unittest.mock import Mock
 
 import msgspec
 
-from kvorum.replication import announcement, failover
-from kvorum.replication.announcement import Announcement
-from kvorum.replication.failover import Copy
-from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.problems import unannounced
-from kvorum.replication.replica import Point, Replica
+from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.problems import unannounced
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.announcement import Announcement
+from kvorum.replication.transfer.contents import Announced
+from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import VALUE_BYTES
 from kvorum.store.memory import MemoryStore
 
@@ -34,8 +34,8 @@ def replicas(count: int) -> list[Replica]:
     return found
 
 
-def copies(count: int) -> list[Copy]:
-    return [copy for replica in replicas(count) if (copy := failover.copy_of(replica))]
+def copies(count: int) -> list[Announced]:
+    return [copy for replica in replicas(count) if (copy := contents.copy_of(replica))]
 
 
 async def test_the_cluster_sees_more_replicas_than_one_value_holds() -> None:

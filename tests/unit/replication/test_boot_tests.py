@@ -16,9 +16,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
 from kvorum.notifications import Event
 from kvorum.notifications.wording import notification
-from kvorum.replication import boot_tests
-from kvorum.replication.boot_tests import BootTests, Result, due, read_results
-from kvorum.replication.jobs import Job
+from kvorum.replication.jobs import boot_tests
+from kvorum.replication.jobs.boot_tests import BootTests, Result, due, read_results
+from kvorum.replication.jobs.config import Job
 
 HOUR = 3600.0
 

@@ -20,11 +20,11 @@ from kvorum.guests.migration.copies import Copy
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
-from kvorum.replication.inventory import Inventory
-from kvorum.replication.jobs import jobs
-from kvorum.replication.source import Sender
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer.migration import ReplicaCopies, clean_up_arrived
+from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.target import Receiver
 
 
 class BothWays(Replication):

@@ -31,15 +31,16 @@ from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.snapshots import tree
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
-from kvorum.replication import failover
-from kvorum.replication.announcement import Announcement
-from kvorum.replication.failover import Copy, Needs
-from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.jobs import jobs
-from kvorum.replication.last_state import LastStates
-from kvorum.replication.source import Sender
-from kvorum.replication.storages import StorageVolumes
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.announcement import Announcement
+from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.storages import StorageVolumes
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, UnreadableImage
 from kvorum.storage.images import qemu_img
 from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
@@ -48,12 +49,12 @@ from kvorum.store.memory import MemoryStore
 NEEDS = Needs("a", {"scsi0": "local:100/vm-100-disk-0.qcow2"})
 
 
-def copy(at: float, guest: str = "a", vmid: int = 100, **disks: str) -> Copy:
-    return Copy(job="100-0", vmid=vmid, guest=guest, at=at, disks=disks or NEEDS.disks)
+def copy(at: float, guest: str = "a", vmid: int = 100, **disks: str) -> Announced:
+    return Announced(job="100-0", vmid=vmid, guest=guest, at=at, disks=disks or NEEDS.disks)
 
 
 def test_the_newest_restore_point_with_all_disks_counts() -> None:
-    assert failover.newest(NEEDS, 100, [copy(1), copy(3), copy(2)]) == copy(3)
+    assert contents.newest(NEEDS, 100, [copy(1), copy(3), copy(2)]) == copy(3)
 
 
 @pytest.mark.parametrize(
@@ -66,20 +67,20 @@ def test_the_newest_restore_point_with_all_disks_counts() -> None:
     ],
     ids=["another guest of that id", "another id", "a disk is missing", "the disk was exchanged"],
 )
-def test_a_replica_of_something_else_does_not_count(other: Copy) -> None:
-    assert failover.newest(NEEDS, 100, [other]) is None
+def test_a_replica_of_something_else_does_not_count(other: Announced) -> None:
+    assert contents.newest(NEEDS, 100, [other]) is None
 
 
 def test_a_guest_that_was_rolled_back_still_matches_its_replica() -> None:
     before = GuestConfig.parse(100, f"smbios1: uuid={UUID}\nvmgenid: {UUID}\nscsi0: local:100/a.raw\n")
     old_needs, new_needs = (
-        failover.needs(version, ()) for version in (before, before.edit({"vmgenid": "0"}))
+        contents.needs(version, ()) for version in (before, before.edit({"vmgenid": "0"}))
     )
     assert old_needs is not None and new_needs is not None and old_needs.guest != new_needs.guest
-    copy = Copy(
+    copy = Announced(
         job="100-0", vmid=100, guest=old_needs.guest, at=1, disks=old_needs.disks, uuid=old_needs.uuid
     )
-    assert failover.newest(new_needs, 100, [copy]) == copy
+    assert contents.newest(new_needs, 100, [copy]) == copy
 
 
 async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
@@ -87,26 +88,26 @@ async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
     store = MemoryStore("n1", Membership(cluster="c", members=members, quorate=True, version=1))
     config = GuestConfig.parse(100, f"vmgenid: {UUID}\n")
     await store.write(version_file_path("n2"), render_version_file(Advertised("0.2.0", (REPLICATION.name,))))
-    assert failover.new_vmgenid_setting(store, config) == {}, "n2 would remove the replica"
+    assert contents.new_vmgenid_setting(store, config) == {}, "n2 would remove the replica"
     await store.write(version_file_path("n2"), render_version_file(own_advertised("0.2.0")))
-    assert len(failover.new_vmgenid_setting(store, config)["vmgenid"]) == len(UUID)
-    assert failover.new_vmgenid_setting(store, GuestConfig.parse(100, "vmgenid: 0\n")) == {}
+    assert len(contents.new_vmgenid_setting(store, config)["vmgenid"]) == len(UUID)
+    assert contents.new_vmgenid_setting(store, GuestConfig.parse(100, "vmgenid: 0\n")) == {}
 
 
 def test_a_node_publishes_as_many_replicas_as_fit() -> None:
     many = [copy(number, vmid=number, guest=f"{number * 7919:016x}") for number in range(100, 5100)]
-    data = Announcement().values(many)[failover.KEY]
+    data = Announcement().values(many)[announcement.KEY]
     assert len(data) <= VALUE_BYTES
-    decoded = failover.decode({"n1": data, "n2": b"?"})
+    decoded = announcement.decode_value({"n1": data, "n2": b"?"})
     assert decoded.keys() == {"n1"} and len(decoded["n1"]) > 1000
     assert decoded["n1"][0] == many[-1]
 
 
 def test_only_disks_on_storages_of_one_node_need_a_replica() -> None:
-    shared = failover.shared_storages("dir: nas\n\tpath /nas\n\tshared 1\n\ndir: local\n\tpath /x\n")
+    shared = contents.shared_storages("dir: nas\n\tpath /nas\n\tshared 1\n\ndir: local\n\tpath /x\n")
     lines = ["scsi0: nas:100/a.raw", "ide2: local:iso/x.iso,media=cdrom"]
-    assert failover.needs(GuestConfig.parse(100, "\n".join(lines)), shared) is None
-    needs = failover.needs(GuestConfig.parse(100, "\n".join([*lines, "scsi1: local:100/b.raw"])), shared)
+    assert contents.needs(GuestConfig.parse(100, "\n".join(lines)), shared) is None
+    needs = contents.needs(GuestConfig.parse(100, "\n".join([*lines, "scsi1: local:100/b.raw"])), shared)
     assert needs is not None and needs.disks == {"scsi1": "local:100/b.raw"}
 
 
@@ -288,7 +289,7 @@ async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was
     lost: LostNode, monkeypatch: pytest.MonkeyPatch, fault: str, lock: str
 ) -> None:
     store, path = lost.node.store, config_path("n1", 100)
-    monkeypatch.setattr("kvorum.replication.failover_disks.PAUSE_S", 0.0)
+    monkeypatch.setattr("kvorum.replication.copies.failover_disks.PAUSE_S", 0.0)
     await lost.replication.run()
     await lost.replication.settled()
     await store.write(path, lost.replication.source.manager.registry.file(100).text + lock)
@@ -306,7 +307,7 @@ async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was
         await lost.settle()
     assert lost.replication.source.manager.registry.config(100).settings == before
     assert not store.names(failover.FOLDER) and await lost.copies() == {}
-    assert [*failover.refusals(store, 100)] == [("n2", "100-0")]
+    assert [*announcement.refusals(store, 100)] == [("n2", "100-0")]
 
 
 class ReverseJob:

@@ -8,9 +8,16 @@ from dataclasses import replace
 
 import msgspec
 
-from kvorum.replication import failover
-from kvorum.replication.failover import Failover
-from kvorum.replication.failover_steps import ATTEMPTS, LONGEST_PAUSE_S, Situation, Step, next_step, refused
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.failover_steps import (
+    ATTEMPTS,
+    LONGEST_PAUSE_S,
+    Situation,
+    Step,
+    next_step,
+    refused,
+)
 from kvorum.store.memory import MemoryStore
 
 NODES = ("n1", "n2", "n3")

@@ -24,7 +24,7 @@ from guests_world import QEMU, World
 from replication_world import KEYS, MIB, DirectPeers, Replication
 
 from kvorum.core.errors import KvorumError, Unreachable
-from kvorum.replication.target import Receiver
+from kvorum.replication.transfer.target import Receiver
 
 ROUNDS = int(os.environ.get("KVORUM_ROUNDS", "5"))
 SEED = int(os.environ.get("KVORUM_SEED", "1"))

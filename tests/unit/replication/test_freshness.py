@@ -6,17 +6,18 @@ import msgspec
 import pytest
 
 from kvorum.guests import GuestConfig, config_path
-from kvorum.replication import failover
-from kvorum.replication.age_limit import is_too_old
-from kvorum.replication.freshness import Freshness, Mark, Neglect, Unusable
-from kvorum.replication.freshness_reader import (
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.age_limit import is_too_old
+from kvorum.replication.jobs.freshness import Freshness, Mark, Neglect, Unusable
+from kvorum.replication.jobs.freshness_reader import (
     ERRORS_KEY,
     FreshnessReader,
     encode_errors,
     mark_path,
     read_mark,
 )
-from kvorum.replication.replica import Point, Replica
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import Member, Membership, Write
 from kvorum.store.memory import MemoryStore
 
@@ -45,9 +46,9 @@ async def states(
     files = {config_path("n1", 100): config, "replication.cfg": job, mark_path(100): mark}
     await store.transact([Write.of(path, text) for path, text in files.items() if text])
     point = Point(id="a", at=at, disks={"scsi0": "local:100/replica"}, config=CONFIG)
-    guest = failover.identity(GuestConfig.parse(100, CONFIG))
-    copy = failover.copy_of(Replica(job="100-0", vmid=100, guest=guest, points=(point,) if at else ()))
-    await store.publish(failover.KEY, failover.encode([copy] if copy else []))
+    guest = contents.identity(GuestConfig.parse(100, CONFIG))
+    copy = contents.copy_of(Replica(job="100-0", vmid=100, guest=guest, points=(point,) if at else ()))
+    await store.publish(announcement.KEY, announcement.encode([copy] if copy else []))
     return FreshnessReader(store).of(100, AT + after_s)
 
 

@@ -10,8 +10,8 @@ from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown
 from kvorum.guests import config_path
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.gate.kinds import Disks
-from kvorum.replication.freshness_reader import read_mark
-from kvorum.replication.marks import Marks
+from kvorum.replication.jobs.freshness_reader import read_mark
+from kvorum.replication.jobs.marks import Marks
 from kvorum.store.memory import MemoryStore
 
 START = Operation(Kind.START, 100, Origin.USER)

@@ -19,8 +19,10 @@ from kvorum.core.features import NODE_RECORD_KEY, Advertised, NodeVersion, NodeV
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, Identity, NoParameters
 from kvorum.notifications import Event
-from kvorum.replication import replica
-from kvorum.replication.jobs import FILE
+from kvorum.replication.jobs.config import FILE
+from kvorum.replication.jobs.notice import NOTIFY_AT_FAILURES
+from kvorum.replication.jobs.requirements import Requirements
+from kvorum.replication.jobs.runner import JobLog, Runner
 from kvorum.replication.methods import jobs
 from kvorum.replication.methods.jobs import (
     CreateParameters,
@@ -28,10 +30,8 @@ from kvorum.replication.methods.jobs import (
     ReplicationId,
     UpdateParameters,
 )
-from kvorum.replication.notice import NOTIFY_AT_FAILURES
-from kvorum.replication.requirements import Requirements
-from kvorum.replication.runner import JobLog, Runner
-from kvorum.replication.source import Sent
+from kvorum.replication.transfer import replica
+from kvorum.replication.transfer.source import Sent
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

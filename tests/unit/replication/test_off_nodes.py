@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
-from kvorum.replication import off_nodes
+from kvorum.replication.copies import off_nodes
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 

@@ -16,13 +16,14 @@ from kvorum.core.paths import Paths
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.interface import Context, Identity, Peers
-from kvorum.replication import failover
-from kvorum.replication.failover import Failover
-from kvorum.replication.jobs import jobs
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import points
 from kvorum.replication.methods.jobs import ReplicationId
-from kvorum.replication.source import Sender
-from kvorum.replication.target import Receiver
+from kvorum.replication.transfer import contents
+from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.target import Receiver
 from kvorum.server import pvedaemon
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.storage import Storages
@@ -93,7 +94,7 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
         )  # fmt: skip
         sent = await sender.run(jobs(store)["100-0"], Lines())
         await sender.close()
-        needs = failover.needs(GuestConfig.parse(100, text), ())
+        needs = contents.needs(GuestConfig.parse(100, text), ())
         assert needs is not None
         record = Failover(
             vmid=100, job="100-0", source="n2", target="n1", at=sent.at, lost_s=1.0, guest=needs.guest,

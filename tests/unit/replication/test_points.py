@@ -14,11 +14,11 @@ from replication_world import KEYS, MIB, UUID, Replication
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestConfig
-from kvorum.replication import rollback as rollbacks
-from kvorum.replication.clone import clone, cloned
-from kvorum.replication.jobs import jobs
-from kvorum.replication.replica import Point, Replica, completed, find_point, space
-from kvorum.replication.rollback import Rollback
+from kvorum.replication.copies.clone import clone, cloned
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer import rollback as rollbacks
+from kvorum.replication.transfer.replica import Point, Replica, completed, find_point, space
+from kvorum.replication.transfer.rollback import Rollback
 
 JOB = "local: 100-0\n\ttarget n2\n\tpoints 3\n"
 
@@ -156,7 +156,7 @@ async def test_a_guest_stays_locked_while_its_disks_are_half_written(
         raise KvorumError("the connection has ended")
 
     with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
-        patched.setattr("kvorum.replication.rollback.copy", fail)
+        patched.setattr("kvorum.replication.transfer.rollback.copy", fail)
         await go_back(replication, first)
     with pytest.raises(KvorumError, match="locked"):
         await replication.source.manager.start(100)
@@ -201,7 +201,7 @@ async def test_half_written_disks_replace_no_restore_point(
     await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
     first = await replication.run()
     with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
-        patched.setattr("kvorum.replication.rollback.copy", fail)
+        patched.setattr("kvorum.replication.transfer.rollback.copy", fail)
         await go_back(replication, first.id)
     points = replication.replica().points
     with pytest.raises(KvorumError, match=r"VM 100 is locked \(rollback\)"):
@@ -229,7 +229,7 @@ async def test_a_repeated_rollback_keeps_the_state_before_it(
     await replication.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
     first = await replication.run()
     with monkeypatch.context() as patched, pytest.raises(KvorumError, match="VM 100 stays locked"):
-        patched.setattr("kvorum.replication.rollback.copy", fail)
+        patched.setattr("kvorum.replication.transfer.rollback.copy", fail)
         await go_back(replication, first.id)
     _, saved = replication.replica().points
     await go_back(replication, first.id)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 
 from kvorum.guests import GuestConfig, config_path
-from kvorum.replication import failover
-from kvorum.replication.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
-from kvorum.replication.problems import NO_REPLICA_S, OutdatedReplicas, find_problems
-from kvorum.replication.replica import Point, Replica
+from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
+from kvorum.replication.jobs.problems import NO_REPLICA_S, OutdatedReplicas, find_problems
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -24,10 +24,10 @@ async def cluster() -> MemoryStore:
         text += f"local: {vmid}-0\n\ttarget n2\n" + ("\tdisable\n\n" if vmid == 102 else "\n")
         if age is not None:
             point = Point(id="a", at=time.time() - age, disks={"scsi0": "local:replica"}, config=config)
-            guest = failover.identity(GuestConfig.parse(vmid, config))
-            copies.append(failover.copy_of(Replica(job=f"{vmid}-0", vmid=vmid, guest=guest, points=(point,))))
+            guest = contents.identity(GuestConfig.parse(vmid, config))
+            copies.append(contents.copy_of(Replica(job=f"{vmid}-0", vmid=vmid, guest=guest, points=(point,))))
     await store.write("replication.cfg", text)
-    await store.publish(failover.KEY, failover.encode(filter(None, copies)))
+    await store.publish(announcement.KEY, announcement.encode(filter(None, copies)))
     store._node = "n1"
     await store.publish(ERRORS_KEY, encode_errors(dict.fromkeys(("100-0", "102-0"), "no space left.")))
     return store

@@ -24,9 +24,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes
 from kvorum.guests.rate import RateLimiter
-from kvorum.replication import remote, target
-from kvorum.replication.source import differing
-from kvorum.replication.target import DIGEST_BYTES, Request
+from kvorum.replication.transfer import remote, target
+from kvorum.replication.transfer.source import differing
+from kvorum.replication.transfer.target import DIGEST_BYTES, Request
 from kvorum.storage.kinds.zfspool import storage as zfspool
 
 

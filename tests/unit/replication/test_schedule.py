@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.replication.schedule import (
+from kvorum.replication.jobs.schedule import (
     FIRST_RETRY_S,
     MAX_AT_ONCE,
     Changed,

@@ -37,7 +37,7 @@ from kvorum.interface.file_entries import WHOLE_FILE
 from kvorum.interface.result_schema import TROUBLE, result_schema
 from kvorum.metrics import configuration as metric_servers
 from kvorum.notifications.configuration import Configuration
-from kvorum.replication.jobs import jobs
+from kvorum.replication.jobs.config import jobs
 from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.config import StorageConfig

@@ -21,10 +21,10 @@ from kvorum.ha.methods import groups as ha_groups
 from kvorum.interface import Context, Identity, Services
 from kvorum.node.methods import datacenter, realm_sync
 from kvorum.notifications.methods import matchers
-from kvorum.replication.failover import Failover
-from kvorum.replication.jobs import jobs
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.promotion import commit
+from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import jobs as replication_jobs
-from kvorum.replication.switch import commit
 from kvorum.storage import Storages
 from kvorum.storage.methods import storages
 from kvorum.store import Delete, Edit, Expect, Operation, edit_file, edit_files

@@ -10,7 +10,7 @@ from three_nodes import TaskFailed, ThreeNodes
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import config_path
-from kvorum.replication.storages import StorageVolumes
+from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.kinds.zfspool import zfs

@@ -10,11 +10,12 @@ from three_nodes import Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import config_path, disk_ids
-from kvorum.replication import failover, switch
-from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.jobs import jobs
-from kvorum.replication.runner import Runner
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies import failover
+from kvorum.replication.copies import promotion as switch
+from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete, Rename
 
 LOCAL = "local:0.01,format=qcow2"

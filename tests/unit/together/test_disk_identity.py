@@ -11,10 +11,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import disk_ids
 from kvorum.guests.migration.source import Migration
-from kvorum.replication import failover, target
-from kvorum.replication.jobs import jobs
-from kvorum.replication.last_state import LastStates
-from kvorum.replication.takeover import Takeovers
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer import announcement, contents, target
 from kvorum.storage import Storages
 
 LOCAL = "local:0.01,format=qcow2"
@@ -22,10 +22,10 @@ LOCAL = "local:0.01,format=qcow2"
 
 def holders(cluster: ThreeNodes, vmid: int = 100) -> set[str]:
     """Returns the other nodes that announce a replica of the VM's present disks."""
-    needs = failover.read_needs(cluster.store, cluster.config(vmid))
+    needs = contents.read_needs(cluster.store, cluster.config(vmid))
     assert needs is not None
-    copies = failover.decode(cluster["n3"].store.published(failover.KEY))
-    return {node for node in copies if failover.newest(needs, vmid, copies[node])} - {cluster.node_of(vmid)}
+    copies = announcement.decode_value(cluster["n3"].store.published(announcement.KEY))
+    return {node for node in copies if contents.newest(needs, vmid, copies[node])} - {cluster.node_of(vmid)}
 
 
 @pytest.fixture(autouse=True)

@@ -16,11 +16,11 @@ from kvorum.guests import GuestManager, config_path
 from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.migration.source import Migration
 from kvorum.ha.reports import crm_reports
-from kvorum.replication import failover, failover_disks, failover_steps
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.jobs import jobs
-from kvorum.replication.last_state import LastStates
-from kvorum.replication.switch import Switch
+from kvorum.replication.copies import failover, failover_disks, failover_steps
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.storage import Storages
 from kvorum.store import Delete, Rename, Write
 
@@ -116,7 +116,7 @@ async def test_a_pending_failover_survives_a_restart_and_ends_with_its_guest(
         await asyncio.Event().wait()
 
     with monkeypatch.context() as patch:
-        patch.setattr("kvorum.replication.switch.commit", hang)
+        patch.setattr("kvorum.replication.copies.promotion.commit", hang)
         await cluster["n1"].kill()
         await until(lambda: all(failover.pending(store, vmid) for vmid in guests))
         assert "kvorum-failover" not in await ha_row(cluster, 100)
@@ -232,7 +232,7 @@ async def test_snapshots_from_before_a_failover_stay_with_the_last_state_and_go_
     three_nodes: ThreeNodes,
 ) -> None:
     cluster, snapshot = three_nodes, ("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
-    cluster.patch.setattr("kvorum.replication.following.QUIET_S", 3600)
+    cluster.patch.setattr("kvorum.replication.jobs.following.QUIET_S", 3600)
     await cluster.create(100, scsi0=DISK)
     await cluster.replicate(100, "n2")
     await cluster.run(*snapshot)

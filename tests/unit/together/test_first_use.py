@@ -12,8 +12,8 @@ from kvorum.cluster.leave.refusals import _guests_refusal
 from kvorum.cluster.methods.leaving import _leaver
 from kvorum.core.errors import KvorumError
 from kvorum.ha import reports
-from kvorum.replication import failover
-from kvorum.replication.last_state import LastStates
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.transfer import announcement
 
 LOCAL = "local:0.01,format=qcow2"
 
@@ -56,7 +56,7 @@ async def test_a_migration_to_the_replica_does_not_warn_that_the_guest_has_none(
 
     async def late(key: str, value: bytes, ttl: float = 30.0) -> None:
         """n1 announces its new replica only after the migration."""
-        if key != failover.KEY:
+        if key != announcement.KEY:
             await publish(key, value, ttl)
 
     monkeypatch.setattr(store, "publish", late)

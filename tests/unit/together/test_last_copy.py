@@ -12,13 +12,13 @@ from three_nodes import ThreeNodes, until
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import config_path
 from kvorum.ha import reports
-from kvorum.replication import clone, failover, off_nodes
-from kvorum.replication.freshness_reader import ERRORS_KEY
-from kvorum.replication.jobs import FILE, jobs
-from kvorum.replication.last_state import LastStates
-from kvorum.replication.runner import Runner
-from kvorum.replication.switch import Switch
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies import clone, failover, off_nodes
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.jobs.config import FILE, jobs
+from kvorum.replication.jobs.freshness_reader import ERRORS_KEY
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete
 from kvorum.store.memory import MemoryStore
 

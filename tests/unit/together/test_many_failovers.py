@@ -10,9 +10,9 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.guests import GuestManager
 from kvorum.guests.snapshots import tree
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.jobs import jobs
-from kvorum.replication.source import Sender
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer.source import Sender
 
 GUESTS = range(100, 120 if os.environ.get("KVORUM_SOAK") else 106)
 DISK = "local:0.01,format=qcow2"

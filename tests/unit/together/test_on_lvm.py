@@ -14,7 +14,7 @@ from three_nodes import NAMES, ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
 from kvorum.guests.point_in_time import NbdClient
-from kvorum.replication.jobs import jobs
+from kvorum.replication.jobs.config import jobs
 from kvorum.storage.kinds.lvm import erasing
 
 

@@ -18,7 +18,7 @@ from kvorum.guests import GuestManager
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.snapshots import memory
-from kvorum.replication.target import Receiver
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, opened
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage

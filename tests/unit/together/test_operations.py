@@ -30,8 +30,8 @@ from kvorum.guests.lifecycle import manager as manager_module
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.snapshots import memory, quiesce
 from kvorum.interface import Work
-from kvorum.replication import failover
-from kvorum.replication.jobs import jobs
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.config import jobs
 from kvorum.tasks import TaskRunner
 
 USER, BULK, HA, HOST = Origin.USER, Origin.BULK, Origin.HA, Origin.HOST

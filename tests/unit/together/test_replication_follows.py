@@ -19,12 +19,12 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.ha.reports import crm_reports
 from kvorum.ha.waits import Cause
 from kvorum.interface import Identity
-from kvorum.replication import failover
-from kvorum.replication.freshness import Freshness, Neglect, Unusable
-from kvorum.replication.freshness_reader import FreshnessReader, mark_path
-from kvorum.replication.runner import Runner
-from kvorum.replication.source import Sender
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
+from kvorum.replication.jobs.freshness_reader import FreshnessReader, mark_path
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.target import Receiver
 
 LOCAL = "local:0.01,format=qcow2"
 

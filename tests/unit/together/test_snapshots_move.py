@@ -22,7 +22,7 @@ from kvorum.guests.migration import history_receiver
 from kvorum.guests.migration.handover import TargetNode
 from kvorum.guests.migration.history_sender import HistorySender
 from kvorum.guests.snapshots import tree
-from kvorum.replication.copies import ReplicaCopies
+from kvorum.replication.transfer.migration import ReplicaCopies
 from kvorum.storage import Storages
 from kvorum.store import Rename
 

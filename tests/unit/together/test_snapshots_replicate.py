@@ -22,13 +22,13 @@ from kvorum.guests import config_path
 from kvorum.guests.migration import differences
 from kvorum.guests.point_in_time import PointsInTime, running
 from kvorum.guests.snapshots import tree
-from kvorum.replication.jobs import FILE as JOBS
-from kvorum.replication.jobs import jobs
-from kvorum.replication.last_state import LastStates
-from kvorum.replication.replica import Replica
-from kvorum.replication.replicas import Replicas
-from kvorum.replication.runner import Runner
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.jobs.config import FILE as JOBS
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.replicas import Replicas
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 
 DISK = f"local:{1 / 256},format=qcow2"
@@ -36,7 +36,7 @@ DISK = f"local:{1 / 256},format=qcow2"
 
 @pytest.fixture
 async def cluster(three_nodes: ThreeNodes) -> ThreeNodes:
-    three_nodes.patch.setattr("kvorum.replication.following.QUIET_S", 3600)  # only the tests start runs
+    three_nodes.patch.setattr("kvorum.replication.jobs.following.QUIET_S", 3600)  # only the tests start runs
     return three_nodes
 
 

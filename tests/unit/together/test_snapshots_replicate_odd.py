@@ -9,16 +9,16 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.guests import config_path
 from kvorum.guests.snapshots import tree
-from kvorum.replication import carried
-from kvorum.replication.replicas import Replicas
-from kvorum.replication.storages import StorageVolumes
-from kvorum.replication.target import Receiver
+from kvorum.replication.transfer import carried
+from kvorum.replication.transfer.replicas import Replicas
+from kvorum.replication.transfer.storages import StorageVolumes
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 
 
 @pytest.fixture
 async def cluster(three_nodes: ThreeNodes) -> ThreeNodes:
-    three_nodes.patch.setattr("kvorum.replication.following.QUIET_S", 3600)
+    three_nodes.patch.setattr("kvorum.replication.jobs.following.QUIET_S", 3600)
     return three_nodes
 
 

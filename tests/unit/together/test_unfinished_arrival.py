@@ -14,14 +14,14 @@ from three_nodes import ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager, config_path, disk_ids
 from kvorum.guests.migration.source import Migration
-from kvorum.replication import failover
-from kvorum.replication.copies import ReplicaCopies
-from kvorum.replication.inventory import Inventory
-from kvorum.replication.jobs import FILE, jobs
-from kvorum.replication.runner import Runner
-from kvorum.replication.survey import Survey
-from kvorum.replication.switch import Switch
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.copies.survey import Survey
+from kvorum.replication.jobs.config import FILE, jobs
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store import Rename
 
@@ -109,7 +109,7 @@ async def test_a_configuration_that_is_moved_back_just_after_an_arrival_starts_f
 async def test_a_configuration_that_is_moved_just_after_an_arrival_gets_its_newest_disks_back(
     three_nodes: ThreeNodes, lost: str, node: str
 ) -> None:
-    three_nodes.patch.setattr("kvorum.replication.target.WATCH_S", 0.2)
+    three_nodes.patch.setattr("kvorum.replication.transfer.target.WATCH_S", 0.2)
     await lost_after_arrival(three_nodes, lost, with_memory=lost == "n2")
     await mv(three_nodes, node)
     await three_nodes[lost].boot()
@@ -236,7 +236,7 @@ async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_
     async def too_late(*arguments: object) -> None:
         raise KvorumError("the power fails before the clean-up")
 
-    three_nodes.patch.setattr("kvorum.replication.target.WATCH_S", 0.2)
+    three_nodes.patch.setattr("kvorum.replication.transfer.target.WATCH_S", 0.2)
     await replicated(three_nodes)
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
     await three_nodes["n1"].kill()

@@ -27,10 +27,10 @@ from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.status.statistics import read_records
 from kvorum.guests.volumes.unfinished import Note, Unfinished
-from kvorum.replication import failover
-from kvorum.replication.last_state import LastState
-from kvorum.replication.replica import Replica
-from kvorum.replication.target import Receiver
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.last_state import LastState
+from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import IncompleteVolumes, StorageKind, Storages
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim
 from kvorum.storage.renames import Rename, Renames
@@ -219,12 +219,12 @@ COMMANDS: dict[str, list[Command]] = {
     "guests/lifecycle/next_start.py": [start_with_pending_removal],
     "guests/migration/source.py": [migrate],
     "guests/migration/target.py": [abort_incoming_migration],
-    "replication/storages.py": [remove_replica],
-    "replication/last_state.py": [remove_last_state],
+    "replication/transfer/storages.py": [remove_replica],
+    "replication/copies/last_state.py": [remove_last_state],
 }
 """The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""
 ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py", "backup/vzdump/targets.py"}
-ONLY_SHARED = {"replication/switch.py"}
+ONLY_SHARED = {"replication/copies/promotion.py"}
 """The table's disks are local, so this module has a test of its own."""
 
 

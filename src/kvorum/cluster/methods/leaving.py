@@ -33,7 +33,7 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.store import ClusterLog, Severity, Store
 
 

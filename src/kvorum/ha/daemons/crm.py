@@ -41,7 +41,7 @@ from kvorum.ha.sentences import LOGGED, sentence
 from kvorum.ha.status_file import FILE, render_status
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Wait
-from kvorum.replication import failover, off_nodes
+from kvorum.replication.copies import failover, off_nodes
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 log = logging.getLogger(__name__)

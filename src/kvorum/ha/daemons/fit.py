@@ -19,7 +19,7 @@ from kvorum.guests.fit.model import ON_EVERY_NODE
 from kvorum.guests.qemu.cpu import follows_host
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
-from kvorum.replication import carried, failover
+from kvorum.replication.transfer import announcement, carried, contents
 from kvorum.store import File, Store
 from kvorum.store.node_versions import node_versions
 
@@ -37,7 +37,7 @@ class Cluster:
         self.moves_snapshots = moves_snapshots
         self.targets = tuple(sorted({*online, *offered}))
         """The nodes that are judged. Nothing is known about the others, and they can't take a guest."""
-        self.storages = failover.storage_entries(storages)
+        self.storages = contents.storage_entries(storages)
         self.has_kvm = any(offer.accelerator == "kvm" for offer in offered.values())
         self._offers = offered
         self._profiles: dict[Demands, dict[str, Hashable]] = {}
@@ -111,7 +111,7 @@ class FitFacts:
         """Returns the value for ``Resource.fit``. ``file`` is the guest's configuration."""
         origin = self._replicas.origin(vmid, file)
         fit = self._fits.of(vmid, _Inputs(cluster, file, self._replicas.disks(vmid, file), origin))
-        refusals = failover.refusals(self._store, vmid).items()
+        refusals = announcement.refusals(self._store, vmid).items()
         refused = {node: f"{text[0].upper()}{text[1:]}." for (node, _), text in refusals}
         return replace(fit, obstacles={**fit.obstacles, **refused}) if refused else fit
 

@@ -30,9 +30,9 @@ from kvorum.ha.daemons.cluster import read_cluster
 from kvorum.ha.daemons.leaving import detect_exit_reason
 from kvorum.ha.model import State
 from kvorum.interface import TaskLog
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.jobs import Job, jobs
-from kvorum.replication.runner import Runner
+from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.runner import Runner
 from kvorum.store import Delete, Store, Write
 from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner

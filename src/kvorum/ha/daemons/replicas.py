@@ -21,10 +21,12 @@ from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
-from kvorum.replication import carried, failover
-from kvorum.replication.failover import Copy, Failover, Needs
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.replica import same_guest
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer import announcement, carried, contents
+from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.replication.transfer.replica import same_guest
 from kvorum.store import File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"
@@ -50,7 +52,7 @@ class ReplicaFacts:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._freshness = FreshnessReader(store)
-        self._shared = Memo(failover.shared_storages)
+        self._shared = Memo(contents.shared_storages)
         self._needs: MemoEach[int, _NeedsInputs, Needs | None] = MemoEach(_needs)
         self._awaited: dict[int, Failover] = {}
         """The failovers whose outcome has not been reported yet."""
@@ -109,7 +111,7 @@ class ReplicaFacts:
         by_node = {}
         for node, copies in self._freshness.copies().get(vmid, {}).items():
             contents = (
-                {key: ReplicaDisk(volume) for key, volume in failover.held(needs, copy).items()}
+                {key: ReplicaDisk(volume) for key, volume in contents.held(needs, copy).items()}
                 for copy in copies
                 if same_guest(copy, needs)
             )
@@ -176,16 +178,16 @@ class ReplicaFacts:
             record = records.get(vmid)
             if record is not None and record.settled and record.source == begun.source:
                 events += [replica_used(record), *lost_snapshots(record)] if record.at >= begun.at else []
-            elif reason := failover.refusals(self._store, vmid).get((begun.target, begun.job)):
+            elif reason := announcement.refusals(self._store, vmid).get((begun.target, begun.job)):
                 is_over = record is None or record.settled or record.target != begun.target
                 facts = {"service": sid_of(vmid), "node": begun.source, "reason": reason}
                 events += [Event("failover_undone", facts)] if is_over else []
         self._awaited = {vmid: record for vmid, record in records.items() if not record.settled}
         return events
 
-    def _complete(self, vmid: int, needs: Needs) -> dict[str, Copy]:
+    def _complete(self, vmid: int, needs: Needs) -> dict[str, Announced]:
         newest = {
-            node: failover.newest(needs, vmid, copies)
+            node: contents.newest(needs, vmid, copies)
             for node, copies in self._freshness.copies().get(vmid, {}).items()
         }
         return {node: copy for node, copy in newest.items() if copy is not None}
@@ -196,11 +198,11 @@ def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
         config = GuestConfig.parse(vmid, inputs.config.text, inputs.config.path)
     except KvorumError:
         return None  # no node can start a guest with an invalid configuration
-    return failover.needs(config, inputs.shared, disk_ids.parse(inputs.ids))
+    return contents.needs(config, inputs.shared, disk_ids.parse(inputs.ids))
 
 
 def _from_replica(
-    file: File, decision: Takeover, needs: Needs, copy: Copy, loss: tuple[float, float], lock: str
+    file: File, decision: Takeover, needs: Needs, copy: Announced, loss: tuple[float, float], lock: str
 ) -> tuple[list[Operation], Failover]:
     """Returns the store operations that move a guest to a node with a replica, and a ``Failover``.
 

@@ -24,7 +24,7 @@ from kvorum.ha.preconditions import contradictions, obstacles, targets
 from kvorum.ha.reports import ENABLE, daemons_run, lrm_reports
 from kvorum.ha.rules import Constraints
 from kvorum.ha.timing import Timing
-from kvorum.replication.jobs import jobs
+from kvorum.replication.jobs.config import jobs
 from kvorum.store import File, Store
 from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
 

@@ -36,7 +36,7 @@ from kvorum.ha.orders import OffOrder
 from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
 from kvorum.interface.result_schema import Marked
-from kvorum.replication import off_nodes
+from kvorum.replication.copies import off_nodes
 from kvorum.store import (
     Edit,
     Store,

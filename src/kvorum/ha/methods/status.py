@@ -28,8 +28,8 @@ from kvorum.ha.prospects import Prospects
 from kvorum.ha.protection import Gaps, Kind
 from kvorum.ha.reports import crm_reports, lrm_reports
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
-from kvorum.replication import failover
-from kvorum.replication.freshness import NO_RUNS
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.freshness import NO_RUNS
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 from kvorum.store.options import cluster_option

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from kvorum.ha.crm import Owner, Transaction
 from kvorum.ha.model import Resource
 from kvorum.ha.round import Takeover
-from kvorum.replication import failover
-from kvorum.replication.failover import Copy, Needs
+from kvorum.replication.transfer import contents
+from kvorum.replication.transfer.contents import Announced, Needs
 
 if TYPE_CHECKING:
     from kvorum.ha.simulate.host import Host
@@ -43,7 +43,7 @@ class Disks:
 
         The key is the guest's resource id. The value is the lost node that holds the guest's original disks.
         """
-        self._copies: dict[tuple[str, str], Copy] = {}
+        self._copies: dict[tuple[str, str], Announced] = {}
         self._limited = min(self.volumes, default="")
         self._written_at = 0.0
         """When the guest with the limit last wrote to its disk. It writes just before each run."""
@@ -65,7 +65,7 @@ class Disks:
                     target = self._world.hosts[name]
                     works = host.power and target.power and not (host.frozen or target.frozen)
                     if works and self._world.reaches(host, target) and self._world.rng.random() < 0.9:
-                        self._copies[name, sid] = Copy(
+                        self._copies[name, sid] = Announced(
                             job=sid, vmid=0, guest=sid, at=self._world.now, disks={"scsi0": self.volumes[sid]}
                         )
 
@@ -78,7 +78,7 @@ class Disks:
         needs, times = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():
             copy = self._copies.get((name, sid))
-            if copy is not None and host.power and not host.frozen and failover.newest(needs, 0, [copy]):
+            if copy is not None and host.power and not host.frozen and contents.newest(needs, 0, [copy]):
                 times[name] = copy.at
         if sid in self.waiting:
             times[self.waiting[sid]] = math.inf

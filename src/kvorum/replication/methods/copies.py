@@ -28,11 +28,12 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication import carried, rights
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.inventory import Inventory
-from kvorum.replication.survey import KeptCopy
-from kvorum.replication.takeover import Takeovers
+from kvorum.replication.copies import rights
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.survey import KeptCopy
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer import carried
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 SourceIsOff = Annotated[

@@ -26,11 +26,11 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.result_schema import Marked
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.inventory import Inventory
-from kvorum.replication.jobs import FILE, GUARDS, changed, jobs, without
-from kvorum.replication.requirements import check_storage
-from kvorum.replication.source import replicated
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.jobs.config import FILE, GUARDS, changed, jobs, without
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.requirements import check_storage
+from kvorum.replication.transfer.source import replicated
 from kvorum.storage import Storages
 from kvorum.store import Store, edit_file, edit_files
 from kvorum.store.node_versions import need_feature

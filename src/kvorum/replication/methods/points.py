@@ -32,16 +32,16 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication import rights
-from kvorum.replication.clone import clone, clone_copy, cloned
-from kvorum.replication.jobs import Job, jobs
+from kvorum.replication.copies import rights
+from kvorum.replication.copies.clone import clone, clone_copy, cloned
+from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.methods.copies import COPY_ID
 from kvorum.replication.methods.jobs import JobId, ReplicationId, job_row
 from kvorum.replication.methods.receiving import PointRow
-from kvorum.replication.replicas import ReplicationError
-from kvorum.replication.rollback import Rollback
-from kvorum.replication.takeover import Takeovers
-from kvorum.replication.target import Receiver
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.rollback import Rollback
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 
 LIST_S = 30.0

@@ -9,9 +9,9 @@ from pydantic import Field
 
 from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
 from kvorum.replication.methods.jobs import JobId
-from kvorum.replication.replica import Replica, space
-from kvorum.replication.replicas import Change, ReplicationError
-from kvorum.replication.target import Receiver, Request
+from kvorum.replication.transfer.replica import Replica, space
+from kvorum.replication.transfer.replicas import Change, ReplicationError
+from kvorum.replication.transfer.target import Receiver, Request
 
 _PATH = "/kvorum/nodes/{node}/replica/{id}"
 

@@ -29,17 +29,17 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.result_schema import Marked
-from kvorum.replication import rights
-from kvorum.replication.boot_tests import BootTests, Result, read_results
-from kvorum.replication.freshness import NO_RUNS, Freshness
-from kvorum.replication.freshness_reader import FreshnessReader
-from kvorum.replication.jobless import JoblessReplicas
+from kvorum.replication.copies import rights
+from kvorum.replication.copies.jobless import JoblessReplicas
+from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.jobs.boot_tests import BootTests, Result, read_results
+from kvorum.replication.jobs.freshness import NO_RUNS, Freshness
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.methods.copies import SourceIsOff, copy_to_take_over
 from kvorum.replication.methods.jobs import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
-from kvorum.replication.replicas import ReplicationError
-from kvorum.replication.runner import Runner
-from kvorum.replication.takeover import Takeovers
-from kvorum.replication.target import Receiver
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.target import Receiver
 
 _PATH = "/nodes/{node}/replication"
 

@@ -30,8 +30,8 @@ from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.model import Disarm, ManagerStatus
 from kvorum.ha.status_file import FILE, render_status
 from kvorum.interface import Context, Peers
-from kvorum.replication import failover
-from kvorum.replication.failover import Failover
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover import Failover
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Expect, File, Member, Membership, Operation
 from kvorum.store.memory import MemoryStore

@@ -1,0 +1,1 @@
+"""Records which copy of a guest's disks is the primary, and promotes other copies."""

@@ -1,0 +1,160 @@
+"""Makes a new guest from a restore point or a last state on this node. Replication continues meanwhile.
+
+The new guest has no network. Its disks are independent copies, so it can be removed like any other guest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from kvorum.backup.restore_test.isolation import has_external_effects
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.clone import plan
+from kvorum.guests.clone.plan import CloneOptions
+from kvorum.guests.config.devices import boot_order
+from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.interface import TaskLog
+from kvorum.replication.transfer.replicas import Replicas
+from kvorum.storage import Storages, convert
+
+_OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
+
+
+class Original(NamedTuple):
+    """The copy that a new guest is made from."""
+
+    config: GuestConfig
+    volumes: Mapping[str, tuple[str, str]]
+    """Maps each disk's key to its volume, and to the snapshot that has the data, or "" for none."""
+    moment: str
+    """The copy's name in the log."""
+
+
+async def clone(
+    manager: GuestManager,
+    storages: Storages,
+    unfinished: Unfinished,
+    replicas: Replicas,
+    job: str,
+    id: str,
+    newid: int,
+    *,
+    origin: Origin = Origin.USER,
+    name: str = "",
+    who: str,
+    log: TaskLog,
+) -> None:
+    """Create the guest ``newid`` from the restore point ``id``. The guest is not started.
+
+    An empty ``id`` selects the newest restore point. A failed call undoes its work and raises
+    ``KvorumError``.
+    """
+    replica, point = await asyncio.to_thread(replicas.point, job, id)
+    original = Original(
+        GuestConfig.parse(replica.vmid, point.config),
+        {key: (volume, point.snapshot) for key, volume in point.disks.items()},
+        f"restore point {point.id}",
+    )
+    with replicas.holding(job, point.id):
+        await clone_copy(
+            manager, storages, unfinished, original, newid, origin=origin, name=name, who=who, log=log
+        )
+
+
+async def clone_copy(
+    manager: GuestManager,
+    storages: Storages,
+    unfinished: Unfinished,
+    original: Original,
+    newid: int,
+    *,
+    origin: Origin = Origin.USER,
+    name: str = "",
+    who: str,
+    log: TaskLog,
+) -> None:
+    """Like ``clone``, but takes any copy on this node."""
+    manager.gate.check_quorum()
+    manager.check_unused(newid)
+    config = original.config
+    # An older version may have replicated a disk of another guest.
+    own = {key for key, disk in config.disks.items() if not is_foreign(config.vmid, disk)}
+    volumes = {key: volume for key, volume in original.volumes.items() if key in own}
+    async with (
+        manager.gate.hold(Operation(Kind.CREATE, newid, origin, f"clone of a copy of {config.vmid}")),
+        unfinished.operation(newid, "clone", creates_guest=True, log=log) as operation,
+    ):
+        new, warnings = cloned(config, newid, volumes.keys(), manager.registry.path(newid), name)
+        for warning in warnings:
+            log.warn(warning)
+        await manager.registry.create(new, who)
+        new_disks = {}
+        for key, (source, snapshot) in volumes.items():
+            volume = await copy_volume(storages, key, VolumeId.parse(source), snapshot, newid, operation, log)
+            new_disks[key] = str(
+                config.disks[key].with_volume(volume, await storages.of(volume).size(volume))
+            )
+        await manager.registry.replace(new, new.edit(new_disks, frozenset({"lock"})), who=who)
+    log.line(
+        f"VM {newid} has the disks of VM {config.vmid} at {original.moment}, and no network card is connected"
+    )
+
+
+async def copy_volume(
+    storages: Storages,
+    key: str,
+    source: VolumeId,
+    snapshot: str,
+    vmid: int,
+    operation: VolumeOperation,
+    log: TaskLog,
+    name: str | None = None,
+) -> VolumeId:
+    """Copy a snapshot of the disk ``key`` to a new volume of the guest ``vmid``, and return that volume.
+
+    An empty ``snapshot`` copies the volume's present content. The new volume gets the ``name``, or else the
+    first free number.
+    """
+    kind = storages.of(source)
+    format = "raw" if key == "tpmstate0" else kind.format(source)
+    volume = await kind.allocate(vmid, await kind.size(source), format, name, operation.record_volume)
+    log.line(f"{key}: copying '{source}' to '{volume}'")
+    async with (
+        storages.volumes.reading(source, "a clone", snapshot or None) as reading,
+        storages.volumes.writing(volume, "a clone") as written,
+    ):
+        target = written.as_target(is_zero=True)
+        await convert(reading.path, reading.format, target, snapshot=reading.snapshot, progress=log.progress)
+    return volume
+
+
+def cloned(
+    config: GuestConfig, newid: int, disks: Collection[str], file: str, name: str = ""
+) -> tuple[GuestConfig, list[str]]:
+    """Returns the configuration for a guest cloned from a restore point, and a list of warnings. Does no I/O.
+
+    The new configuration has no disks yet. ``config`` is the original guest's configuration. ``disks`` names
+    the disks that the restore point contains, such as ``scsi0``. Each other disk of the original guest gets a
+    warning.
+    """
+    name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
+    new, warnings = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
+    omitted = {
+        key
+        for key, value in new.settings.items()
+        if _OMITTED_KEYS.fullmatch(key) or has_external_effects(key, value)
+    }
+    for key, disk in config.disks.items():
+        if key not in disks and not disk.is_cdrom:
+            warnings.append(f"{key}: '{disk.file}' is not in the restore point and is omitted")
+    boot = {}
+    if "boot" in new.settings:
+        order = [key for key in boot_order(new.settings["boot"]) if key in disks or len(key) == 1]
+        boot["boot"] = f"order={';'.join(order)}" if "order" in new.settings["boot"] else new.settings["boot"]
+    return new.edit(boot, frozenset(omitted | config.disks.keys()) & new.settings.keys()), warnings

@@ -1,0 +1,245 @@
+"""Defines the record of a failover.
+
+When a guest's node is lost, one transaction adds a ``Failover`` record and moves the guest to a node with a
+replica. That node switches the guest to the replica's disks (``failover_disks``), and then starts the guest.
+If it can't, it undoes the failover. ``failover_steps`` has the rules.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+from collections.abc import Collection, Mapping, Sequence
+
+import msgspec
+
+from kvorum.guests import disk_ids
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.document import Document
+from kvorum.guests.registry import config_path, lock_of
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer.contents import Needs, identity, uuid_of
+from kvorum.replication.transfer.replica import Labels, Replica, same_guest
+from kvorum.store import Delete, File, Operation, Rename, Store, Write
+
+FOLDER = "ha/failover"
+LOCK = "rollback"
+"""The lock that a failover sets. The guest stays locked until it uses the replica's disks.
+
+The API publishes the possible locks as a closed list, so a failover shares this one. Its record tells it from
+a rollback (see ``unfinished``).
+"""
+
+
+class Failover(msgspec.Struct, frozen=True, kw_only=True):
+    """The record of a guest's failover to a replica.
+
+    Other versions of Kvorum read it, so fields may only be added, and only at the end (``fingerprint``).
+    """
+
+    vmid: int
+    job: str
+    source: str
+    """The lost node."""
+    target: str
+    at: float
+    """The time of the restore point, in Unix seconds."""
+    lost_s: float
+    """The seconds of writes that the restore point may lack, up to the lost node's last heartbeat."""
+    settled: bool = False
+    """Whether the guest has been switched to the replica's disks."""
+    lock: str = ""
+    """The lock that the guest's configuration had when its node was lost, or an empty string."""
+    guest: str = ""
+    """A hash that distinguishes the guest from earlier guests with the same id (see ``identity``)."""
+    volumes: Mapping[str, str] = {}
+    """The guest's local disks on the lost node, as a mapping from disk key to volume id.
+
+    The switch adds the volumes that the guest leaves behind, under keys such as ``unused0``.
+    """
+    uuid: str = ""
+    """The guest's SMBIOS UUID."""
+    untidy: bool = False
+    """Whether the guest's new node still has to clean up after the switch."""
+    lost_at: float = 0.0
+    """The time of the lost node's last heartbeat in Unix seconds, or 0 if it is not known."""
+    stale_snapshots: tuple[str, ...] = ()
+    """The snapshots that the guest has lost. Its shared disks and its old disks may still contain them."""
+    earlier: tuple[Failover, ...] = ()
+    """The guest's earlier failovers whose lost nodes have not taken over their old disks yet."""
+    kept_snapshots: Mapping[str, Labels] = {}
+    """The snapshots that the guest has kept, by their volumes on the lost node."""
+
+    @property
+    def last_heartbeat(self) -> float:
+        """The time of the lost node's last heartbeat. A record of Kvorum 0.2 has no ``lost_at``."""
+        return self.lost_at or self.at + self.lost_s
+
+
+def path(vmid: int) -> str:
+    """Returns the path of a guest's failover record in the store."""
+    return f"{FOLDER}/{vmid}"
+
+
+def read(store: Store, vmid: int) -> Failover | None:
+    """Returns a guest's failover record, or ``None`` if there is none or it can't be read."""
+    file = store.read(path(vmid))
+    try:
+        return msgspec.json.decode(file.data, type=Failover) if file is not None else None
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        return None
+
+
+def read_all(store: Store) -> list[Failover]:
+    """Returns the failover records of all guests."""
+    records = (read(store, int(name)) for name in store.names(FOLDER) if name.isdigit())
+    return [record for record in records if record is not None]
+
+
+def chain(record: Failover | None) -> tuple[Failover, ...]:
+    """Returns a guest's latest failover and its earlier ones, as separate records."""
+    return () if record is None else (msgspec.structs.replace(record, earlier=()), *record.earlier)
+
+
+def read_chains(store: Store) -> list[Failover]:
+    """Returns the failovers of all guests, including each guest's earlier ones."""
+    return [record for latest in read_all(store) for record in chain(latest)]
+
+
+def home(store: Store, vmid: int, volumes: Collection[str]) -> str:
+    """Returns the node that has a guest's present ``volumes``, wherever its configuration is, or "".
+
+    A disk that was on a shared storage may name an earlier node. So ``left`` or a job must confirm it.
+    A guest without jobs has no known home: it may start from disks that were copied by hand, and no run
+    would correct its ids.
+    """
+    ids, sources = (
+        disk_ids.read(store, vmid),
+        {job.source for job in jobs(store).values() if job.vmid == vmid},
+    )
+    known = (disk_ids.of(ids, volume) for volume in volumes)
+    nodes = {id.node for id in known if id.left or id.node in sources} & {*store.membership.nodes}
+    return nodes.pop() if sources and len(nodes) == 1 else ""
+
+
+def left_disks(store: Store, replica: Replica) -> set[str]:
+    """Returns the volumes of a replica on this node that its guest was using as disks when this node failed.
+
+    That happens if a node fails right after a guest has migrated or failed over to its replica. A later
+    replica may have the same names for a moment, but its restore point is newer than the failure. If somebody
+    has only moved the configuration away, no failover names this node, but the disks' ids still do.
+    """
+    latest = read(store, replica.vmid)
+    return _arrived_volumes(store, replica) | {
+        volume
+        for record in (chain(latest) if latest is not None else ())
+        if record.source == store.node and 0 < replica.at <= max(record.at, record.last_heartbeat)
+        for volume in record.volumes.values()
+        if volume in replica.all_volumes
+    }
+
+
+def _arrived_volumes(store: Store, replica: Replica) -> set[str]:
+    """Returns the volumes that a guest has got from a replica, if its configuration has been moved away."""
+    nodes = disk_ids.last_nodes(store, replica.vmid)
+    if not any(nodes.get(volume) == store.node for volume in replica.all_volumes):
+        return set()
+    file = store.read(location) if (location := store.guests().get(str(replica.vmid))) else None
+    if file is None or file.path == config_path(store.node, replica.vmid):
+        return set()
+    return {volume for volume in replica.all_volumes if volume in file.text}  # saved memory has no id
+
+
+def stored(vmid: int, records: Sequence[Failover]) -> Write | Delete:
+    """Returns the store operation that replaces a guest's ``chain`` of failovers."""
+    if not records:
+        return Delete(path(vmid))
+    latest = msgspec.structs.replace(records[0], earlier=tuple(records[1:]))
+    return Write(path(vmid), msgspec.json.encode(latest))
+
+
+def added(store: Store, record: Failover) -> Write | Delete:
+    """Returns the store operation that makes ``record`` the latest failover. It replaces a pending one."""
+    completed = [each for each in chain(read(store, record.vmid)) if each.settled]
+    return stored(record.vmid, [msgspec.structs.replace(record, earlier=()), *completed])
+
+
+def without(store: Store, record: Failover) -> Write | Delete:
+    """Returns the store operation that removes one failover from the guest's ``chain``."""
+    return stored(record.vmid, [each for each in chain(read(store, record.vmid)) if each != chain(record)[0]])
+
+
+def is_replica_of(record: Failover, replica: Replica | None) -> bool:
+    """Returns whether a replica is the one that a failover has used, or its rest, and not a later one."""
+    return replica is not None and (replica.newest is None or replica.newest.at == record.at)
+
+
+def tidied(record: Failover) -> Failover:
+    """Returns the record as it is after the clean-up on the guest's new node."""
+    return msgspec.structs.replace(record, untidy=False)
+
+
+def fingerprint(record: Failover) -> str:
+    """Returns six hex digits that identify a failover in names. Kvorum 0.2 computes the same ones."""
+    text = repr(record).partition(", untidy=")[0] + ")"
+    return hashlib.sha256(text.encode()).hexdigest()[:6]
+
+
+def undone(store: Store, record: Failover, file: File, node: str) -> list[Operation]:
+    """Returns the store operations that end a pending failover, and put the guest on ``node``.
+
+    ``file`` is the guest's configuration. It gets back the lock that it had before the failover.
+    """
+    target, document = config_path(node, record.vmid), Document.parse(file.text)
+    if lock_of(file.text) == LOCK:
+        document = (
+            document.edit({"lock": record.lock}) if record.lock else document.edit({}, frozenset({"lock"}))
+        )
+    move = [Rename(file.path, target)] if target != file.path else []
+    return [*move, Write.of(target, document.render()), without(store, record)]
+
+
+def guest_of(store: Store, record: Failover) -> tuple[File, GuestConfig] | None:
+    """Returns the configuration of a record's guest. ``None`` if it is gone, or another guest has its id."""
+    location = store.read(config_path(record.target, record.vmid))
+    if location is None and (other := store.guests().get(str(record.vmid))) is not None:
+        location = store.read(other)
+    if location is None:
+        return None
+    config = _parsed(record.vmid, location.text)
+    is_same = not record.guest or same_guest(record, Needs(identity(config), {}, uuid_of(config)))
+    return (location, config) if is_same else None
+
+
+@functools.lru_cache(maxsize=256)
+def _parsed(vmid: int, text: str) -> GuestConfig:
+    return GuestConfig.parse(vmid, text)
+
+
+def is_untouched(record: Failover, config: GuestConfig) -> bool:
+    """Returns whether a guest still has the identity and the disks with which its failover began."""
+    files = {key: disk.file for key, disk in config.disks.items()}
+    same_state = config.lock == LOCK or record.guest in ("", identity(config))
+    return same_state and record.volumes.items() <= files.items()
+
+
+def unfinished(store: Store, vmid: int) -> Failover | None:
+    """Returns the record of a guest that waits on its new node for the switch to its replica's disks.
+
+    A record does not count if its guest was destroyed, moved or given other disks meanwhile.
+    """
+    record = read(store, vmid)
+    if record is None or record.settled or (found := guest_of(store, record)) is None:
+        return None
+    file, config = found
+    return record if file.path == config_path(record.target, vmid) and is_untouched(record, config) else None
+
+
+def pending(store: Store, vmid: int) -> bool:
+    """Returns whether a guest has failed over but has not been switched to its replica's disks yet."""
+    return unfinished(store, vmid) is not None
+
+
+def completed(store: Store) -> list[Failover]:
+    """Returns the latest failover of each existing guest that has really been switched to a copy."""
+    return [record for record in read_all(store) if record.settled and guest_of(store, record) is not None]

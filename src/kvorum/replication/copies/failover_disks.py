@@ -1,0 +1,319 @@
+"""Carries out the steps of failovers on this node: completes them, undoes them, and removes their records.
+
+``failover_steps`` decides the steps, and ``switch`` gives a guest its new disks. The module also tells the
+other nodes which replicas this node has, and which of them it has had to refuse.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from collections import defaultdict
+from collections.abc import Collection
+from dataclasses import replace
+
+import msgspec
+
+from kvorum.core.errors import Conflict, Failure, KvorumError, NoQuorum, OutcomeUnknown
+from kvorum.core.features import FAILOVER_HANDOVER
+from kvorum.core.memo import Memo, MemoEach
+from kvorum.core.recovery import DaemonLog, Finisher, Pending
+from kvorum.guests import GuestLocked, GuestManager, config_path
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.registry import missing_folders
+from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.interface import TaskLog
+from kvorum.replication.copies import failover, failover_steps
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.promotion import LocalCopy, Switch
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.announcement import Announcement
+from kvorum.replication.transfer.contents import Announced
+from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.storages import StorageVolumes
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import Storages
+from kvorum.store import Edit, Store, edit_files
+from kvorum.store.node_versions import node_versions
+
+ROOT = "root@pam"
+PUBLISH_INTERVAL_S = 10.0
+MIN_PUBLISH_INTERVAL_S = 1.0
+"""The minimum time between two broadcasts of the replica list. Each broadcast makes work for every node."""
+RETRY_S = 5.0
+PAUSE_S = 1.0
+"""The pause between two attempts to use a replica."""
+TIDY_AFTER_S = 10.0
+"""How long the clean-up waits for the start of a guest, which it would delay."""
+_PASSING = (NoQuorum, OutcomeUnknown, Conflict, GuestLocked)
+"""The errors that say nothing about the replica."""
+
+
+class Failovers:
+    """Takes this node's part in each failover, as the guest's new node or as its former one."""
+
+    def __init__(
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        unfinished: Unfinished,
+        receiver: Receiver,
+        last_states: LastStates,
+    ) -> None:
+        self._manager, self._receiver, self._last_states = manager, receiver, last_states
+        self._switch = Switch(manager, storages, unfinished, receiver)
+        self._store: Store = manager.store
+        self._volumes = StorageVolumes(storages, self._store)
+        self.announcement = Announcement()
+        self._last_published = dict.fromkeys(announcement.KEYS, (0.0, announcement.EMPTY))
+        self._copies: MemoEach[str, Replica, Announced | None] = MemoEach(
+            lambda job, replica: _copy(replica, contents.read_shared_storages(self._store))
+        )
+        self._announced = Memo(announcement.decode)
+        self._refusals: dict[str, Refusal] = {}
+        self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._switched_at: dict[int, float] = {}
+        self._publishing = asyncio.Lock()
+        self.finisher = Finisher(
+            "failovers", self._take_all_steps, self._pending, asyncio.Event(), retry_s=RETRY_S
+        )
+
+    async def run(self) -> None:
+        """Tell the other nodes which replicas this node has, and wake the finisher for each failover.
+
+        Runs until it is cancelled.
+        """
+        wake = self._receiver.replicas.changed
+        watcher = asyncio.create_task(self._watch(wake), name="failovers")
+        next_publish = 0.0
+        try:
+            while True:
+                wake.clear()
+                early_s = next_publish - time.monotonic()
+                if self._store.names(failover.FOLDER):
+                    self.finisher.needs_recovery.set()
+                if early_s <= 0:
+                    next_publish = time.monotonic() + MIN_PUBLISH_INTERVAL_S
+                    await self._check_refused()
+                    await self._publish()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(early_s if early_s > 0 else PUBLISH_INTERVAL_S):
+                        await wake.wait()
+        finally:
+            watcher.cancel()
+
+    async def _watch(self, wake: asyncio.Event) -> None:
+        async for _ in self._store.watch(failover.FOLDER):
+            wake.set()
+
+    async def _publish(self) -> None:
+        """Tell the other nodes which replicas this node has, and why it has refused others.
+
+        An unchanged list is repeated every ``PUBLISH_INTERVAL_S`` seconds. An empty list is not repeated.
+        """
+        async with self._publishing:
+            replicas = await asyncio.to_thread(self._receiver.replicas.existing)
+            self._copies.keep_only({replica.job for replica in replicas})
+            copies = [copy for replica in replicas if (copy := self._copies.of(replica.job, replica))]
+            newer = {c.job for c in copies if c.job in self._refusals and c.at != self._refusals[c.job].at}
+            had_refusals = bool(self._refusals)
+            self._refusals = {job: each for job, each in self._refusals.items() if job not in newer}
+            reasons = {job: each.reason for job, each in self._refusals.items() if each.check_at is not None}
+            values = self.announcement.values([copy for copy in copies if copy.job not in reasons])
+            with contextlib.suppress(KvorumError):
+                if had_refusals:
+                    value = announcement.encode_refusals(reasons)
+                    await self._store.publish(announcement.REFUSALS_KEY, value, announcement.TTL_S)
+                for key, data in values.items():
+                    await self._publish_value(key, data)
+
+    async def _publish_value(self, key: str, data: bytes) -> None:
+        (published_at, published), now = self._last_published[key], time.monotonic()
+        if data != published or (now - published_at >= PUBLISH_INTERVAL_S and data != announcement.EMPTY):
+            await self._store.publish(key, data, announcement.TTL_S)
+            self._last_published[key] = (now, data)
+        if data != published and self._store.names(failover.FOLDER):
+            self.finisher.needs_recovery.set()  # a new replica may end a failover from this node
+
+    async def _check_refused(self) -> None:
+        """End the refusal of each replica whose pause is over, if its restore point can be read again."""
+        for job, refusal in list(self._refusals.items()):
+            if refusal.check_at is None or time.monotonic() < refusal.check_at:
+                continue
+            is_whole = False
+            with contextlib.suppress(KvorumError, OSError, TimeoutError):
+                async with asyncio.timeout(RETRY_S):
+                    replica = await self._receiver.replicas.current(job)
+                    if replica is None or (point := replica.newest) is None:
+                        del self._refusals[job]
+                        continue
+                    snapshots = [await self._volumes.snapshots(volume) for volume in point.disks.values()]
+                    is_whole = all(point.snapshot in names for names in snapshots)
+            check_at = None if is_whole else time.monotonic() + failover_steps.FIRST_PAUSE_S
+            self._refusals[job] = replace(refusal, check_at=check_at)
+
+    # The steps
+
+    async def _step(self, record: Failover, failures: int = 0) -> Step:
+        """Returns this node's next step for a record."""
+        store, vmid, job = self._store, record.vmid, jobs(self._store).get(record.job)
+        if (found := failover.guest_of(store, record)) is None:
+            now = Situation(store.node, "")
+        else:
+            (file, config), guest = found, self._manager.running(vmid)
+            needs = contents.read_needs(store, config)
+            announced = self._announced.of(announcement.published(store))
+            is_target = record.target == store.node and not (job is not None and job.target == store.node)
+            now = Situation(
+                store.node,
+                file.path.split("/")[1],
+                untouched=failover.is_untouched(record, config) and (guest is None or guest.record.incoming),
+                failures=failures,
+                has_replica=is_target
+                and failover.is_replica_of(record, await self._receiver.replicas.current(record.job)),
+                source_hands_over=node_versions(store).has(record.source, FAILOVER_HANDOVER),
+                replicates_back=job is not None and job.target == record.source,
+                replicated_back=needs is None
+                or contents.newest(needs, vmid, announced.get(record.source, ())) is not None,
+            )
+        return next_step(record, replace(now, source_exists=record.source in store.membership.nodes))
+
+    async def _pending(self) -> list[Pending]:
+        return [
+            Pending(f"the failover of VM {record.vmid} to its replica was not completed", record.vmid)
+            for record in failover.read_chains(self._store)
+            if not record.settled
+            and not self._manager.gate.busy(record.vmid)
+            and await self._step(record) is not Step.NOTHING
+        ]
+
+    async def _take_all_steps(self, task_log: TaskLog | None) -> None:
+        """Take this node's next step in every failover. Guests that wait for their disks come first."""
+        log = task_log or DaemonLog()
+        for record in sorted(failover.read_chains(self._store), key=lambda record: record.settled):
+            try:
+                if not record.settled:
+                    await self.settle(record.vmid, log)
+                elif not await self._clean_up(record, log, may_wait=task_log is None):
+                    self.finisher.needs_recovery.set()
+            except KvorumError as error:
+                log.warn(f"the failover of VM {record.vmid}: {error}")
+                self.finisher.needs_recovery.set()
+
+    def is_settling(self, vmid: int) -> bool:
+        """Returns whether ``settle`` is working on a guest."""
+        return vmid in self._turns and self._turns[vmid].locked()
+
+    async def settle(self, vmid: int, log: TaskLog) -> None:
+        """Complete or undo a guest's pending failover, if it has one.
+
+        Raises ``KvorumError`` if the failover was undone, or if it must be tried again later.
+        """
+        async with self._turns[vmid]:
+            failures, reason = 0, ""
+            while (record := failover.read(self._store, vmid)) is not None and not record.settled:
+                step = await self._step(record, failures)
+                if step is Step.NOTHING:
+                    return
+                if step is not Step.SWITCH:
+                    await self._end(record, step, reason, log)
+                    return
+                await asyncio.sleep(PAUSE_S if failures else 0)
+                try:
+                    await self._use_replica(record, log)
+                except (KvorumError, OSError, TimeoutError) as error:
+                    if isinstance(error, _PASSING):
+                        raise
+                    failures, reason = failures + 1, str(error) or "its storage does not answer"
+                    log.warn(f"VM {vmid}: {reason}")
+
+    async def _use_replica(self, record: Failover, log: TaskLog) -> None:
+        vmid, store = record.vmid, self._store
+        operation = Operation(Kind.TAKE_OVER, vmid, Origin.RECOVERY, "start from replica")
+        async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job):
+            file = store.read(config_path(store.node, vmid))
+            if file is None or failover.unfinished(store, vmid) != record:
+                return
+            replica = await self._receiver.replicas.current(record.job)
+            point = replica.newest if replica is not None else None
+            if replica is None or point is None or not record.volumes.keys() <= point.disks.keys():
+                raise ReplicationError(f"the replica of job {record.job} is no longer complete")
+            record = await self._switch.run(file, LocalCopy.of_replica(replica), record, who=ROOT, log=log)
+            self._switched_at[vmid] = time.monotonic()
+            await self._switch.release_replica(record, log)
+
+    async def _end(self, record: Failover, step: Step, reason: str, log: TaskLog) -> None:
+        """End a pending failover without the replica. ``reason`` is the error of the last attempt, if any."""
+        store, vmid = self._store, record.vmid
+        if reason:
+            await self._refuse(record, reason)
+        if (found := failover.guest_of(store, record)) is None:
+            await self._forget(record)
+            return
+        file, node = found[0], record.source if step is Step.UNDO else store.node
+
+        def change(edit: Edit) -> None:
+            edit.check_unchanged(file)
+            edit.original(failover.path(vmid))
+            if failover.read(store, vmid) != record:
+                raise Conflict(f"the failover of VM {vmid} has changed in the meantime; try again")
+            edit.add(*missing_folders(store, node), *failover.undone(store, record, file, node))
+
+        await edit_files(store, change, who=ROOT)
+        if step is Step.UNDO:
+            raise ReplicationError(
+                f"VM {vmid} can't start from its replica on node '{store.node}' ({reason}), so it is handed "
+                f"back to node '{node}'; HA starts it from another replica, or when that node is back"
+            ).meaning(Failure.TRY_AGAIN)
+        log.warn(f"the failover of VM {vmid} from node '{record.source}' has ended without its replica")
+
+    async def _refuse(self, record: Failover, reason: str) -> None:
+        """Withdraw a replica's announcement, so that HA chooses another one."""
+        job, replicas = record.job, self._receiver.replicas
+        with contextlib.suppress(KvorumError):
+            async with self._receiver.exclusive(job):
+                if (replica := await replicas.current(job)) is not None and replica.newest is not None:
+                    record = msgspec.structs.replace(record, at=replica.newest.at)
+                await replicas.forget_sizes(job)  # the attempt may have rolled the volumes back
+        self._refusals[job] = refused(self._refusals.get(job), record, reason, time.monotonic())
+        await self._publish()
+
+    async def _clean_up(self, record: Failover, log: TaskLog, *, may_wait: bool) -> bool:
+        """Take the next step of a completed failover. Returns ``False`` if it must be tried again."""
+        vmid = record.vmid
+        match await self._step(record):
+            case Step.TIDY:
+                is_new = time.monotonic() < self._switched_at.get(vmid, -math.inf) + TIDY_AFTER_S
+                if may_wait and is_new and self._manager.running(vmid) is None:
+                    return False
+                operation = Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")
+                async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job):
+                    return await self._switch.tidy(record, log)
+            case Step.HAND_OVER:
+                await self._receiver.give_up_left_disks(vmid)
+                await self._last_states.secure(record)
+                await self._forget(record)
+            case Step.FORGET:
+                await self._forget(record)
+            case _:
+                pass
+        return True
+
+    async def _forget(self, record: Failover) -> None:
+        def change(edit: Edit) -> None:
+            if edit.exists(failover.path(record.vmid)):
+                edit.add(failover.without(self._store, record))
+
+        await edit_files(self._store, change, who=ROOT)
+
+
+def _copy(replica: Replica, shared: Collection[str]) -> Announced | None:
+    with contextlib.suppress(KvorumError):
+        return contents.copy_of(replica, shared)
+    return None

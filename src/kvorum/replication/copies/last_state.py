@@ -1,0 +1,537 @@
+"""Keeps a VM's old disks after the VM has failed over from this node, and reuses them as its replica.
+
+When a failed node comes back, it still has the VM's old disks. Their content is called the VM's "last state",
+and may include data that was never replicated.
+
+The node records the last state as soon as it is back. When the first replication run arrives, each old disk
+gets a snapshot and then becomes a volume of the new replica, so replication sends only the differences. The
+snapshot preserves the last state until an administrator removes it. If a disk's format does not support
+snapshots, the disk stays unchanged, and the replica gets a copy of it. The whole disk is then the last state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import calendar
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.ids import VolumeId
+from kvorum.core.intents import SUFFIX, Intent, read_all
+from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.claims import guests_naming
+from kvorum.guests.config.document import Document
+from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.leftovers import Keeper, Leftover
+from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import Disks
+from kvorum.interface import TaskLog
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.transfer import carried
+from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
+from kvorum.replication.transfer.replicas import KEPT, ReplicationError
+from kvorum.replication.transfer.storages import LAST_STATE, snapshot_format
+from kvorum.replication.transfer.target import Receiver, Request
+from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, names
+from kvorum.storage.claims import Claim, Claimant, RecordClaimant, VolumeNeeded
+from kvorum.storage.storages import CONTENT_DEADLINE_S
+from kvorum.store import Store
+
+CONVERT_WAIT_S = 60.0
+"""How long a replication run waits for this node to turn a failed-over VM's old disks into a replica.
+
+The run waits inside an API call, so this time must be shorter than the call's timeout.
+"""
+_TIME = "%Y%m%d-%H%M%S"
+
+
+class LastState(msgspec.Struct, frozen=True, kw_only=True):
+    """The record of a VM's last state: its disks as they were when this node failed.
+
+    It is stored on disk, so fields may only be added.
+    """
+
+    vmid: int
+    job: str
+    snapshot: str
+    volumes: Mapping[str, str] = {}
+    """Maps each disk's key to the id of the volume that holds the disk's snapshot."""
+    unchanged_volumes: Mapping[str, str] = {}
+    """The VM's old volumes that are kept unchanged, instead of being preserved in a snapshot.
+
+    Maps each disk's key, such as ``scsi0``, to its volume id.
+    """
+    uuid: str = ""
+    """The VM's SMBIOS UUID."""
+    config: str = ""
+    """The VM's configuration when the last state was recorded. It may name other volumes."""
+    lost_snapshots: tuple[str, ...] = ()
+    """The VM's snapshots from before the failover. The volumes keep them as long as the last state."""
+    identity: str = ""
+    """The VM's identity (``storage.identities``)."""
+
+    @property
+    def at(self) -> float:
+        """When this node failed, in Unix seconds; 0 if the snapshot's name has no time."""
+        try:
+            return calendar.timegm(time.strptime(self.snapshot, LAST_STATE + _TIME))
+        except ValueError:
+            return 0.0
+
+    @property
+    def id(self) -> str:
+        """The name of the record, which is also the holder of its claims."""
+        return f"{self.vmid}-{self.snapshot}"
+
+
+class LastStateClaims(RecordClaimant[LastState]):
+    """The claims of the last states on this node."""
+
+    label = "last-state"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, LastState)
+
+    def claims_of(self, record: LastState) -> Iterator[Claim]:
+        for key, name in (*record.volumes.items(), *record.unchanged_volumes.items()):
+            yield Claim(
+                name=name, type=self.label, holder=record.id,
+                reason=f"it has the last state of {key} of VM {record.vmid} before this node failed",
+                remedy=f"remove the last state instead (qm disk cleanup --last-state {record.vmid})",
+            )  # fmt: skip
+
+
+class FailoverClaims(Claimant):
+    """The claims on the disks that VMs have left on this node at a failover.
+
+    They last until this node has made a ``LastState`` with the same holder, and has removed the record.
+    """
+
+    label = "failover"
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
+        return [
+            Claim(
+                name=name, type=self.label, holder=_last_state(record, {}, {}).id,
+                reason=f"VM {record.vmid} had it as {key} when this node failed, so it may have data that "
+                "was not replicated",
+                remedy=f"see 'pvesr copies {record.vmid}'; once the VM is replicated here again, "
+                "'qm disk leftovers' says how to use the volume",
+            )
+            for record in failover.read_chains(self._store)
+            if record.source == self._store.node
+            for key, name in record.volumes.items()
+        ]  # fmt: skip
+
+
+class LastStates(Keeper):
+    """Manages the old disks of VMs that have failed over from this node to another node."""
+
+    def __init__(
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        receiver: Receiver,
+        folder: Path,
+        doubt: Callable[[int], Awaitable[str]],
+    ) -> None:
+        """``doubt`` returns why a VM's last state may be its last copy, or "" if the VM has its disks."""
+        self._doubt = doubt
+        self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
+        self._conversions: dict[str, asyncio.Task[None]] = {}
+        """The running ``_convert_to_replica`` tasks, by job id."""
+
+    async def of(self, vmid: int) -> list[LastState]:
+        """Returns a VM's last states on this node."""
+        return [state for state in await asyncio.to_thread(self._read) if state.vmid == vmid]
+
+    async def vanished(self, state: LastState) -> set[str]:
+        """Returns the deleted volumes of a last state. One on a storage that fails counts as present."""
+        gone = set()
+        for name in (*state.volumes.values(), *state.unchanged_volumes.values()):
+            with contextlib.suppress(StorageError, TimeoutError):
+                volume = VolumeId.parse(name)
+                async with asyncio.timeout(CONTENT_DEADLINE_S):
+                    if not await self._storages.of(volume).exists(volume):
+                        gone.add(name)
+        return gone
+
+    async def secure(self, record: Failover, *, has_left: bool = False) -> None:
+        """Make sure that a ``LastState`` keeps the disks that a VM has left here. Raises ``KvorumError``.
+
+        A volume that the VM names on this node is in use again, unless ``has_left`` says that only the VM's
+        configuration has come back.
+        """
+        intent = self._intent(_last_state(record, {}, {}))
+        if await asyncio.to_thread(intent.read) is not None:
+            return
+        async with self._receiver.exclusive(record.job, while_served=True):
+            if record.job in self._conversions or await asyncio.to_thread(intent.read) is not None:
+                return
+            left = {
+                key: name
+                for key, name in (await self._old_disks(record)).items()
+                if has_left or record.vmid not in await guests_naming(self._storages, VolumeId.parse(name))
+            }
+            if left:
+                await durable.in_thread(self._write_record, record, {}, left)
+
+    async def _old_disks(self, record: Failover) -> dict[str, str]:
+        """Returns the existing volumes of a failover's old disks, by key.
+
+        A disk that the VM has lost, such as an unused one, has no newer version. It is left out,
+        so that the removal of the last state can't delete it.
+        """
+        file = self._manager.registry.find_file(record.vmid)
+        keys = Document.parse(file.text).settings().keys() if file is not None else record.volumes.keys()
+        volumes = {key: name for key, name in record.volumes.items() if key in keys and is_disk_key(key)}
+        return {key: name for key, name in volumes.items() if await self._exists(VolumeId.parse(name))}
+
+    async def release_used(self, vmid: int, snapshot: str) -> None:
+        """Forget a last state's whole volumes, because the VM now writes to them."""
+        for state in await self.of(vmid):
+            if state.snapshot == snapshot and state.volumes:
+                rest = msgspec.structs.replace(state, unchanged_volumes={})
+                await durable.in_thread(self._intent(state).write, rest)
+            elif state.snapshot == snapshot:
+                await durable.in_thread(self._intent(state).remove)
+
+    async def begin(self, request: Request) -> None:
+        """Turn a VM's old disks into its new replica, if the VM has failed over from this node.
+
+        This is called before each replication run. It does nothing if the replica exists already. Raises
+        ``KvorumError``. After an error, it is safe to call this again.
+        """
+        job = request.job
+        if job not in self._conversions:
+            record = failover.read(self._manager.store, request.vmid)
+            if record is None or not record.settled or record.source != self._manager.store.node:
+                return
+            if record.job != job or not same_guest(record, request):
+                return
+            replica = await self._receiver.replicas.current(job)
+            if replica is not None and (replica.volumes or replica.points):
+                return
+            if self._manager.running(request.vmid) is not None:
+                raise ReplicationError(
+                    f"VM {request.vmid} still runs on node '{record.source}', from its old disks; stop it "
+                    f"there (qm stop {request.vmid})"
+                )
+            self._conversions[job] = asyncio.create_task(
+                self._convert_to_replica(record, request), name=f"last state {job}"
+            )
+        task = self._conversions[job]
+        await asyncio.wait({task}, timeout=CONVERT_WAIT_S)
+        if not task.done():
+            raise ReplicationError(
+                f"node '{self._manager.store.node}' is still saving the disks that VM {request.vmid} had "
+                "there; the job tries again later"
+            )
+        del self._conversions[job]
+        await task
+
+    async def close(self) -> None:
+        """Cancel the conversions of old disks. The next run of each job goes on with them."""
+        async with cancelled_on_exit(*self._conversions.values()):
+            pass
+
+    async def _convert_to_replica(self, record: Failover, request: Request) -> None:
+        """Create a replica from the disks that a VM left on this node at a failover, preserving their data.
+
+        A disk that supports snapshots gets a snapshot and becomes a volume of the replica. Any other disk is
+        copied. The replica can't reuse every disk: for example, the VM may have resized a disk since the
+        failover. Such a disk stays unchanged, and is only listed in the VM's ``LastState``.
+        """
+        replicas, job = self._receiver.replicas, request.job
+        await replicas.remove(job)  # an earlier attempt may have left an incomplete replica
+        replica = Replica(
+            job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
+        )
+        sizes = {disk.key: disk.size for disk in request.disks}
+        aside = await self._moved_aside(record)
+        reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
+        to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
+        unchanged = {
+            key: name for key, name in (await self._old_disks(record)).items() if key not in to_snapshot
+        } | aside
+        # An earlier attempt may have renamed some disks. Their snapshots must stay in the record.
+        snapshotted = {
+            key: str(new) for key, old, new in reusable if key in to_snapshot and not await self._exists(old)
+        }
+        if unchanged:
+            await durable.in_thread(self._write_record, record, snapshotted, unchanged)
+        volumes = dict[str, str]()
+        for key, old, new in reusable:
+            if key in to_snapshot:
+                snapshotted[key] = volumes[key] = str(new)
+                await durable.in_thread(self._write_record, record, snapshotted, unchanged)
+                await self._snapshot_and_rename(record.vmid, old, new, _snapshot(record))
+            else:
+                volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
+        if volumes:
+            sized_volumes = {key: (volume, sizes[key]) for key, volume in volumes.items()}
+            snapshots = await self._reuse_memory(record)
+            kept = tuple(snapshots)
+            for key, old, new in reusable:
+                if key in to_snapshot and (labels := record.kept_snapshots.get(str(old))):
+                    found = await self._storages.of(new).snapshots(new)
+                    snapshots[str(new)] = {name: label for name, label in labels.items() if name in found}
+            replica = msgspec.structs.replace(
+                replica, volumes=sized_volumes, all_volumes=(*volumes.values(), *kept), kept=kept,
+                snapshots=snapshots,
+            )  # fmt: skip
+            await asyncio.to_thread(replicas.register, replica)
+
+    async def _reuse_memory(self, record: Failover) -> dict[str, Labels]:
+        """Rename the saved memory of a VM's kept snapshots for the replica. Skips completed steps."""
+        reused, stem = {}, f"{PREFIX}{record.job.partition('-')[2]}-{KEPT}"
+        for number, (name, labels) in enumerate(sorted(record.kept_snapshots.items())):
+            old, rest = VolumeId.parse(name), f"{stem}{number}-{failover.fingerprint(record)}"
+            with contextlib.suppress(StorageError):  # the memory is then sent again
+                kind = self._storages.of(old)
+                if carried.is_memory(labels) and await kind.exists(old):
+                    await kind.hand_over(old, record.vmid, rest)
+                if await kind.exists(new := kind.reassigned_name(old, record.vmid, rest)):
+                    reused[str(new)] = labels
+        return reused
+
+    async def _moved_aside(self, record: Failover) -> dict[str, str]:
+        """Returns the new names of the old disks that have made room for a migration, by key."""
+        return {
+            key: name
+            for state in await self.of(record.vmid)
+            if state.snapshot == _snapshot(record)
+            for key, name in state.unchanged_volumes.items()
+            if name != record.volumes.get(key)
+        }
+
+    async def _reusable_disks(
+        self, record: Failover, sizes: Mapping[str, int]
+    ) -> list[tuple[str, VolumeId, VolumeId]]:
+        """Returns the disks that a VM left on this node at a failover, and that its new replica can reuse.
+
+        ``sizes`` maps each disk's key, such as ``scsi0``, to the size that the replica needs. A disk is
+        reusable only if it still exists, has that size and can be renamed. Each entry of the result has three
+        parts: the disk's key, its original volume id, and the volume id that it gets in the replica.
+        """
+        disks, number = [], record.job.partition("-")[2]
+        suffix = failover.fingerprint(record)
+        for key, name in record.volumes.items():
+            old = VolumeId.parse(name)
+            kind = self._storages.of(old)
+            try:
+                new = kind.reassigned_name(old, record.vmid, f"{PREFIX}{number}-{key}-{suffix}")
+            except StorageError:
+                continue  # a volume that can't be renamed is not reused
+            current = old if await self._exists(old) else new
+            if key in sizes and await self._exists(current) and await kind.size(current) == sizes[key]:
+                disks.append((key, old, new))
+        return disks
+
+    async def _snapshot_and_rename(self, vmid: int, old: VolumeId, new: VolumeId, snapshot: str) -> None:
+        """Take a snapshot of the volume ``old``, then rename the volume to ``new``. Skips completed steps."""
+        kind = self._storages.of(old)
+        if await self._exists(old):
+            if snapshot not in await kind.snapshots(old):
+                await kind.snapshot(old, snapshot)
+            await kind.hand_over(old, vmid, names.suffix(new, vmid))
+        # The volume may also have the last state of an earlier failure.
+        await durable.in_thread(self.record_rename, str(old), str(new))
+
+    async def _copy(
+        self, old: VolumeId, new: VolumeId, size: int, replica: Replica, volumes: Mapping[str, str]
+    ) -> str:
+        """Copy the disk ``old`` to a new volume that supports snapshots, and return that volume's id."""
+        kind, replicas = self._storages.of(old), self._receiver.replicas
+
+        def on_reserve(volume: VolumeId | None) -> None:
+            made = (*volumes.values(), *([str(volume)] if volume is not None else []))
+            replicas.register(msgspec.structs.replace(replica, all_volumes=made))
+
+        format, name = snapshot_format(kind), f"vm-{replica.vmid}-{names.suffix(new, replica.vmid)}"
+        made = await kind.allocate(replica.vmid, size, format, name, on_reserve)
+        async with (
+            self._storages.volumes.open(old, "a replication") as source,
+            self._storages.volumes.writing(made, "a replication") as target,
+        ):
+            await convert(source.path, source.format, target.as_target())
+        return str(made)
+
+    def _supports_snapshots(self, volume: VolumeId) -> bool:
+        kind = self._storages.of(volume)
+        return kind.format(volume) in kind.capabilities.snapshots
+
+    async def _exists(self, volume: VolumeId) -> bool:
+        try:
+            await self._storages.of(volume).size(volume)
+        except (NoVolume, NotADiskImage):
+            return False
+        return True
+
+    def record_rename(self, old: str, new: str) -> None:
+        """Update the ``LastState`` records after the volume ``old`` was renamed to ``new``.
+
+        This call blocks.
+        """
+        ids = VolumeId.parse(old), VolumeId.parse(new)
+        for state in self._read():
+            volumes, unchanged = (
+                {key: names.after_rename(name, *ids) for key, name in each.items()}
+                for each in (state.volumes, state.unchanged_volumes)
+            )
+            after = msgspec.structs.replace(state, volumes=volumes, unchanged_volumes=unchanged)
+            if after != state:
+                self._intent(state).write(after)
+
+    # For administrators
+
+    async def find(self) -> list[Leftover]:
+        """Returns the volumes that preserve a VM's disks as they were when this node failed.
+
+        ``qm disk leftovers`` lists these volumes.
+        """
+        leftovers = []
+        for state in await asyncio.to_thread(self._read):
+            remedy = (
+                f"'pvesr clone {state.job} NEWID --point {state.snapshot}' makes a VM from it; once you no "
+                f"longer need its data, run: qm disk cleanup --last-state {state.vmid}"
+            )
+            if doubt := await self._doubt(state.vmid):
+                remedy = (
+                    f"it may be the last copy, because {doubt}; unless 'pvesr copies {state.vmid}' lists a "
+                    f"newer one, start the VM from it: pvesr recover {state.vmid} {state.snapshot}"
+                )
+            gone = await self.vanished(state)
+            if gone >= {*state.volumes.values(), *state.unchanged_volumes.values()}:
+                remedy = f"to remove the record, run: qm disk cleanup --last-state {state.vmid}"
+            forms = (
+                (state.volumes, f"as snapshot '{state.snapshot}'"),
+                (state.unchanged_volumes, "including any data that was not replicated"),
+            )
+            leftovers += [
+                Leftover(
+                    kind="last-state", vmid=state.vmid, volume=volume,
+                    why=f"'{volume}' had the last state of {key} of VM {state.vmid}, but no longer exists; "
+                    f"{remedy}" if volume in gone else
+                    f"'{volume}' has the last state of {key} of VM {state.vmid} before this node failed, "
+                    f"{form}; {remedy}",
+                )
+                for volumes, form in forms
+                for key, volume in volumes.items()
+            ]  # fmt: skip
+        listed = {leftover.volume for leftover in leftovers}
+        for claim in await FailoverClaims(self._manager.store).claims(()):
+            with contextlib.suppress(StorageError, TimeoutError, ValueError):
+                volume = VolumeId.parse(claim.name)
+                async with asyncio.timeout(CONTENT_DEADLINE_S):
+                    if claim.name not in listed and await self._storages.of(volume).exists(volume):
+                        why = f"'{volume}' is kept, because {claim.reason}; {claim.remedy}"
+                        vmid = names.owner(volume) or 0
+                        leftovers.append(Leftover(kind="unnamed", vmid=vmid, volume=claim.name, why=why))
+        return leftovers
+
+    async def remove(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
+        """Remove the snapshots and volumes that preserve a VM's disks as they were when this node failed.
+
+        If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
+        ``KvorumError``. After an error, it is safe to call this again.
+        """
+        states = await self.of(vmid)
+        if states and not insist and (doubt := await self._doubt(vmid)):
+            raise ReplicationError(
+                f"{doubt}, so its last state may be its last copy; see 'pvesr copies {vmid}', or add "
+                "--force 1 to remove it anyway"
+            )
+        if not states:
+            log.warn(
+                f"node '{self._manager.store.node}' has no last state of VM {vmid}, so nothing was removed; "
+                "run this command on the node that failed"
+            )
+        for state in states:
+            operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
+            async with self._manager.gate.hold(operation), contextlib.AsyncExitStack() as locks:
+                # After migrations, the volumes may belong to the replica of another job than ``state.job``.
+                replicas = await asyncio.to_thread(self._receiver.replicas.all)
+                for job in sorted(
+                    {state.job, *(replica.job for replica in replicas if replica.vmid == vmid)}
+                ):
+                    await locks.enter_async_context(self._receiver.exclusive(job))
+                await self._remove(state, log)
+            await durable.in_thread(self._intent(state).remove)
+            log.line(f"removed the last state of VM {vmid} from before the failure of this node")
+
+    async def _remove(self, state: LastState, log: TaskLog) -> None:
+        store = self._manager.store
+        file = store.read(config_path(store.node, state.vmid))
+        config = GuestConfig.parse(state.vmid, file.text if file is not None else "")
+        # A restore point's snapshot belongs to the replica, which removes it.
+        lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
+        snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
+        replicas = await asyncio.to_thread(self._receiver.replicas.all)
+        for name in state.volumes.values():
+            volume = VolumeId.parse(name)
+            newer = {each for replica in replicas for each in replica.snapshots.get(name, {})}
+            if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
+                guest = self._manager.running(state.vmid)
+                for snapshot in snapshots:
+                    await Disks(self._storages, state.vmid, guest).delete(disks, snapshot, log)
+            elif await self._release(state, volume):
+                for snapshot in (each for each in snapshots if each not in newer):
+                    await self._storages.of(volume).delete_snapshot(volume, snapshot)
+        # An administrator may have attached an unchanged volume to any guest, to rescue its data.
+        for name in state.unchanged_volumes.values():
+            if reasons := await self._release(state, VolumeId.parse(name)):
+                log.line(f"keeping '{name}', because {reasons}")
+
+    async def _release(self, state: LastState, volume: VolumeId) -> str:
+        """Remove a volume of a last state. If something else keeps the volume, returns why it stays."""
+        try:
+            await self._storages.volumes.remove(volume, releasing=state.id)
+        except VolumeNeeded as error:
+            if not error.is_kept:
+                raise
+            return error.reasons
+        return ""
+
+    def _read(self) -> list[LastState]:
+        return [state for _, state in read_all(self._folder, LastState) if isinstance(state, LastState)]
+
+    def _write_record(
+        self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]
+    ) -> None:
+        file = self._manager.registry.find_file(record.vmid)
+        state = msgspec.structs.replace(
+            _last_state(record, volumes, unchanged), uuid=record.uuid, config=file.text if file else "",
+            identity=self._receiver.identity(record.vmid),
+        )  # fmt: skip
+        self._intent(state).write(state)
+
+    def _intent(self, state: LastState) -> Intent[LastState]:
+        return Intent(self._folder / f"{state.id}{SUFFIX}", LastState)
+
+
+def _last_state(record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]) -> LastState:
+    return LastState(
+        vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes,
+        unchanged_volumes=unchanged, lost_snapshots=record.stale_snapshots,
+    )  # fmt: skip
+
+
+def _snapshot(record: Failover) -> str:
+    """Returns the name of the snapshot that preserves a VM's old disks after a failover.
+
+    The name contains a time in UTC, as in ``last-state-20300131-235959``. It is the time at which the failed
+    node was last seen.
+    """
+    return LAST_STATE + time.strftime(_TIME, time.gmtime(record.last_heartbeat))

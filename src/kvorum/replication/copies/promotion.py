@@ -1,0 +1,344 @@
+"""Switches a guest from the disks of a lost node to a copy on this node.
+
+HA's failover and the administrator's take-over both use this routine::
+
+    async with gate.hold(Operation(Kind.TAKE_OVER, vmid, origin)), receiver.exclusive(job):
+        record = await switch.run(file, LocalCopy.of_replica(replica), record, who=who, log=log)
+        await switch.tidy(record, log)
+
+One store transaction is the commit point. It moves the guest's configuration to this node, points its disks
+at the copy's volumes, removes its lock, writes the ``Failover`` record and reverses the replication job.
+After an error or a crash before the commit, the configuration and the copy are still whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
+from kvorum.guests.config import Disk
+from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.references import renamed, replaced, volume_references
+from kvorum.guests.fit import ReplicaDisk, Verdict
+from kvorum.guests.fit.model import local_disks
+from kvorum.guests.migration import history
+from kvorum.guests.qemu.peripherals import TPM_BYTES
+from kvorum.guests.registry import missing_folders
+from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.interface import TaskLog
+from kvorum.replication.copies import failover
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.point_snapshots import (
+    CopyJudge,
+    delete_point_snapshots,
+    disks_of,
+    with_earlier_points,
+)
+from kvorum.replication.jobs.config import FILE, changed, jobs
+from kvorum.replication.transfer import carried, contents
+from kvorum.replication.transfer.carried import TPM
+from kvorum.replication.transfer.replica import Replica, with_labels
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.storages import StorageVolumes
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import StorageError, Storages, convert
+from kvorum.store import Edit, File, Rename, Store, Write, edit_files
+
+
+@dataclass(frozen=True, slots=True)
+class LocalCopy:
+    """A guest's local disks as they were at one moment, in volumes of this node."""
+
+    at: float
+    """The moment, in Unix seconds."""
+    disks: Mapping[str, ReplicaDisk]
+    """The volume for each disk, by the disk's key."""
+    replica: Replica | None = None
+    """The replica whose newest restore point is meant. Without one, the volumes are used as they are."""
+
+    @classmethod
+    def of_replica(cls, replica: Replica) -> LocalCopy:
+        """Returns the newest restore point of a replica, which must have one."""
+        assert replica.newest is not None
+        return cls(replica.newest.at, disks_of(replica, replica.newest), replica)
+
+
+class Switch:
+    """Switches guests to copies on this node."""
+
+    def __init__(
+        self, manager: GuestManager, storages: Storages, unfinished: Unfinished, receiver: Receiver
+    ) -> None:
+        self._manager, self._storages, self._unfinished = manager, storages, unfinished
+        self._replicas, self._names, self._store = receiver.replicas, receiver.names, manager.store
+        self._committing = asyncio.Lock()
+        """Every commit edits replication.cfg. Without turns, n guests would need n²/2 transactions."""
+
+    async def run(
+        self, file: File, copy: LocalCopy, record: Failover, *, who: str, log: TaskLog, offline: str = ""
+    ) -> Failover:
+        """Give a guest the disks of ``copy``, and return the record that was written with the commit.
+
+        ``file`` is the guest's configuration, on any node. ``record`` names the job, the lost node and the
+        guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
+        that the guest runs nowhere. ``offline`` is a node that could start the guest if it came back; the
+        commit then fails. Raises ``KvorumError``. After an error, it is safe to call this again.
+        """
+        vmid, store = record.vmid, self._store
+        if (begun := failover.unfinished(store, vmid)) is not None and begun.source != store.node:
+            record = msgspec.structs.replace(record, source=begun.source)  # the node that has the disks
+        if (waiting := self._manager.running(vmid)) is not None and waiting.record.incoming:
+            await self._manager.end(vmid, "its node was lost during the migration")
+        judge = CopyJudge(store, record.source)
+        before = GuestConfig.parse(vmid, file.text, file.path)
+        earlier = _earlier_disks(store, before, copy, log)
+        # A guest that has no other node still has its disks here, and they keep their names.
+        named = copy.disks.keys() - earlier if record.source != store.node else set()
+        shared = contents.read_shared_storages(store)
+        named &= local_disks(before, shared).keys()
+        copy = await self._prepare(copy, before, named, log)
+        replica = copy.replica
+        held = carried.Holding() if replica is None else await self._holding(before, shared, replica)
+        disks = {key: disk for key, disk in copy.disks.items() if key not in earlier}
+        verdict = judge.verdict(before, disks, held.names)
+        _warn(verdict, log)
+        after = verdict.config.edit(contents.new_vmgenid_setting(store, verdict.config))
+        after = tree.with_volumes_renamed(after, held.volumes)
+        for key in earlier:
+            after = after.with_unused(Disk(copy.disks[key].volume, {}))
+        # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
+        if replica is not None and TPM not in copy.disks and not after.template:
+            after = with_earlier_points(judge, after, replica)
+        record, saved_memory = _with_losses(record, before, after, shared)
+        async with self._unfinished.operation(
+            vmid, "start from replica", volumes=saved_memory, log=log
+        ) as operation:
+            if TPM in copy.disks and (state := after.disks.get(TPM)) is not None and state.volume is not None:
+                name = None
+                if TPM in named and replica is not None:
+                    name = await self._names.for_raw_copy(replica, before, TPM, log.warn)
+                snapshots = [each for each in history.states(after, state.file) if each != history.PRESENT]
+                raw = await raw_tpm_state(self._storages, vmid, state.volume, operation, name, snapshots)
+                after = replaced(after, state.volume, raw, state.size_bytes or 0)
+                after = tree.with_volumes_renamed(after, {state.file: str(raw)})
+            record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=contents.identity(after))
+            async with self._committing:
+                await commit(store, record, file, after, who, offline)
+        moment = time.strftime("%F %T", time.localtime(copy.at))
+        what = "the disks of its replica" if replica is not None else "the copy of its disks"
+        log.line(f"VM {vmid} uses {what} on node '{store.node}', as they were at {moment}")
+        return record
+
+    async def _prepare(
+        self, copy: LocalCopy, config: GuestConfig, named: set[str], log: TaskLog
+    ) -> LocalCopy:
+        """Return a replica's volumes to the restore point, and name those in ``named`` like their disks."""
+        if copy.replica is None:
+            return copy
+        replica = await self._names.settled(copy.replica.job)
+        assert replica.newest is not None
+        nodes = disk_ids.last_nodes(self._store, replica.vmid)
+        if any(nodes.get(volume) == self._store.node for volume in replica.newest.disks.values()):
+            raise ReplicationError(
+                f"this restore point is inside the present disks of VM {replica.vmid}, and would overwrite "
+                f"them; make a new VM from it instead: pvesr clone {replica.job} NEWID"
+            )
+        # The rollback comes first, so that no half-written volume has the name of a disk.
+        for volume in replica.newest.disks.values():
+            await self._replicas.roll_back_volume(replica, volume, replica.newest)
+        return LocalCopy.of_replica(await self._names.lend(replica.job, config, named, log.warn))
+
+    async def _holding(
+        self, config: GuestConfig, shared: Collection[str], replica: Replica
+    ) -> carried.Holding:
+        """Returns the snapshots that a replica has. The volumes have the last word, not the record."""
+        volumes = StorageVolumes(self._storages, self._store)
+        for volume, labels in replica.snapshots.items():
+            found: Collection[str] = ()
+            with contextlib.suppress(StorageError):  # the guest can start without a snapshot
+                if not carried.is_memory(labels):
+                    found = await volumes.snapshots(volume)
+                elif await volumes.exists(volume):
+                    found = labels
+            replica = with_labels(replica, volume, {name: labels[name] for name in labels if name in found})
+        return carried.holding(config, shared, replica)
+
+    async def tidy(self, record: Failover, log: TaskLog) -> bool:
+        """Clean up after the commit, so that the guest's configuration and its volumes agree.
+
+        The caller holds the guest's mutex and the job's replica. Returns ``False`` if a restore point is
+        being read, so that this must be repeated. Raises ``KvorumError``.
+        """
+        vmid, store = record.vmid, self._store
+        if record.target == store.node and not await self.release_replica(record, log):
+            return False
+        config = self._manager.registry.config(vmid)
+        local = local_disks(config, contents.read_shared_storages(store))
+        if stale := [name for name in record.stale_snapshots if name not in tree.snapshots(config)]:
+            await self._manager.stale_locks.pass_if_fenced(vmid, log.line)
+            own = {ref.key: ref.disk for ref in volume_references(config) if ref.is_owned and not ref.section}
+            shared = {
+                key: disk for key, disk in own.items() if key not in local and self._has_snapshots(disk)
+            }
+            for name in stale:
+                await Disks(self._storages, vmid, self._manager.running(vmid)).delete(shared, name, log)
+        if config.template:
+            await self._make_bases(config, local)
+
+        def mark_tidy(edit: Edit) -> None:
+            if edit.exists(failover.path(vmid)):
+                records = failover.chain(failover.read(store, vmid))
+                edit.add(failover.stored(vmid, [failover.tidied(each) for each in records]))
+
+        await edit_files(store, mark_tidy, who="root@pam")
+        return True
+
+    def _has_snapshots(self, disk: Disk) -> bool:
+        if disk.volume is None or not (kind := self._storages.of(disk.volume)).capabilities.shared:
+            return False
+        return kind.capabilities.snapshots_of(kind.format(disk.volume), small=True) is not None
+
+    async def _make_bases(self, config: GuestConfig, disks: Mapping[str, Disk]) -> None:
+        """Turn a template's new volumes into base images, which linked clones need."""
+        bases = {}
+        for disk in disks.values():
+            assert disk.volume is not None
+            kind = self._storages.of(disk.volume)
+            if kind.format(disk.volume) in kind.capabilities.clones:
+                bases[disk.file] = str(await kind.make_base(disk.volume))
+        await self._manager.registry.replace(config, renamed(config, bases), who="root@pam", moved=bases)
+
+    async def release_replica(self, record: Failover, log: TaskLog) -> bool:
+        """Remove the replica after the commit, except for the volumes and snapshots that the guest has got.
+
+        Returns ``False`` and removes nothing while one of the replica's restore points is being read.
+        """
+        replicas = self._replicas
+        replica = await replicas.current(record.job)
+        if replica is None or not failover.is_replica_of(record, replica):
+            return True
+        if replicas.is_held(record.job):
+            return False
+        await delete_point_snapshots(self._manager, self._storages, replica, log)
+        await replicas.remove(record.job)
+        return True
+
+
+async def commit(
+    store: Store, record: Failover, file: File, after: GuestConfig, who: str, offline: str = ""
+) -> None:
+    """Write the transaction that completes a switch. For ``file`` and ``offline``, see ``Switch.run``."""
+    path, text = config_path(store.node, record.vmid), after.document.render()
+    here = [disk.file for disk in local_disks(after, contents.read_shared_storages(store)).values()]
+
+    def change(edit: Edit) -> None:
+        edit.check_unchanged(file)
+        if offline and store.membership.is_online(offline):
+            raise ReplicationError(
+                f"node '{offline}' has come back and may have started VM {record.vmid}, so the VM stays there"
+            )
+        if file.path != path:
+            edit.add(*missing_folders(store, store.node), Rename(file.path, path))
+        edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid, here, record.source))
+        edit.original(failover.path(record.vmid))
+        edit.add(failover.added(store, record))
+        if (job := jobs(store).get(record.job)) is not None and job.target == store.node:
+            direction = {"source": store.node, "target": record.source}
+            edit.write(FILE, changed(edit.text(FILE), record.job, direction))
+            # The lost node may not have reversed the job with which the guest had migrated to it.
+            for other in jobs(store).values():
+                is_twin = (other.vmid, other.target) == (record.vmid, record.source)
+                if is_twin and other.source not in ("", store.node, record.source):
+                    direction = {"source": store.node, "target": other.source}
+                    edit.write(FILE, changed(edit.text(FILE), other.id, direction))
+
+    await edit_files(store, change, who=who)
+
+
+def _earlier_disks(store: Store, config: GuestConfig, copy: LocalCopy, log: TaskLog) -> list[str]:
+    """Returns the keys under which a replica has another disk than the guest, and warns about them.
+
+    If the replica has none of the present disks, it is a whole earlier state of the guest. Only an
+    administrator chooses such a replica, so its disks are used.
+    """
+    needs = contents.read_needs(store, config)
+    if needs is None or copy.replica is None or (point := contents.copy_of(copy.replica)) is None:
+        return []
+    if not (held := contents.held(needs, point)):
+        log.warn(f"the replica is from before the last restore, rollback or failover of VM {config.vmid}")
+        return []
+    keys = sorted(needs.disks.keys() & copy.disks.keys() - held.keys())
+    for key in keys:
+        log.warn(f"{key}: the replica has an earlier disk, which the VM keeps as an unused disk")
+    return keys
+
+
+def _with_losses(
+    record: Failover, before: GuestConfig, after: GuestConfig, shared: Collection[str]
+) -> tuple[Failover, list[VolumeId]]:
+    """Returns the record with all that the guest leaves behind, and its useless saved memory.
+
+    The record lists the volumes on the lost node, so that they stay protected and can be found. Saved memory
+    on a shared storage belongs to disks that the guest no longer has.
+    """
+    volumes, memory, kept = dict(record.volumes), [], tree.snapshots(after).keys()
+    for ref in volume_references(before):
+        if not ref.is_owned or is_cloudinit(ref.disk):
+            continue
+        if ref.volume.storage in shared:
+            memory += [ref.volume] if ref.key == "vmstate" and ref.snapshot not in kept else []
+        elif ref.disk.file not in volumes.values():
+            volumes[f"{ref.section.lower()}-{ref.key}".lstrip("-")] = ref.disk.file
+    stale = tuple(name for name in tree.snapshots(before) if name not in kept)
+    labels = {
+        volume: {name: label for name, label in each.items() if name in kept}
+        for volume, each in carried.labels_of(before, shared).items()
+        if each.keys() & kept
+    }
+    changes = {"volumes": volumes, "stale_snapshots": stale, "kept_snapshots": labels, "untidy": True}
+    return msgspec.structs.replace(record, **changes), memory
+
+
+def _warn(verdict: Verdict, log: TaskLog) -> None:
+    """Log what the guest loses, and what the administrator must repair before it can start."""
+    left_out = {finding.key for finding in verdict.lost}
+    for finding in (*verdict.lost, *(f for f in verdict.obstacles if not f.key or f.key not in left_out)):
+        log.warn(str(finding))
+
+
+async def raw_tpm_state(
+    storages: Storages,
+    vmid: int,
+    volume: VolumeId,
+    operation: VolumeOperation,
+    name: str | None,
+    snapshots: Sequence[str],
+) -> VolumeId:
+    """Returns the volume with the guest's TPM state in raw format, the only format that swtpm supports.
+
+    If ``volume`` is already raw, it is returned. Otherwise, it is copied to a new raw volume, which gets
+    the ``name`` or else the first free number, and copies of the ``snapshots``.
+    """
+    kind = storages.of(volume)
+    if kind.format(volume) == "raw":
+        return volume
+    size = max(await kind.size(volume), TPM_BYTES if snapshots else 0)  # swtpm truncates its file
+    new = await kind.allocate(vmid, size, "raw", name, operation.record_volume)
+    for snapshot in (*snapshots, None):
+        async with (
+            storages.volumes.reading(volume, "a failover", snapshot) as source,
+            storages.volumes.writing(new, "a failover") as target,
+        ):
+            await convert(source.path, source.format, target.as_target(), snapshot=source.snapshot)
+        if snapshot is not None:
+            await kind.snapshot(new, snapshot)
+    return new

@@ -1,0 +1,343 @@
+"""Starts a guest from a copy of its disks on this node, at an administrator's command or at ``qm start``.
+
+``Survey`` decides whether a copy may be used, and ``switch`` does the work. No other copy is lost:
+
+- A replica's newest restore point and whole volumes are used in place. Any other copy is a snapshot under
+  newer data, and is copied to new volumes.
+- Another replica on this node is set aside, so that no job removes it.
+- A job that would overwrite a newer or different replica on another node is disabled.
+- The disks on the guest's old node become its last state there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+import msgspec
+
+from kvorum.core import durable, sections
+from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
+from kvorum.guests.config import Disk
+from kvorum.guests.fit import ReplicaDisk
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.registry import missing_folders
+from kvorum.guests.snapshots import tree
+from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.interface import TaskLog
+from kvorum.replication.copies import failover, off_nodes
+from kvorum.replication.copies.clone import Original, copy_volume
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.promotion import LocalCopy, Switch
+from kvorum.replication.copies.survey import KeptCopy, Survey
+from kvorum.replication.jobs.age_limit import is_too_old
+from kvorum.replication.jobs.config import FILE, changed, jobs
+from kvorum.replication.jobs.freshness import span
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer import contents
+from kvorum.replication.transfer.replicas import DisksElsewhere, ReplicationError, name_suffix
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import StorageError, Storages, names
+from kvorum.store import Edit, Expect, File, Rename, edit_files
+
+_NEED_PRESENT_DISKS = frozenset(
+    {
+        Kind.MIGRATE, Kind.CLONE, Kind.BACKUP, Kind.TEMPLATE, Kind.RESIZE, Kind.MOVE_DISK, Kind.REASSIGN_DISK,
+        Kind.SNAPSHOT, Kind.ROLLBACK, Kind.ROLLBACK_TO_POINT,
+    }
+)  # fmt: skip
+
+
+class Takeovers(Participant):
+    """Gives guests the copies on this node. In the gate, it handles the start of a guest without disks."""
+
+    def __init__(
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        unfinished: Unfinished,
+        receiver: Receiver,
+        inventory: Inventory,
+        last_states: LastStates,
+        max_age_s: Callable[[int], int | None],
+        on_switched: Callable[[str], None],
+    ) -> None:
+        """``max_age_s`` returns a guest's limit for the loss that a start may accept without asking.
+
+        ``on_switched`` gets a sentence for the history of failovers, whenever a guest has switched to a copy.
+        """
+        self._max_age_s, self._on_switched = max_age_s, on_switched
+        self._manager, self._store, self._storages = manager, manager.store, storages
+        self._unfinished, self._receiver = unfinished, receiver
+        self._inventory, self._last_states = inventory, last_states
+        self._switch = Switch(manager, storages, unfinished, receiver)
+        self._freshness = FreshnessReader(manager.store)
+
+    async def find(self, vmid: int, id: str = "", job: str = "") -> KeptCopy:
+        """Returns this node's copy ``id``, or the newest restore point of ``job``. Raises ``KvorumError``."""
+        for copy in (await self._inventory.holding(vmid)).copies:
+            if copy.id == id or (not id and (copy.kind, copy.job) == ("replica", job)):
+                return copy
+        wanted = f"copy '{id}' of VM {vmid}" if id else f"restore point of replication job {job}"
+        raise ReplicationError(
+            f"node '{self._store.node}' has no {wanted}; 'pvesr copies {vmid}' lists the copies and "
+            "their nodes"
+        )
+
+    async def original(self, vmid: int, id: str) -> Original:
+        """Returns a last state or a set of disks on this node, for a clone. Raises ``KvorumError``."""
+        copy, config = await self.find(vmid, id), self._inventory.config(vmid)
+        if copy.kind == "disks" and self._manager.registry.exists(vmid):
+            raise ReplicationError(f"VM {vmid} uses these disks; clone the VM instead: qm clone {vmid} NEWID")
+        saved = [state.config for state in await self._last_states.of(vmid) if state.snapshot == id]
+        if any(saved):
+            config = GuestConfig.parse(vmid, saved[0])
+        if config is None:  # Kvorum 0.2 saved no configuration
+            disks = "".join(f"{key}: {volume}\n" for key, (volume, _) in copy.volumes.items())
+            config = GuestConfig.parse(vmid, disks)
+        return Original(config, copy.volumes, f"'{id}'")
+
+    async def permit(self, vmid: int, copy: KeptCopy, *, confirmed: bool) -> Survey:
+        """Raise ``KvorumError`` unless the guest may switch to a copy now. Changes nothing.
+
+        ``confirmed`` means that the administrator says that the lost nodes are off.
+        """
+        survey = await self._inventory.survey(vmid)
+        if refusal := survey.refusal(copy, confirmed=confirmed):
+            raise ReplicationError(refusal)
+        if survey.owner_has_disks:
+            _check_replaceable(self._manager.registry.config(vmid), copy)
+        return survey
+
+    async def use(self, vmid: int, copy: KeptCopy, *, confirmed: bool, who: str, log: TaskLog) -> None:
+        """Move a guest to this node, and give it the disks of a copy. The guest is not started.
+
+        Raises ``KvorumError``. After an error, it is safe to call this again.
+        """
+        await self._receiver.give_up_left_disks(vmid)  # or their restore point would replace newer data
+        async with (
+            self._manager.gate.hold(Operation(Kind.TAKE_OVER, vmid, Origin.USER)),
+            self._receiver.exclusive(copy.job),
+        ):
+            file = self._manager.registry.find_file(vmid)
+            copy = await self.find(vmid, copy.id)
+            survey = await self.permit(vmid, copy, confirmed=confirmed)
+            if file is None:
+                raise ReplicationError(f"VM {vmid} no longer exists")
+            await self._manager.check_not_elsewhere(vmid)
+            if survey.is_original(copy):
+                await self._move_here(file, vmid, who)
+                log.line(f"VM {vmid} is on node '{copy.node}' again, which has its disks")
+                return
+            async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
+                local = await self._volumes_of(vmid, copy, operation, log)
+                if local.replica is None:  # the old node may have come back while the disks were copied
+                    survey = await self.permit(vmid, copy, confirmed=confirmed)
+                await self._switch_to(file, survey, copy, local, operation, who, log)
+
+    async def _move_here(self, file: File, vmid: int, who: str) -> None:
+        store = self._store
+        move = Rename(file.path, config_path(store.node, vmid))
+        await store.transact([*missing_folders(store, store.node), move], [Expect.of(file)], who=who)
+
+    async def _volumes_of(
+        self, vmid: int, copy: KeptCopy, operation: VolumeOperation, log: TaskLog
+    ) -> LocalCopy:
+        """Returns volumes with a copy's data. New ones are removed afterwards, unless the guest has them."""
+        if copy.kind == "replica":
+            replica, _ = await asyncio.to_thread(self._receiver.replicas.point, copy.job, copy.id)
+            return LocalCopy.of_replica(replica)
+        disks = {}
+        for key, (name, snapshot) in copy.volumes.items():
+            volume = VolumeId.parse(name)
+            if snapshot:
+                # With a name that the configuration has, a half-written volume would pass for the disk.
+                stem = f"vm-{vmid}-{name_suffix(copy.job or f'{vmid}-0', key)}"
+                volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log, stem)
+            disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
+        return LocalCopy(copy.at or time.time(), disks)
+
+    async def _named(self, local: LocalCopy, config: GuestConfig, operation: VolumeOperation) -> LocalCopy:
+        """Give each new volume the name of its disk, if that name is free."""
+        disks, made = dict(local.disks), operation.note.volumes
+        for key in disks.keys() & config.disks.keys() if disk_ids.are_used(self._store) else ():
+            volume, disk = VolumeId.parse(disks[key].volume), config.disks[key].volume
+            if disk is None or str(volume) not in made:
+                continue
+            kind = self._storages.of(volume)
+            name = kind.reassigned_name(volume, config.vmid, names.rest(disk))
+            if not await kind.exists(name):
+                await durable.in_thread(operation.record_volume, name)
+                await kind.hand_over(volume, config.vmid, names.rest(disk))
+                disks[key] = ReplicaDisk(str(name), await kind.size(name))
+        return replace(local, disks=disks)
+
+    async def _switch_to(
+        self,
+        file: File,
+        survey: Survey,
+        copy: KeptCopy,
+        local: LocalCopy,
+        operation: VolumeOperation,
+        who: str,
+        log: TaskLog,
+    ) -> None:
+        vmid, node = survey.vmid, self._store.node
+        before = GuestConfig.parse(vmid, file.text, file.path)
+        source = "" if survey.owner_has_disks else survey.old_node(copy)
+        incoming = [job.id for job in survey.jobs if job.target == node]
+        job = copy.job if local.replica is not None else next(iter(incoming), copy.job)
+        volumes = {key: before.disks[key].file for key in survey.disks if key in copy.volumes}
+        record = Failover(
+            vmid=vmid, job=job if source else "", source=source or node, target=node, at=local.at,
+            lost_s=self._lag_s(copy, source) or 0.0, volumes=volumes if source else {},
+            uuid=contents.uuid_of(before), lost_at=self._inventory.last_seen(source),
+        )  # fmt: skip
+        for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
+            await self._set_aside(id, locked=id == copy.job, log=log)
+        await self._disable(survey.endangered_jobs(copy), who, log)
+        local = await self._named(local, before, operation)  # only now are the other copies safe
+        offline = survey.owner if survey.owner in survey.offline else ""
+        record = await self._switch.run(file, local, record, who=who, log=log, offline=offline)
+        self._on_switched(_history_sentence(copy, record, source))
+        if copy.kind == "last-state":
+            await self._last_states.release_used(vmid, copy.id)
+        if survey.owner == node:
+            await self._keep_as_unused(before, survey, who, log)
+        await self._switch.tidy(msgspec.structs.replace(record, job=job), log)
+        if source and copy.at:
+            log.line(f"the VM lacks up to {span(record.lost_s)} of its writes on node '{source}'")
+        for newer in survey.copies[: survey.copies.index(copy)]:
+            log.warn(f"{newer.describe(survey.now)} has newer data, and stays; see 'pvesr copies {vmid}'")
+
+    def _lag_s(self, copy: KeptCopy, source: str) -> float | None:
+        """Returns the seconds from a copy until its guest's node was lost, or until now if that's unknown.
+
+        Returns ``None`` for a copy that has everything, or that has no time.
+        """
+        state = self._freshness.on_node(copy.job, copy.node) if copy.kind == "replica" else None
+        if not copy.at or (state is not None and state.has_everything and state.at == copy.at):
+            return None
+        return max(0.0, round(self._inventory.last_seen(source) - copy.at, 1))
+
+    async def _set_aside(self, job: str, *, locked: bool, log: TaskLog) -> None:
+        async with contextlib.nullcontext() if locked else self._receiver.exclusive(job):
+            if id := await self._receiver.replicas.set_aside(job):
+                log.line(f"the replica of job {job} stays on this node as '{id}'; no job updates it")
+
+    async def _disable(self, reasons: Mapping[str, str], who: str, log: TaskLog) -> None:
+        def change(edit: Edit) -> None:
+            for id in reasons.keys() & jobs(self._store).keys():
+                edit.write(FILE, changed(edit.text(FILE), id, {"disable": "1"}))
+
+        if reasons:
+            await edit_files(self._store, change, who=who)
+        for id, reason in reasons.items():
+            log.warn(f"job {id} is disabled, because {reason}; to overwrite it, run: pvesr enable {id}")
+
+    async def _keep_as_unused(self, before: GuestConfig, survey: Survey, who: str, log: TaskLog) -> None:
+        """List the disks that the guest had on this node as unused disks."""
+        registry, missing = self._manager.registry, survey.holdings[survey.owner].missing
+        after = config = registry.config(before.vmid)
+        for key in sorted(set(survey.disks) - set(missing)):
+            name = before.disks[key].file
+            if all(disk.file != name for disk in (*after.disks.values(), *after.unused.values())):
+                after = after.with_unused(Disk(name, {}))
+                log.line(f"{key}: the former disk '{name}' stays as an unused disk")
+        if after is not config:
+            await registry.replace(config, after, who=who)
+
+    # The gate
+
+    async def before_start(self, operation: Operation, log: TaskLog) -> None:
+        """If the guest is here without its disks, switch it to its replica, or say how it can start."""
+        vmid, inventory = operation.vmid, self._inventory
+        homes = inventory.homes(vmid)
+        has_copies = self._freshness.of(vmid) or failover.read(self._store, vmid)
+        is_home = homes == {self._store.node} and not disk_ids.were_elsewhere(self._store, vmid)
+        if is_home or not (homes or has_copies) or failover.pending(self._store, vmid):
+            return
+        try:
+            await inventory.check_disks_are_here(vmid)
+        except StorageError:
+            return  # the start reports it
+        except DisksElsewhere as error:
+            survey = await inventory.survey(vmid)
+            copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
+            limit = self._max_age_s(vmid)
+            if copy is None or is_too_old(self._lag_s(copy, survey.old_node(copy)), limit):
+                advice = survey.advice() or "No node that answers has a copy."
+                if (strays := await inventory.strays(vmid)) and survey.jobs:
+                    advice += (
+                        f"\nThis node has '{strays[0]}', but no migration has brought it. If you know that "
+                        f"it is the VM's present disk, run: pvesr update {survey.jobs[0].id} --source "
+                        f"{self._store.node}"
+                    )
+                raise KvorumError(f"{error}.\n{advice}").meaning(Failure.NEVER) from None
+            log.warn(f"{error}, and its old node is off, so it uses {copy.describe(survey.now)}")
+            await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
+
+    async def prepare(self, operation: Operation) -> None:
+        """Before a start, end the record that this node is off. Before a new guest, protect old replicas.
+
+        Refuses an operation that would take an old volume on this node for one of the guest's disks.
+        """
+        if operation.kind is Kind.START:
+            await off_nodes.forget(self._store, [self._store.node])
+        elif operation.kind in (Kind.CREATE, Kind.RESTORE):
+            await self._disable_inherited_jobs(operation.vmid, operation.who)
+        elif (
+            operation.kind in _NEED_PRESENT_DISKS
+            and self._manager.running(operation.vmid) is None
+            and disk_ids.were_elsewhere(self._store, operation.vmid)
+        ):
+            with contextlib.suppress(StorageError):  # the operation reports it, if it needs that storage
+                await self._inventory.check_disks_are_here(operation.vmid)
+
+    async def _disable_inherited_jobs(self, vmid: int, who: str) -> None:
+        """Disable the jobs of a guest whose configuration was removed by hand, before its id is reused."""
+        store = self._store
+        inherited = {job.id for job in jobs(store).values() if job.vmid == vmid and not job.removing}
+
+        def change(edit: Edit) -> None:
+            for row in sections.parse(edit.text(FILE)):
+                if row.id in inherited:
+                    why = f"keeps the replica of a removed VM {vmid}; 'pvesr enable {row.id}' sets it aside"
+                    settings = {"disable": "1", "comment": row.options.get("comment") or why}
+                    edit.write(FILE, changed(edit.text(FILE), row.id, settings))
+
+        if inherited and self._manager.registry.owner(vmid) is None:
+            await edit_files(store, change, who=who)
+
+
+def _history_sentence(copy: KeptCopy, record: Failover, source: str) -> str:
+    """Returns the entry for the history of failovers. The web page translates it by its wording."""
+    what = "its replica" if copy.kind == "replica" else "a copy of its disks"
+    sentence = f"vm:{record.vmid} was switched by hand to {what} on {copy.node}"
+    if lost_s := round(record.lost_s) if source else 0:
+        return f"{sentence}: it lacks up to {lost_s} s of its writes on node {source}"
+    return sentence
+
+
+def _check_replaceable(config: GuestConfig, copy: KeptCopy) -> None:
+    """Raise ``ReplicationError`` unless a guest that has its disks may exchange them for a copy."""
+    vmid = config.vmid
+    if copy.kind == "disks":
+        raise ReplicationError(f"VM {vmid} is already on node '{copy.node}', and has these disks")
+    reasons = (
+        ("is locked", config.lock),
+        ("is protected", config.flag("protection")),
+        ("has snapshots", tree.snapshots(config)),
+    )
+    if reason := next((text for text, applies in reasons if applies), ""):
+        raise ReplicationError(
+            f"VM {vmid} has its disks and {reason}, so it can't switch to a copy; make a new VM from the "
+            f"copy instead: pvesr clone {copy.job} NEWID --point {copy.id}"
+        )

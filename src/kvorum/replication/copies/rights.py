@@ -1,0 +1,34 @@
+"""Decides who may see and use a copy of a VM's disks: a replica, a last state or a set of disks.
+
+A privilege on a VM covers only that VM's copies. Those of an earlier VM need the privilege on ``/vms``.
+"""
+
+from __future__ import annotations
+
+from kvorum.guests import config_path
+from kvorum.interface import Context
+from kvorum.replication.copies.survey import KeptCopy
+from kvorum.replication.transfer.replica import Replica
+from kvorum.storage import identities
+from kvorum.storage.rights import covers_earlier_vms, refusal_of_earlier
+
+
+def may_use(ctx: Context, vmid: int, copy: Replica | KeptCopy, privilege: str) -> bool:
+    """Returns whether the caller has ``privilege`` on the VM that a copy is of."""
+    if covers_earlier_vms(ctx, vmid, privilege):
+        return True
+    identity = identities.read(ctx.store, vmid)
+    if identity is None or not ctx.allowed(f"/vms/{vmid}", privilege):
+        return False
+    if isinstance(copy, KeptCopy) and copy.kind == "disks" and identity.token != identities.ORIGINAL:
+        # On another node, only the names connect these volumes with the VM.
+        return ctx.store.read(config_path(copy.node, vmid)) is not None
+    return identity.owns(copy.identity, copy.at)
+
+
+def require(ctx: Context, vmid: int, copy: Replica | KeptCopy, privilege: str) -> None:
+    """Raise ``PermissionDenied`` unless ``may_use`` is true."""
+    ctx.require(f"/vms/{vmid}", privilege)
+    if not may_use(ctx, vmid, copy, privilege):
+        what = f"the replica '{copy.job}'" if isinstance(copy, Replica) else f"the copy '{copy.id}'"
+        raise refusal_of_earlier(ctx, vmid, what, f"/vms, {privilege}")

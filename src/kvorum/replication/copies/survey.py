@@ -1,0 +1,227 @@
+"""Describes all copies of a guest's disks in the cluster, and decides which may be used or removed.
+
+``Inventory`` asks each node for its ``Holding``, and joins the answers in a ``Survey``. Does no I/O.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+import msgspec
+
+from kvorum.replication.jobs.config import Job
+from kvorum.replication.jobs.freshness import span
+
+DISKS = "disks"
+"""The id of the copy that consists of the volumes which the guest's configuration names."""
+_NAMES = {
+    "replica": "replica",
+    "restore-point": "restore point",
+    "last-state": "last state",
+    "disks": "set of disks",
+}
+
+
+class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
+    """A guest's local disks at one moment, on one node. Nodes send it, so fields may only be added."""
+
+    id: str
+    """The id of the restore point, the name of the last state, or ``DISKS``."""
+    kind: Literal["replica", "restore-point", "last-state", "disks"]
+    """A replica's newest restore point has the kind ``replica``."""
+    node: str
+    at: float = 0.0
+    """The moment, in Unix seconds; 0 if it is unknown."""
+    job: str = ""
+    source: str = ""
+    """The node on which the guest wrote this data."""
+    volumes: Mapping[str, tuple[str, str]] = {}
+    """Maps each disk's key to its volume, and to the snapshot that has the data, or "" for none."""
+    is_foreign: bool = False
+    """Whether the copy belongs to another guest that had this id."""
+    is_outdated: bool = False
+    """Whether the guest has replaced one of the disks since, for example by a restore or a failover."""
+    identity: str = ""
+    """The identity of the copy's guest (``storage.identities``), if the copy carries one."""
+
+    @property
+    def storages(self) -> frozenset[str]:
+        """The storages that have the copy's volumes."""
+        return frozenset(volume.partition(":")[0] for volume, _ in self.volumes.values())
+
+    def describe(self, now: float) -> str:
+        """Returns a phrase such as ``the replica on node 'n2', which is 80 s old``."""
+        age = f", which is {span(max(0.0, now - self.at))} old" if self.at else ""
+        return f"the {_NAMES[self.kind]} on node '{self.node}'{age}"
+
+
+class Holding(msgspec.Struct, frozen=True, kw_only=True):
+    """What one node has of a guest. Nodes send it, so fields may only be added."""
+
+    runs: bool = False
+    missing: tuple[str, ...] = ()
+    """The keys of the guest's local disks that the node does not have."""
+    copies: tuple[KeptCopy, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """What the cluster has of one guest."""
+
+    vmid: int
+    owner: str
+    """The node that has the guest's configuration; empty if the guest does not exist."""
+    disks: Collection[str]
+    """The keys of the guest's local disks."""
+    jobs: Sequence[Job]
+    holdings: Mapping[str, Holding]
+    """The answers, by node."""
+    offline: Collection[str]
+    silent: Collection[str]
+    """The online nodes that gave no answer."""
+    may_run: Sequence[str]
+    """The offline nodes that are not known to be off."""
+    homes: Collection[str]
+    """The nodes that last had the guest's disks, according to its jobs or its unfinished failover."""
+    now: float
+    home: str = ""
+    """The node that has the guest's present disks according to their ids, if they tell."""
+
+    @property
+    def copies(self) -> list[KeptCopy]:
+        """All copies but the disks on the guest's own node, the newest first."""
+        found = [
+            copy
+            for holding in self.holdings.values()
+            for copy in holding.copies
+            if copy.kind != "disks" or copy.node != self.owner
+        ]
+        return sorted(found, key=lambda copy: (copy.is_foreign, -self._time(copy), copy.node))
+
+    @property
+    def owner_has_disks(self) -> bool:
+        """Whether the guest's node is online and has all its disks. Without an answer, the jobs decide."""
+        if (holding := self.holdings.get(self.owner)) is not None:
+            return not holding.missing
+        return self.owner in self.silent and set(self.homes) <= {self.owner}
+
+    def is_original(self, copy: KeptCopy) -> bool:
+        """Returns whether a copy is the guest's present disks, which its configuration has left behind."""
+        if copy.kind != "disks" or self.owner_has_disks or self.lacks(copy):
+            return False
+        return copy.node in self.homes if self.homes else self.owner in self.holdings
+
+    def lacks(self, copy: KeptCopy) -> list[str]:
+        """Returns the keys of the guest's local disks that a copy does not have."""
+        return sorted(set(self.disks) - copy.volumes.keys())
+
+    def _time(self, copy: KeptCopy) -> float:
+        return math.inf if self.is_original(copy) else copy.at
+
+    def old_node(self, copy: KeptCopy) -> str:
+        """Returns the other node that has the disks which ``copy`` replaces, or "" if none is known."""
+        originals = [each.node for each in self.copies if self.is_original(each)]
+        owner = [self.owner] if self.owner in self.offline else []
+        candidates = (*originals, self.home, *owner, *sorted(self.homes), copy.source, self.owner)
+        return next((node for node in candidates if node not in ("", copy.node)), "")
+
+    def doubt(self) -> str:
+        """Returns why a copy of the guest may be the last one, or "" if its disks are known to exist."""
+        if not self.owner or self.owner_has_disks:
+            return ""
+        if self.owner in self.offline:
+            return f"VM {self.vmid} is on node '{self.owner}', which is offline"
+        return f"VM {self.vmid} is on node '{self.owner}', which does not have its disks"
+
+    def command(self, copy: KeptCopy) -> str:
+        """Returns a clause that says how to start the guest from a copy."""
+        command = f"pvesr recover {self.vmid} {copy.id}"
+        return f"run on node '{copy.node}': {command}{' --source-is-off 1' if self._suspects() else ''}"
+
+    def _suspects(self) -> list[str]:
+        return sorted({*self.may_run, *self.silent})
+
+    def refusal(self, copy: KeptCopy, *, confirmed: bool) -> str:
+        """Returns why the guest must not switch to a copy now, or "" if it may.
+
+        ``confirmed`` means that the administrator says that the lost nodes are off.
+        """
+        vmid, owner = self.vmid, self.owner
+        clone = f"pvesr clone {copy.job or f'{vmid}-0'} NEWID --point {copy.id}"
+        if not owner:
+            return f"VM {vmid} no longer exists; make a new VM from the copy: {clone}"
+        if copy.is_foreign:
+            return (
+                f"the replica of job {copy.job} is of another VM that had the id {vmid}, or the VM's SMBIOS "
+                f"UUID has changed; to use it anyway, make a new VM from it: {clone}"
+            )
+        if owner != copy.node and (self.owner_has_disks or owner in self.silent):
+            return (
+                f"VM {vmid} is on node '{owner}', which is online; move the VM with its present disks "
+                f"instead: qm migrate {vmid} {copy.node}"
+            )
+        if node := next((node for node, holding in self.holdings.items() if holding.runs), ""):
+            return f"VM {vmid} is running on node '{node}'; stop it there first (qm stop {vmid})"
+        if self._suspects() and not confirmed and not self.owner_has_disks:
+            return (
+                f"VM {vmid} may still be running on {_nodes(self._suspects())} and would then run twice; "
+                "switch that node off, then confirm this with --source-is-off 1"
+            )
+        return ""
+
+    def endangered_jobs(self, copy: KeptCopy) -> dict[str, str]:
+        """Returns the jobs that might overwrite a newer or different replica once the guest uses ``copy``.
+
+        Each job's id is mapped to the reason. The old node's disks are safe, because they become a last
+        state.
+        """
+        reasons = {}
+        for job in self.jobs:
+            if job.disabled or job.removing or job.target == copy.node:
+                continue
+            if (holding := self.holdings.get(job.target)) is None:
+                if job.target != self.old_node(copy):
+                    reasons[job.id] = f"node '{job.target}' does not answer, and may have a newer replica"
+                continue
+            for other in holding.copies:
+                differs = other.at > copy.at or other.source != copy.source
+                if (other.kind, other.job) == ("replica", job.id) and differs:
+                    reasons[job.id] = f"its next run would overwrite {other.describe(self.now)}"
+        return reasons
+
+    def choice_at_start(self) -> KeptCopy | None:
+        """Returns the copy that a start may use without asking: the newest one, on the guest's own node.
+
+        It must be a complete replica of the present disks, and the node must have none of these. Every other
+        node must have answered, or be known to be off.
+        """
+        copy, holding = next(iter(self.copies), None), self.holdings.get(self.owner)
+        if copy is None or holding is None or (copy.kind, copy.node) != ("replica", self.owner):
+            return None
+        if copy.is_outdated or self.lacks(copy) or set(holding.missing) != set(self.disks):
+            return None
+        return None if self.refusal(copy, confirmed=False) else copy
+
+    def advice(self) -> str:
+        """Returns sentences that say how a guest without its disks can start, or "" if it has no copy."""
+        copies = [copy for copy in self.copies if not copy.is_foreign]
+        if not copies:
+            return ""
+        best, sentences = copies[0], []
+        if suspects := self._suspects():
+            sentences.append(f"The VM may still be running on {_nodes(suspects)}, so switch that off first.")
+        if self.is_original(best):
+            sentences.append(f"Node '{best.node}' has the VM's disks, and so its newest data.")
+            sentences.append(f"To use them, {self.command(best)}")
+        other = next((copy for copy in copies if not self.is_original(copy)), None)
+        if other is not None:
+            without = f" and lacks {', '.join(lacks)}" if (lacks := self.lacks(other)) else ""
+            sentences.append(f"To use {other.describe(self.now)}{without}, {self.command(other)}")
+        return "\n".join([*sentences, f"To list all copies, run: pvesr copies {self.vmid}"])
+
+
+def _nodes(names: Sequence[str]) -> str:
+    return "node " + " or ".join(f"'{name}'" for name in names)

@@ -1,0 +1,61 @@
+"""Finds the errors in replication.cfg. Does no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+
+from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing
+from kvorum.core.plain_text import visible
+from kvorum.core.sections import Problem, Section
+from kvorum.guests import config_path
+from kvorum.interface.file_entries import keys_of
+from kvorum.replication.jobs.config import GUARDS
+from kvorum.replication.methods.jobs import CreateParameters
+
+_ID = re.compile(r"[0-9]{1,99}-[0-9]+")
+
+
+def _whole(job: Section, known: Known) -> Iterator[Problem]:
+    if not _ID.fullmatch(job.id):
+        cause = f"'{job.id}' is not a job's id; write the VM's id and a number, such as 100-0"
+        yield Problem(job.line, visible(cause), fatal=True)
+    elif "remove_job" not in job.options:  # such a job outlives its guest
+        for problem in missing(job.line, job.id, Named.GUEST, [job.id.partition("-")[0]], known):
+            yield replace(problem, fatal=True)
+        yield from _own_node(job, known)
+
+
+def _own_node(job: Section, known: Known) -> Iterator[Problem]:
+    """A guest may have moved to its job's target. The job is then reversed, if ``source`` says how."""
+    vmid, target = int(job.id.partition("-")[0]), job.options.get("target", "")
+    is_reversible = job.options.get("source", target) != target
+    if not is_reversible and target in known.names(Named.NODE) and known.text(config_path(target, vmid)):
+        cause = f"target: VM {vmid} is on node '{target}' itself; choose another node"
+        yield Problem(job.line_of("target"), cause, fatal=True)
+
+
+def _job_type() -> EntryType:
+    keys = keys_of(CreateParameters, ("id", "type"))
+    keys["target"] = Key(names=Named.NODE, required=True)
+    keys["source"] = Key(names=Named.NODE)
+    keys["schedule"] = SCHEDULE
+    keys["disable"] = replace(keys["disable"], vital=True)
+    return EntryType(keys, _whole)
+
+
+_TYPES = {"local": _job_type()}
+
+
+def problems(text: str, known: Known) -> list[Problem]:
+    """Returns the errors in replication.cfg."""
+    file = GUARDS.parse(text)
+    # The lists show every section with a valid id, whatever its type.
+    listed = {section.line: section.id for section in file.sections if _ID.fullmatch(section.id)}
+    return [
+        replace(
+            problem, entry=problem.entry if _ID.fullmatch(problem.entry) else listed.get(problem.line, "")
+        )
+        for problem in check_sections(file, _TYPES, known)
+    ]

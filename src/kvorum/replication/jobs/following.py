@@ -1,0 +1,189 @@
+"""Makes replication follow the guest: a stop, a snapshot or a change of disks starts a run.
+
+The module compares how a guest looks now with how it looked when its job last began a run. So it needs no
+event from each operation, and also notices a crash or an edited configuration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.memo import MemoEach
+from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.registry import SUSPENDED
+from kvorum.interface import TaskLog
+from kvorum.replication.jobs.config import Job
+from kvorum.replication.jobs.freshness import Unusable
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.marks import Marks, may_write
+from kvorum.replication.transfer import carried, contents
+from kvorum.replication.transfer.source import Sender, Sent, replicated
+from kvorum.storage import Storages
+
+QUIET_S = 0.9
+"""How long a changed guest must be left alone before its run starts.
+
+So a script that stops a guest and then starts, migrates or destroys it does not wait for a run.
+"""
+RECHECK_S = 3600.0
+"""A scheduled run compares a stopped guest's disks again after this time, although nothing seems changed.
+
+A tool outside Kvorum may have written to a block device, which leaves no trace.
+"""
+ANNOUNCEMENT_S = 15.0
+"""How long a run waits until the target has told the cluster about the new restore point."""
+
+
+class _Look(NamedTuple):
+    """What decides whether a guest needs a run."""
+
+    disks: object
+    """Changes with the guest's replicated disks, their sizes and their snapshots, and with a rollback."""
+    stopped: int | None
+    """The guest's entry in ``Marks.writes`` if nothing can write to its disks now, or else ``None``."""
+
+
+class _Traces(NamedTuple):
+    """What tools outside Kvorum leave changed."""
+
+    settings: Mapping[str, str]
+    times: object
+    """When each image was last written."""
+
+
+class _Checked(NamedTuple):
+    """The last comparison of a stopped guest's disks with its replica."""
+
+    traces: _Traces
+    at: float
+    """The time by the monotonic clock."""
+
+
+class Follower:
+    """Tells the runner which jobs need a run, and runs them."""
+
+    def __init__(
+        self, manager: GuestManager, storages: Storages, sender: Sender, marks: Marks, reader: FreshnessReader
+    ) -> None:
+        self._manager, self._storages, self._sender = manager, storages, sender
+        self._marks, self._reader = marks, reader
+        self._disks: MemoEach[int, GuestConfig, object] = MemoEach(self._disks_of)
+        self._seen: dict[str, _Look] = {}
+        """How each job's guest looked when the job last began a run, or was last made due."""
+        self._changed: dict[str, tuple[object, float]] = {}
+        """Each changed guest's look and count of operations, and the monotonic time since which they hold."""
+        self._was_usable: dict[str, bool] = {}
+        """Whether each job's replica has been usable since the job last began a run, or was last made due."""
+        self._checked: dict[str, _Checked] = {}
+
+    async def due(self, jobs: Mapping[str, Job], reachable: Collection[str]) -> list[str]:
+        """Returns the jobs that need a run outside their schedule. Each change is reported once.
+
+        ``jobs`` are the enabled jobs of this node, and ``reachable`` are the nodes whose daemons run.
+        """
+        for known in (self._seen, self._changed, self._was_usable, self._checked):
+            for id in known.keys() - jobs.keys():
+                del known[id]
+        self._disks.keep_only({job.vmid for job in jobs.values()})
+        due = []
+        for job in jobs.values():
+            with contextlib.suppress(KvorumError):  # the job's next run reports the error
+                if self._manager.running(job.vmid) is not None:
+                    await self._marks.revoke(job.vmid)  # only a QEMU that bypassed the gate leaves one
+                if self._has_changed(job, is_reachable=job.target in reachable):
+                    due.append(job.id)
+        return due
+
+    async def run(self, job: Job, log: TaskLog, *, forced: bool, extra: bool) -> Sent:
+        """Bring a job's replica up to date. Raises ``KvorumError``.
+
+        Unless the run is ``forced``, a replica that has everything is left as it is. ``extra`` is passed to
+        ``Sender.run``.
+        """
+        look = self._seen[job.id] = self._look(job.vmid)
+        self._was_usable[job.id] = False
+        traces = await self._traces(job.vmid) if look.stopped is not None else None
+        if not forced and self._is_idle(job, traces):
+            log.line(f"VM {job.vmid} is stopped, and its replica has everything")
+            return Sent(time.time(), 0)
+        checked = self._checked.pop(job.id, None)
+        if checked and traces and checked.traces.times != traces.times and self._has_everything(job):
+            await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
+        sent = await self._sender.run(job, log, extra=extra)
+        marked = False
+        if look.stopped is not None and self._manager.running(job.vmid) is None:
+            marked = await self._marks.set(job.vmid, job.id, sent.at, look.stopped)
+        if marked and traces is not None:
+            self._checked[job.id] = _Checked(traces, time.monotonic())
+        # A run waits only if the state changes its kind, because frequent runs and migrations can't wait.
+        if marked or not self._is_usable(job):
+            await self.until_announced(job, sent.at)
+        self._was_usable[job.id] = self._is_usable(job)
+        return sent
+
+    async def until_announced(self, job: Job, at: float) -> bool:
+        """Wait until the cluster knows a restore point. Returns ``False`` after ``ANNOUNCEMENT_S``."""
+        deadline = time.monotonic() + ANNOUNCEMENT_S
+        while (state := self._reader.of_job(job)) is not None and state.at < at:
+            if time.monotonic() > deadline or state.unusable is Unusable.TARGET_OFF:
+                return False
+            await asyncio.sleep(0.05)
+        return True
+
+    def _has_changed(self, job: Job, *, is_reachable: bool) -> bool:
+        look, seen, now = self._look(job.vmid), self._seen.get(job.id), time.monotonic()
+        is_new = seen is not None and (look.disks != seen.disks or look.stopped not in (None, seen.stopped))
+        if self._is_usable(job):
+            self._was_usable[job.id] = True
+        elif is_reachable and self._was_usable.get(job.id):
+            is_new = True  # a disk was replaced under its old name, or the job was deleted and created again
+        if not is_new or self._manager.gate.busy(job.vmid) is not None:
+            self._changed.pop(job.id, None)
+            return False
+        current = look, self._manager.gate.use_count(job.vmid)
+        if job.id not in self._changed or self._changed[job.id][0] != current:
+            self._changed[job.id] = current, now
+        if now - self._changed[job.id][1] < QUIET_S:
+            return False
+        self._seen[job.id], self._was_usable[job.id] = look, False
+        return True
+
+    def _is_usable(self, job: Job) -> bool:
+        return (state := self._reader.of_job(job)) is not None and state.usable
+
+    def _has_everything(self, job: Job) -> bool:
+        return (state := self._reader.of_job(job)) is not None and state.has_everything
+
+    def _is_idle(self, job: Job, traces: _Traces | None) -> bool:
+        checked = self._checked.get(job.id)
+        if checked is None or checked.traces != traces or time.monotonic() - checked.at > RECHECK_S:
+            return False
+        return self._has_everything(job)
+
+    def _look(self, vmid: int) -> _Look:
+        config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)
+        # A lock stands for an operation that goes on without the mutex, or that was interrupted.
+        is_idle = config.lock in (None, "", SUSPENDED) and not (busy is not None and may_write(busy))
+        is_stopped = is_idle and self._manager.running(vmid) is None
+        disks = self._disks.of(vmid, config), self._marks.rewinds[vmid]
+        return _Look(disks, self._marks.writes[vmid] if is_stopped else None)
+
+    def _disks_of(self, vmid: int, config: GuestConfig) -> object:
+        sizes = {key: disk.size_bytes for key, disk in replicated(config, self._storages).items()}
+        shared = contents.read_shared_storages(self._manager.store)
+        return contents.needs(config, shared), sizes, carried.wanted(config, shared, sizes)
+
+    async def _traces(self, vmid: int) -> _Traces:
+        config, paths = self._manager.registry.config(vmid), []
+        for disk in replicated(config, self._storages).values():
+            if disk.volume is not None and (storage := self._storages.of(disk.volume)).capabilities.files:
+                paths.append(storage.file(disk.volume))
+        with contextlib.suppress(OSError):  # the run reports a missing image
+            times = await asyncio.to_thread(lambda: [path.stat().st_mtime_ns for path in paths])
+            return _Traces(config.settings, times)
+        return _Traces(config.settings, object())

@@ -1,0 +1,248 @@
+"""Judges how fresh a guest's replicas are. Does no I/O.
+
+A replica has everything, is some seconds behind, or is unusable. The status of a job, HA, the notifications
+and the list of problems all get this fact from ``FreshnessReader``::
+
+    for replica in FreshnessReader(store).of(vmid):
+        if replica.usable:
+            print(replica.node, replica.behind_s(time.time()), replica.neglect_text)
+        else:
+            print(replica.unusable, replica.unusable_text)
+"""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from typing import Annotated
+
+import msgspec
+
+from kvorum.core.calendar_event import CalendarEvent
+from kvorum.replication.jobs.config import Job
+from kvorum.replication.transfer import contents
+from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.replication.transfer.replica import same_guest
+from kvorum.tasks.schedule import next_run
+
+OVERDUE_S = 600.0
+"""A job is overdue if it has missed two scheduled runs, and the first was due at least this long ago."""
+
+
+class Unusable(StrEnum):
+    """Why a guest can't start from a replica."""
+
+    NO_POINT = "no-point"
+    OTHER_TARGET = "other-target"
+    """The job has a new target, and its only restore points are on a former one."""
+    TARGET_OFF = "target-off"
+    LACKS_DISK = "lacks-disk"
+    DISK_REPLACED = "disk-replaced"
+    OTHER_GUEST = "other-guest"
+    """The replica belongs to an earlier guest with this id."""
+    NO_DISKS = "no-disks"
+    """The guest has no disk to replicate, or its configuration is missing or invalid."""
+
+
+class Neglect(StrEnum):
+    """Why no job keeps a replica fresh."""
+
+    NO_JOB = "no-job"
+    """The job was deleted, or has another target now."""
+    REMOVING = "removing"
+    DISABLED = "disabled"
+    NO_SCHEDULE = "no-schedule"
+    FAILING = "failing"
+    OVERDUE = "overdue"
+    """The job reports no error, but makes no restore points."""
+
+
+NO_RUNS = (Neglect.OVERDUE, Neglect.NO_SCHEDULE)
+"""The reasons that apply to an enabled job that reports no error."""
+
+
+class Mark(msgspec.Struct, frozen=True, kw_only=True):
+    """Says which restore points hold everything on a stopped guest's disks.
+
+    The guest's node writes the mark to the store, and withdraws it before anything may change the disks.
+    Other versions of Kvorum read it, so fields may only be added.
+    """
+
+    node: str
+    """The node that has the disks."""
+    points: Mapping[str, float]
+    """Maps each job's id to the time of its restore point, as in ``Announced.at``."""
+    until: Annotated[float, msgspec.Meta(ge=0, le=1e11)] | None = None
+    """When the mark was withdrawn, in Unix seconds; ``None`` while it stands."""
+
+
+@dataclass(frozen=True, slots=True)
+class Freshness:
+    """The state of one job's replica on one node."""
+
+    job: str
+    vmid: int
+    node: str
+    """The node that has the replica, or should have it."""
+    at: float = 0.0
+    """The time of the newest restore point, in Unix seconds; 0 if none is known."""
+    has_everything: bool = False
+    """Whether the guest's disks have not changed since that restore point."""
+    unchanged_until: float = 0.0
+    """The time up to which the disks are known to have stayed as in that restore point, or 0."""
+    unusable: Unusable | None = None
+    unusable_text: str = ""
+    """The reason as a clause, such as ``node n2 is offline``."""
+    neglect: Neglect | None = None
+    neglect_text: str = ""
+    """The reason as a clause, such as ``job 100-0 is disabled``."""
+    error: str = ""
+    """The last error of a failing job, or why the target can't remove the replica of a deleted job."""
+    excluded: tuple[str, ...] = ()
+    """The guest's local disks with ``replicate=0``. They don't count here, but HA needs every disk."""
+
+    @property
+    def usable(self) -> bool:
+        """Whether the replica holds all disks that the job replicates."""
+        return self.unusable is None
+
+    @property
+    def state(self) -> str:
+        """``complete``, ``behind`` or ``unusable``."""
+        return "complete" if self.has_everything else "behind" if self.usable else "unusable"
+
+    @property
+    def removal_fails(self) -> bool:
+        """Whether the job was deleted, and its target can't remove the replica."""
+        return self.neglect is Neglect.REMOVING and bool(self.error)
+
+    def behind_s(self, until: float) -> float:
+        """Returns how many seconds of writes a usable replica may lack.
+
+        ``until`` is the present, or the time at which the guest's node was lost.
+        """
+        return 0.0 if self.has_everything else max(0.0, until - max(self.at, self.unchanged_until))
+
+    def text(self, until: float | None = None) -> str:
+        """Returns the whole state as a clause without a full stop. By default, ``until`` is the present."""
+        until = time.time() if until is None else until
+        if not self.usable:
+            text = f"the replica is unusable, because {self.unusable_text}"
+        elif self.has_everything:
+            text = "the replica has everything"
+        else:
+            text = f"the replica is {span(self.behind_s(until))} behind"
+        return f"{text}; {self.neglect_text}" if self.neglect else text
+
+
+@dataclass(frozen=True, slots=True)
+class Guest:
+    """What the cluster knows about one guest's replication."""
+
+    vmid: int
+    node: str
+    """The node that has the guest's disks."""
+    needs: Needs | None
+    """The disks that are replicated, or ``None`` if there are none."""
+    excluded: tuple[str, ...]
+    jobs: Sequence[Job]
+    copies: Mapping[str, Sequence[Announced]]
+    """The guest's replicas that each node announces."""
+    mark: Mark | None
+    errors: Mapping[str, str]
+    """Maps the id of each failing job to its last error."""
+    online: Collection[str]
+    refusals: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    """Why a failover to a replica has failed, by node and job."""
+
+
+def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
+    """Returns the state of each job's replica, followed by the replicas that have no job."""
+    states = []
+    for job in guest.jobs:
+        state = replace(_replica(guest, job.id, job.target), error=guest.errors.get(job.id, ""))
+        neglect, text = _neglect(job, state, now)
+        states.append(replace(state, neglect=neglect, neglect_text=text))
+    targets = {job.id: job.target for job in guest.jobs}
+    for node, copies in sorted(guest.copies.items()):
+        for id in (copy.job for copy in copies if node not in (targets.get(copy.job), guest.node)):
+            text = (
+                f"job {id} now replicates to node {targets[id]}" if id in targets else f"job {id} was deleted"
+            )
+            states.append(replace(_replica(guest, id, node), neglect=Neglect.NO_JOB, neglect_text=text))
+    return tuple(states)
+
+
+def span(seconds: float) -> str:
+    """Returns a duration for a sentence, such as ``45 s``, ``12 min`` or ``3 h``."""
+    for unit, size in (("days", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 5 * size or (seconds >= 2 * size and seconds % size == 0):
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def _replica(guest: Guest, job: str, node: str) -> Freshness:
+    copy = next((copy for copy in guest.copies.get(node, ()) if copy.job == job), None)
+    state = Freshness(job, guest.vmid, node, copy.at if copy else 0.0, excluded=guest.excluded)
+    if reason := _unusable(guest, job, node, copy):
+        return replace(state, unusable=reason[0], unusable_text=reason[1])
+    mark = guest.mark
+    if mark is None or mark.node != guest.node or mark.points.get(job) != state.at:
+        return state
+    return replace(state, has_everything=mark.until is None, unchanged_until=mark.until or 0.0)
+
+
+def _unusable(guest: Guest, job: str, node: str, copy: Announced | None) -> tuple[Unusable, str] | None:
+    needs, vmid = guest.needs, guest.vmid
+    if needs is None:
+        return Unusable.NO_DISKS, f"VM {vmid} does not exist or has no disk to replicate"
+    if node == guest.node:
+        advice = f"if it lacks its disks there, 'pvesr copies {vmid}' shows how to start it from this copy"
+        return Unusable.NO_POINT, f"VM {vmid} itself is on the job's target, node {node} ({advice})"
+    if node not in guest.online:
+        return Unusable.TARGET_OFF, f"node {node} is offline"
+    if copy is None and (node, job) in guest.refusals:
+        return Unusable.NO_POINT, guest.refusals[node, job]
+    if copy is None:
+        holders = (name for name, copies in guest.copies.items() if any(each.job == job for each in copies))
+        if former := min((name for name in holders if name != guest.node), default=""):
+            return (
+                Unusable.OTHER_TARGET,
+                f"node {node} has no restore point yet; the last ones went to {former}",
+            )
+        return Unusable.NO_POINT, f"node {node} has no restore point yet"
+    if contents.newest(needs, vmid, [copy]) is not None:
+        return None
+    if not same_guest(copy, needs):
+        return Unusable.OTHER_GUEST, f"node {node} has the disks of an earlier VM {vmid}"
+    if missing := sorted(needs.disks.keys() - copy.disks.keys()):
+        return Unusable.LACKS_DISK, f"node {node} has no copy of {', '.join(missing)} yet"
+    return Unusable.DISK_REPLACED, f"a disk was replaced or moved after the last restore point on node {node}"
+
+
+def _neglect(job: Job, state: Freshness, now: float) -> tuple[Neglect | None, str]:
+    if job.removing and state.error:
+        reason = state.error.rstrip(".")
+        return Neglect.REMOVING, f"node {job.target} can't remove the replica of job {job.id}: {reason}"
+    if job.removing:
+        return Neglect.REMOVING, f"job {job.id} is being removed"
+    if job.disabled:
+        return Neglect.DISABLED, f"job {job.id} is disabled"
+    if job.event is None:
+        return Neglect.NO_SCHEDULE, f"job {job.id} has an invalid schedule"
+    if state.error:
+        return Neglect.FAILING, f"job {job.id} fails: {state.error.rstrip('.')}"
+    since = int(max(state.at, state.unchanged_until))
+    if since and not state.has_everything and now > _overdue_at(job.event, since):
+        return Neglect.OVERDUE, f"job {job.id} has missed its scheduled runs"
+    return None, ""
+
+
+@functools.lru_cache(maxsize=4096)
+def _overdue_at(event: CalendarEvent, point: int) -> float:
+    first = next_run(event, point)
+    second = next_run(event, first) if first is not None else None
+    return float("inf") if first is None else max(first + OVERDUE_S, second or 0.0)

@@ -1,0 +1,161 @@
+"""Reads the freshness of replicas from the store.
+
+Any node can do so, also after the guest's node has died: the targets announce their restore points, and the
+``Mark`` of a stopped guest is a file.
+"""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.memo import Memo, MemoEach
+from kvorum.guests import disk_ids
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.fit.model import local_disks
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.jobs.freshness import Freshness, Guest, Mark, judge
+from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.store import VALUE_BYTES, File, Store
+
+MARKS = "replicated"
+"""The store's folder for the ``Mark`` of each guest."""
+ERRORS_KEY = "replication-errors"
+"""The key under which a node publishes the errors of its failing jobs."""
+ERROR_CHARACTERS = 300
+
+_Published = tuple[tuple[str, bytes], ...]
+_Inputs = tuple[File, frozenset[str], File | None]
+"""A guest's configuration, the shared storages, and the file with the ids of its disks."""
+
+
+class _Disks(NamedTuple):
+    needs: Needs | None
+    excluded: tuple[str, ...]
+
+
+class FreshnessReader:
+    """Tells how fresh each replica is. It caches what it parses, so keep it for repeated calls."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._shared = Memo(contents.shared_storages)
+        self._disks: MemoEach[int, _Inputs, _Disks] = MemoEach(_disks)
+        self._copies = Memo(_copies_by_guest)
+        self._errors = Memo(_decode_errors)
+        self._jobs = Memo(_jobs_by_guest)
+        self._paths: Memo[int, Mapping[str, str]] = Memo(lambda version: store.guests())
+
+    def of(self, vmid: int, now: float | None = None) -> tuple[Freshness, ...]:
+        """Returns the state of each job's replica, followed by the guest's replicas without a job."""
+        store = self._store
+        guest_jobs = self._jobs.of(jobs(store)).get(vmid, [])
+        copies = self.copies().get(vmid, {})
+        if not guest_jobs and not copies:
+            return ()
+        path = self._paths.of(store.version).get(str(vmid))
+        node, disks = "", _Disks(None, ())
+        if path is not None and (file := store.read(path)) is not None:
+            storages, record = store.read("storage.cfg"), failover.unfinished(store, vmid)
+            shared = self._shared.of(storages.text if storages else "")
+            disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid))))
+            node = record.source if record is not None else path.split("/")[1]
+        by_node = self._errors.of(self._published(ERRORS_KEY))
+        # The guest's node runs a job, and the target removes it.
+        errors = {
+            job.id: by_node.get(job.target if job.removing else node, {}).get(job.id, "")
+            for job in guest_jobs
+        }
+        guest = Guest(
+            vmid, node, disks.needs, disks.excluded, guest_jobs, copies, read_mark(store, vmid), errors,
+            store.membership.online, announcement.refusals(store, vmid),
+        )  # fmt: skip
+        return judge(guest, time.time() if now is None else now)
+
+    def copies(self) -> Mapping[int, Mapping[str, Sequence[Announced]]]:
+        """Returns the restore points that the nodes announce, by guest and node."""
+        return self._copies.of(announcement.published(self._store))
+
+    def of_job(self, job: Job, now: float | None = None) -> Freshness | None:
+        """Returns the state of the replica on a job's target, or ``None`` if the job no longer exists."""
+        return self.on_node(job.id, job.target, now)
+
+    def on_node(self, job: str, node: str, now: float | None = None) -> Freshness | None:
+        """Returns the state of a job's replica on a node, or ``None`` if it neither has nor gets one."""
+        states = self.of(int(job.partition("-")[0]), now)
+        return next((state for state in states if (state.job, state.node) == (job, node)), None)
+
+    def _published(self, key: str) -> _Published:
+        return tuple(sorted(self._store.published(key).items()))
+
+
+def mark_path(vmid: int) -> str:
+    """Returns the path of a guest's ``Mark`` in the store."""
+    return f"{MARKS}/{vmid}"
+
+
+def read_mark(store: Store, vmid: int) -> Mark | None:
+    """Returns a guest's mark, or ``None`` if there is none or it can't be read."""
+    file = store.read(mark_path(vmid))
+    try:
+        return msgspec.json.decode(file.data, type=Mark) if file is not None else None
+    except (ValueError, msgspec.MsgspecError):
+        return None
+
+
+def encode_errors(errors: Mapping[str, str]) -> bytes:
+    """Returns the value for ``ERRORS_KEY``. The texts are shortened until the value fits."""
+    length = ERROR_CHARACTERS
+    while True:
+        data = zlib.compress(msgspec.msgpack.encode({id: text[:length] for id, text in errors.items()}))
+        if len(data) <= VALUE_BYTES or length == 1:
+            return data
+        length //= 2
+
+
+def _decode_errors(published: _Published) -> dict[str, dict[str, str]]:
+    errors = {}
+    for node, data in published:
+        try:
+            errors[node] = msgspec.msgpack.decode(zlib.decompress(data), type=dict[str, str])
+        except (msgspec.MsgspecError, zlib.error):
+            continue  # a later version may use another format
+    return errors
+
+
+def _copies_by_guest(published: _Published) -> dict[int, dict[str, list[Announced]]]:
+    by_guest: dict[int, dict[str, list[Announced]]] = {}
+    for node, copies in announcement.decode(published).items():
+        for copy in copies:
+            by_guest.setdefault(copy.vmid, {}).setdefault(node, []).append(copy)
+    return by_guest
+
+
+def _jobs_by_guest(all_jobs: Mapping[str, Job]) -> dict[int, list[Job]]:
+    by_guest: dict[int, list[Job]] = {}
+    for job in all_jobs.values():
+        by_guest.setdefault(job.vmid, []).append(job)
+    return by_guest
+
+
+def _disks(vmid: int, inputs: _Inputs) -> _Disks:
+    file, shared, ids = inputs
+    try:
+        config = GuestConfig.parse(vmid, file.text, file.path)
+        excluded = [
+            key
+            for key, disk in local_disks(config, shared).items()
+            if not disk.flag("replicate", True) or is_foreign(vmid, disk)
+        ]
+        replicated = config.edit({}, frozenset(excluded)) if excluded else config
+    except KvorumError:
+        return _Disks(None, ())
+    return _Disks(contents.needs(replicated, shared, disk_ids.parse(ids)), tuple(excluded))

@@ -1,0 +1,138 @@
+"""Reports the replicas that no working job keeps fresh, in the list of problems and by notifications."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests import owners
+from kvorum.notifications import Event
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer.contents import Announced
+from kvorum.store import Store
+
+NO_REPLICA_S = 3600.0
+"""How long a job may have no usable replica before a notification is sent. A first run takes time."""
+
+
+async def find_problems(
+    store: Store, reader: FreshnessReader, is_due: Callable[[str], bool], left_out: Sequence[Announced] = ()
+) -> list[Problem]:
+    """Returns a problem for each enabled job of this node that fails, is overdue or has no usable replica.
+
+    ``is_due`` tells whether a job runs or is about to. Such a job is already mending an unusable replica.
+    ``left_out`` are this node's replicas that it can't announce. They are problems too, as are the replicas
+    that it can't remove.
+    """
+    problems = unannounced(store.node, left_out)
+    removed = (
+        reader.of_job(job) for job in jobs(store).values() if job.removing and job.target == store.node
+    )
+    problems += [_not_removed(state) for state in removed if state and state.removal_fails]
+    for state in _enabled(store, reader, [store.node]):
+        if state.neglect is Neglect.FAILING:
+            problems.append(_failed(state))
+        elif state.neglect in NO_RUNS or (_lacks_replica(state) and not is_due(state.job)):
+            problems.append(_outdated(state))
+    return problems
+
+
+def unannounced(node: str, copies: Sequence[Announced]) -> list[Problem]:
+    """Returns a problem for each replica on ``node`` that the announcement has no room for."""
+    return [
+        Problem(
+            code="replica-unannounced",
+            severity=Severity.WARNING,
+            object=Object.guest(copy.vmid),
+            message=f"HA can't use the replica of VM {copy.vmid}, because node {node} has more replicas than "
+            "it can announce.",
+            remedy="Replicate some VMs to another node instead.",
+            values={"vmid": copy.vmid, "job": copy.job, "target": node},
+        )
+        for copy in copies
+    ]
+
+
+class OutdatedReplicas:
+    """The condition ``replica-outdated``: a job reports no error, but makes no restore points."""
+
+    def __init__(self, store: Store, reader: FreshnessReader) -> None:
+        self._store, self._reader = store, reader
+        self._lacking_since: dict[str, float] = {}
+
+    async def find(self, notified: Collection[str], now: float) -> list[str]:
+        """Returns the ids of the affected jobs. A failing job has a notification of its own."""
+        states = _enabled(self._store, self._reader, self._store.membership.online, now)
+        self._lacking_since = {
+            state.job: self._lacking_since.get(state.job, now) for state in states if _lacks_replica(state)
+        }
+        return [
+            state.job
+            for state in states
+            if (state.job in notified and (state.neglect or not state.usable))
+            or state.neglect in NO_RUNS
+            or (not state.neglect and now - self._lacking_since.get(state.job, now) > NO_REPLICA_S)
+        ]
+
+    def event(self, ids: Sequence[str]) -> Event:
+        """Returns the event for newly affected jobs."""
+        states = _enabled(self._store, self._reader, self._store.membership.nodes)
+        rows = [
+            {"job": state.job, "vmid": state.vmid, "target": state.node, "state": state.text()}
+            for state in states
+            if state.job in ids
+        ]
+        return Event("replica-outdated", "warning", {}, {"jobs": rows})
+
+
+def _enabled(
+    store: Store, reader: FreshnessReader, nodes: Collection[str], now: float | None = None
+) -> list[Freshness]:
+    """Returns the state of each enabled job whose guest is on one of ``nodes``."""
+    owner_of = owners(store.guests())
+    enabled = [job for job in jobs(store).values() if not (job.disabled or job.removing)]
+    return [
+        state for job in enabled if owner_of.get(job.vmid) in nodes and (state := reader.of_job(job, now))
+    ]
+
+
+def _lacks_replica(state: Freshness) -> bool:
+    return state.unusable not in (None, Unusable.TARGET_OFF)  # an offline node is reported once, elsewhere
+
+
+def _failed(state: Freshness) -> Problem:
+    job, vmid, target, reason = state.job, state.vmid, state.node, state.error.rstrip(".")
+    return Problem(
+        code="replication-failed",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"The replication of VM {vmid} to node {target} failed: {reason}.",
+        remedy=f"Mend the cause. The job tries again by itself, or at once with 'pvesr schedule-now {job}'.",
+        values={"vmid": vmid, "job": job, "target": target, "reason": reason},
+    )
+
+
+def _not_removed(state: Freshness) -> Problem:
+    job, vmid, target, reason = state.job, state.vmid, state.node, state.error.rstrip(".")
+    return Problem(
+        code="replica-not-removed",
+        severity=Severity.WARNING,
+        object=Object.node(target),
+        message=f"Node {target} can't remove the replica of job {job}: {reason}.",
+        remedy="Mend the cause. The node then tries again by itself.",
+        values={"vmid": vmid, "job": job, "target": target, "reason": reason},
+    )
+
+
+def _outdated(state: Freshness) -> Problem:
+    job, vmid, target, reason = state.job, state.vmid, state.node, state.unusable_text or state.neglect_text
+    return Problem(
+        code="replica-outdated",
+        severity=Severity.WARNING,
+        object=Object.guest(vmid),
+        message=f"VM {vmid} has no recent replica on node {target}: {reason}.",
+        remedy=f"Run 'pvesr run {job}' on the VM's node, and read its log.",
+        values={"vmid": vmid, "job": job, "target": target, "reason": reason},
+    )

@@ -1,0 +1,434 @@
+"""Runs the replication jobs of the guests on this node, and removes replicas that are no longer wanted."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import time
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from kvorum import notifications
+from kvorum.core.connection_errors import describe_unexpected
+from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
+from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.core.waiting import until_first
+from kvorum.guests import GuestLocked, config_path, disk_ids
+from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.registry import Registry
+from kvorum.replication.copies.failover import pending
+from kvorum.replication.jobs import notice, schedule
+from kvorum.replication.jobs.config import FILE, Job, changed, jobs, without
+from kvorum.replication.jobs.following import Follower
+from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
+from kvorum.replication.jobs.schedule import (
+    Changed,
+    Configured,
+    Ended,
+    Event,
+    Requested,
+    State,
+    TargetBack,
+    Tick,
+)
+from kvorum.replication.transfer.replicas import DisksElsewhere
+from kvorum.replication.transfer.source import Sent, bitmap_prefix
+from kvorum.replication.transfer.target import Receiver
+from kvorum.store import Edit, Store, edit_files
+
+log = logging.getLogger(__name__)
+
+LONGEST_WAIT_S = 1.0
+MAX_LINES = 1000
+MAX_WARNINGS = 5
+ERRORS_TTL_S = 30.0
+
+
+class JobLog:
+    """The log of a job's last run. It is kept in memory, because runs may be only seconds apart."""
+
+    def __init__(self) -> None:
+        self.lines: list[str] = []
+        self.warnings: list[str] = []
+
+    def line(self, text: str) -> None:
+        """Add a line."""
+        if len(self.lines) < MAX_LINES:
+            self.lines.append(f"{time.strftime('%F %T')} {text}")
+
+    def warn(self, text: str) -> None:
+        """Add a warning."""
+        self.line(f"WARN: {text}")
+        if len(self.warnings) < MAX_WARNINGS and text not in self.warnings:
+            self.warnings.append(text)
+
+    def progress(self, fraction: float, text: str = "") -> None:
+        """Does nothing, because no client shows the progress of a run."""
+
+
+class _Run(NamedTuple):
+    """One run of a job."""
+
+    task: asyncio.Task[Ended]
+    log: JobLog
+
+    async def follow(self, on_line: Callable[[str], None]) -> Ended:
+        """Pass the log to ``on_line`` until the run has ended."""
+        lines_sent = 0
+        while True:
+            await asyncio.wait({self.task}, timeout=0.2)
+            for line in self.log.lines[lines_sent:]:
+                on_line(line)
+            lines_sent = len(self.log.lines)
+            if self.task.done():
+                return self.task.result()
+
+
+class Runner:
+    """Runs the replication jobs of this node."""
+
+    def __init__(
+        self,
+        store: Store,
+        follower: Follower,
+        receiver: Receiver,
+        points: PointsInTime,
+        on_arrived: Callable[[Job], Awaitable[None]],
+        notify: Callable[[notifications.Event], Awaitable[None]],
+    ) -> None:
+        """``on_arrived`` cleans up a guest's replica on this node, once the guest itself has moved here.
+        It raises ``DisksElsewhere`` if only the guest's configuration has come. The job then stays as it is.
+
+        ``notify`` sends the notification about a job that keeps failing.
+        """
+        self._on_arrived = on_arrived
+        self._notify = notify
+        self._store = store
+        self._follower = follower
+        self._reader = FreshnessReader(store)
+        self._receiver = receiver
+        self._points = points
+        self._state = State()
+        self._logs: dict[str, JobLog] = {}
+        self._warnings: dict[str, list[str]] = {}
+        """The first warnings of the run that made each job's newest restore point."""
+        self._runs: dict[str, asyncio.Task[Ended]] = {}
+        self._woken = asyncio.Event()
+        self._next_runs: dict[str, asyncio.Future[_Run | None]] = {}
+        """Maps each job id to a future for its next run. A future yields ``None`` if its job is removed."""
+        self._reachable = frozenset[str]()
+        """The nodes that were reachable at the last call of ``_retry_returned_targets``."""
+        self._bitmap_jobs = set[str]()
+        """The jobs for which a guest on this node may have dirty bitmaps."""
+        self._unsettled: dict[str, str] = {}
+        """Why this node could not remove or reverse each of these jobs at its last try."""
+        self._published: tuple[dict[str, str], float] = ({}, 0.0)
+        """The errors that this node has last published, and the monotonic time of that."""
+
+    def status(self, id: str) -> dict[str, object]:
+        """Returns a job's status fields for the API; empty if the job doesn't run on this node."""
+        job = self._state.jobs.get(id)
+        if job is None:
+            return {}
+        row: dict[str, object] = {
+            "last_sync": int(job.last_sync), "last_try": int(job.last_try), "fail_count": job.failures,
+            "duration": round(job.duration, 3),
+        }  # fmt: skip
+        row |= {"error": job.error} if job.error else {}
+        if job.last_sync and (warnings := self._warnings.get(id)):
+            row["kvorum-trouble"] = "\n".join(f"job {id}: {text}" for text in warnings)
+        # A running job reports its start as the next run, so that a hanging run shows up as overdue.
+        due = job.last_try if job.running else job.due
+        row |= {"next_sync": int(due)} if due is not None else {}
+        return row | ({"pid": os.getpid()} if job.running else {})
+
+    def is_due(self, id: str) -> bool:
+        """Returns whether a job is running, waits for its turn, or is so new that it has no state yet."""
+        job = self._state.jobs.get(id)
+        return job is None or job.running or (job.due is not None and job.due <= time.time())
+
+    def log(self, id: str) -> list[str]:
+        """Returns the log lines of a job's last run."""
+        return self._logs[id].lines if id in self._logs else []
+
+    def run_now(self, id: str) -> None:
+        """Start a job as soon as possible.
+
+        Raises ``KvorumError`` if the job is disabled, or if its guest is on another node.
+        """
+        before = self._runs.get(id)
+        self._configure()
+        if id not in self._state.jobs or self._state.jobs[id].removed:
+            raise self._not_enabled(id)
+        if self._runs.get(id) is before:  # otherwise the job is new, and has just started
+            self._handle_event(Requested(id))
+
+    async def run(self, id: str, on_line: Callable[[str], None], *, announced: bool = False) -> None:
+        """Make a restore point of the guest's disks as they are now, and pass the job's log to ``on_line``.
+
+        If the job is already running, this call waits for the next run, because the current run copies an
+        older state. With ``announced``, it also waits until the cluster knows the new restore point. Raises
+        ``KvorumError``.
+        """
+        ended = await self._run_once(id, on_line)
+        # The scheduler lets a failing job run beside the guest's other jobs, but only one can read the disks.
+        while ended.busy and (others := self._other_runs(id)):
+            on_line(f"{id}: waiting for another job of the VM")
+            await asyncio.wait(others)
+            ended = await self._run_once(id, on_line)
+        if ended.error:
+            raise KvorumError(ended.error)
+        job = jobs(self._store).get(id)
+        if announced and job is not None and not await self._follower.until_announced(job, ended.sync):
+            raise KvorumError(
+                f"the restore point is complete, but node '{job.target}' has not told the cluster about it, "
+                "so HA can't use it yet; check pvedaemon on that node"
+            )
+
+    async def _run_once(self, id: str, on_line: Callable[[str], None]) -> Ended:
+        next_run = self._next_runs.setdefault(id, asyncio.get_running_loop().create_future())
+        self.run_now(id)
+        if not next_run.done() and id in self._runs:
+            on_line(f"{id}: waiting for the current run to end")
+            await _Run(self._runs[id], self._logs[id]).follow(on_line)
+        run = await asyncio.shield(next_run)
+        if run is None:
+            raise self._not_enabled(id)
+        return await run.follow(on_line)
+
+    def _other_runs(self, id: str) -> list[asyncio.Task[Ended]]:
+        """Returns the running jobs of the same guest."""
+        guest = id.partition("-")[0]
+        return [run for other, run in self._runs.items() if other != id and other.partition("-")[0] == guest]
+
+    async def run_forever(self) -> None:
+        """Start due jobs, and remove replicas that are no longer wanted."""
+        try:
+            while True:
+                self._woken.clear()
+                try:
+                    # Do nothing without quorum, because other nodes may have taken over the guests.
+                    if self._store.membership.quorate:
+                        await self._reconcile()
+                        self._configure()
+                        self._retry_returned_targets()
+                        await self._follow_guests()
+                        self._handle_event(Tick())
+                        await self._publish_errors()
+                    else:
+                        self._reachable = frozenset()
+                except KvorumError as error:
+                    log.info("replication: %s", error)
+                due = [job.due for job in self._state.jobs.values() if job.due and not job.running]
+                wait = min([LONGEST_WAIT_S, *(due_at - time.time() for due_at in due)])
+                try:
+                    async with asyncio.timeout(max(0.02, wait)):
+                        await self._woken.wait()
+                except TimeoutError:
+                    pass
+        finally:
+            for run in self._runs.values():
+                run.cancel()
+            await asyncio.gather(*self._runs.values(), return_exceptions=True)
+
+    def _not_enabled(self, id: str) -> KvorumError:
+        return KvorumError(
+            f"replication job '{id}' does not run on node '{self._store.node}': it is disabled or being "
+            "removed, or its VM is on another node"
+        )
+
+    def _is_local(self, job: Job) -> bool:
+        is_local = self._store.read(config_path(self._store.node, job.vmid)) is not None
+        return is_local and not pending(self._store, job.vmid)
+
+    def _configure(self) -> None:
+        """Tell the scheduler which of the configured jobs have to run on this node."""
+        schedules = {
+            id: job.event for id, job in jobs(self._store).items()
+            if job.event and not (job.disabled or job.removing) and job.target != self._store.node
+            and self._is_local(job)
+        }  # fmt: skip
+        self._handle_event(Configured(schedules, {id: job.target for id, job in jobs(self._store).items()}))
+
+    async def _follow_guests(self) -> None:
+        local = {id: job for id, job in jobs(self._store).items() if id in self._state.jobs}
+        if ids := await self._follower.due(local, self._reachable):
+            self._handle_event(Changed(ids))
+
+    async def _publish_errors(self) -> None:
+        """Tell all nodes which jobs fail, and which replicas can't be removed.
+
+        Nothing is sent while all jobs work.
+        """
+        errors = {id: job.error for id, job in self._state.jobs.items() if job.failures and job.error}
+        removed = (id for id, job in jobs(self._store).items() if job.removing and id in self._unsettled)
+        errors |= {id: self._unsettled[id] for id in removed}
+        (before, at), now = self._published, time.monotonic()
+        if errors != before or (errors and now - at > ERRORS_TTL_S / 3):
+            await self._store.publish(ERRORS_KEY, encode_errors(errors), ERRORS_TTL_S)
+            self._published = errors, now
+
+    def _retry_returned_targets(self) -> None:
+        """Retry failed jobs at once if their target node has come back.
+
+        A node counts as back when it is online in the cluster and has published its node record again, which
+        shows that its daemons are running.
+        """
+        online = set(self._store.membership.online)
+        reachable = frozenset(online & self._store.published(NODE_RECORD_KEY).keys())
+        if returned := reachable - self._reachable:
+            self._handle_event(
+                TargetBack({job.id for job in jobs(self._store).values() if job.target in returned})
+            )
+        self._reachable = reachable
+
+    def _handle_event(self, event: Event) -> None:
+        self._state, started = schedule.step(self._state, event, time.time())
+        for id in started:
+            job_log = self._logs[id] = JobLog()
+            task = self._runs[id] = asyncio.create_task(self._run(id, job_log), name=f"replication {id}")
+            if id in self._next_runs:
+                self._next_runs.pop(id).set_result(_Run(task, job_log))
+        for id in self._next_runs.keys() - self._state.jobs.keys():
+            self._next_runs.pop(id).set_result(None)
+
+    async def _run(self, id: str, job_log: JobLog) -> Ended:
+        job_log.line(f"{id}: start replication job")
+        try:
+            if not self._store.membership.quorate:
+                raise NoQuorum("cluster not ready - no quorum?")
+            job = jobs(self._store).get(id)
+            if job is None:
+                raise KvorumError(f"replication job '{id}' was removed")
+            if job.source not in ("", self._store.node) or disk_ids.were_elsewhere(self._store, job.vmid):
+                await self._on_arrived(job)  # older disks with the same names must not overwrite a replica
+            await self._reconcile_guest(job.vmid)
+            sent = await self._send(job, job_log)
+            if sent.id:
+                self._warnings[id] = job_log.warnings
+            job_log.line(f"{id}: end replication job")
+            ended = Ended(id, sync=sent.at)
+        except GuestLocked as error:
+            ended = Ended(id, error=str(error), busy=True)
+        except KvorumError as error:
+            ended = Ended(id, error=str(error))
+        except Exception as error:
+            log.exception("replication job %s", id)
+            ended = Ended(id, error=f"internal error: {describe_unexpected(error)}")
+        if ended.error:
+            job_log.line(f"{id}: end replication job with error: {ended.error}")
+            before = self._state.jobs.get(id)
+            if before is None or before.error != ended.error:
+                log.warning("replication job %s: %s", id, ended.error)
+        self._runs.pop(id, None)
+        self._handle_event(ended)
+        self._woken.set()
+        await self._notify_failure(id, ended)
+        return ended
+
+    async def _send(self, job: Job, job_log: JobLog) -> Sent:
+        """Run a job, and cancel the run if its target goes offline or the job gets another target.
+
+        Without the cancellation, the run would hang for minutes until its connection fails.
+        """
+
+        async def until_offline() -> None:
+            was_online = False
+            async for membership in self._store.watch_membership():
+                if was_online and not membership.is_online(job.target):
+                    return
+                was_online = membership.is_online(job.target)
+
+        async def until_retargeted() -> None:
+            async for _ in self._store.watch(FILE):
+                if jobs(self._store).get(job.id, job).target != job.target:
+                    return
+
+        state = self._state.jobs[job.id]
+        run = self._follower.run(job, job_log, forced=state.on_request, extra=state.on_change)
+        sending, retargeted = asyncio.create_task(run), asyncio.create_task(until_retargeted())
+        ended = await until_first(sending, retargeted, asyncio.create_task(until_offline()))
+        if sending in ended:
+            return sending.result()
+        if retargeted in ended:
+            raise KvorumError(
+                f"the run to node '{job.target}' was cancelled, because the job has a new target"
+            )
+        raise Unreachable(f"node '{job.target}' went offline; the job runs again when the node is back")
+
+    async def _notify_failure(self, id: str, ended: Ended) -> None:
+        job, state = jobs(self._store).get(id), self._state.jobs.get(id)
+        if job is None or state is None or not ended.error or ended.busy:
+            return
+        replica = self._reader.of_job(job)
+        if (event := notice.failed(job, state, self._store.node, replica.at if replica else 0.0)) is not None:
+            await self._notify(event)
+
+    async def _reconcile(self) -> None:
+        """Remove the replicas of removed jobs, and update jobs whose guests have moved to another node."""
+        all_jobs, unsettled = jobs(self._store), {}
+        for job in all_jobs.values():
+            try:
+                await self._reconcile_job(job)
+            except DisksElsewhere:
+                continue
+            except KvorumError as error:
+                unsettled[job.id] = str(error)
+                if self._unsettled.get(job.id) != str(error):
+                    log.info("replication job %s: %s", job.id, error)
+        self._unsettled = unsettled
+        self._bitmap_jobs.update(all_jobs, self._state.jobs)
+        for id in self._bitmap_jobs - all_jobs.keys() - self._runs.keys():
+            try:
+                await self._points.forget(int(id.partition("-")[0]), bitmap_prefix(id))
+                self._bitmap_jobs.discard(id)
+            except KvorumError as error:
+                log.info("replication job %s: %s", id, error)
+
+    async def _reconcile_job(self, job: Job) -> None:
+        node, id = self._store.node, job.id
+        if job.keeps_replica:
+            await self._edit(id, lambda text: without(text, id))
+        elif job.removing and job.target == node:
+            if self._is_local(job):
+                await self._on_arrived(job)
+            elif self._may_be_last_copy(job):
+                return
+            await self._receiver.remove(id)
+            await self._edit(id, lambda text: without(text, id))
+        elif job.source != node and self._is_local(job):
+            settings = {"source": node}
+            if job.target == node:
+                if not job.source:
+                    return  # the job can't be reversed, because the guest's former node is unknown
+                settings["target"] = job.source
+            await self._on_arrived(job)
+            await self._edit(id, lambda text: changed(text, id, settings))
+
+    async def _reconcile_guest(self, vmid: int) -> None:
+        """Update the jobs of a guest that has just arrived, because a migration may follow this run.
+
+        The next node reverses a job towards its ``source``. An outdated one gives two jobs the same target.
+        """
+        for job in jobs(self._store).values():
+            if job.vmid == vmid and job.source != self._store.node:
+                with contextlib.suppress(KvorumError):  # ``_reconcile`` tries again
+                    await self._reconcile_job(job)
+
+    def _may_be_last_copy(self, job: Job) -> bool:
+        """Returns whether a job's guest exists, but its node is offline or is not known to have its disks."""
+        owner = Registry(self._store).owner(job.vmid)
+        return owner is not None and not (
+            self._store.membership.is_online(owner) and job.source in ("", owner)
+        )
+
+    async def _edit(self, id: str, change: Callable[[str], str]) -> None:
+        """Apply ``change`` to replication.cfg, unless somebody has removed the job ``id`` meanwhile."""
+
+        def change_existing(edit: Edit) -> None:
+            if id in jobs(self._store):
+                edit.write(FILE, change(edit.text(FILE)))
+
+        await edit_files(self._store, change_existing, who="root@pam")

@@ -1,0 +1,117 @@
+"""Gives a replica's volumes the names of the guest's disks, before the guest begins to use them.
+
+    replica = await names.lend(job, config, keys, log.warn)    # before the commit of a failover or migration
+    await names.take_back(job)                                 # if that commit never comes
+
+The volumes are renamed before the commit and before any QEMU opens them. They are still the replica then, and
+its record lists the new names. So a failover or a migration can stop at any step without harm to the replica.
+
+The caller holds the job's replica (``Receiver.exclusive``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, config_path, disk_ids
+from kvorum.guests.migration.arrival import LOCK
+from kvorum.guests.registry import lock_of
+from kvorum.guests.volumes.names import claim_name
+from kvorum.replication.transfer.carried import TPM
+from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.replicas import Replicas, ReplicationError, name_suffix
+from kvorum.storage import Storages, names
+from kvorum.storage.renames import Renames
+from kvorum.store import Store
+
+
+class DiskNames:
+    """Lends the names of disks to the replicas on this node."""
+
+    def __init__(self, store: Store, storages: Storages, replicas: Replicas, renames: Renames) -> None:
+        self._store, self._storages, self._replicas, self._renames = store, storages, replicas, renames
+
+    async def lend(
+        self, job: str, config: GuestConfig, keys: Collection[str], warn: Callable[[str], None]
+    ) -> Replica:
+        """Name the volumes of the newest restore point like the disks ``keys`` in ``config``.
+
+        Returns the replica's new record. A volume that can't get its disk's name keeps its own, with a
+        warning. No volume is renamed while a node recognizes disks by their names. Raises ``KvorumError``.
+        """
+        point = (await self.settled(job)).newest
+        if point is None or not disk_ids.are_used(self._store):
+            return await self._replica(job)
+        for key in sorted(point.disks.keys() & config.disks.keys() & {*keys}):
+            volume, disk = VolumeId.parse(point.disks[key]), config.disks[key].volume
+            assert disk is not None, "the caller passes the keys of local disks"
+            if key == TPM and self._storages.of(volume).format(volume) != "raw":
+                continue  # the guest gets a raw copy instead
+            try:
+                if self._replicas.is_held(job):
+                    raise ReplicationError("one of its restore points is being read")
+                kind, stamp = self._storages.of(volume), point.stamps.get(key)
+                name = await claim_name(self._renames, kind, config.vmid, disk, volume, stamp)
+                if name != volume:
+                    await self._replicas.set_lent(job, True)
+                    await self._renames.rename(volume, name)
+            except KvorumError as error:
+                await self._renames.finish(config.vmid)  # the guest can't use a half-renamed volume
+                warn(f"{key} can't keep the name '{disk}': {error}")
+        return await self._replica(job)
+
+    async def for_raw_copy(
+        self, replica: Replica, config: GuestConfig, key: str, warn: Callable[[str], None]
+    ) -> str | None:
+        """Free the name of the disk ``key`` for a raw copy of its volume. Returns the name, or ``None``."""
+        point, disk = replica.newest, config.disks[key].volume
+        assert point is not None and disk is not None
+        volume = VolumeId.parse(point.disks[key])
+        kind = self._storages.of(volume)
+        if kind.format(volume) == "raw" or not disk_ids.are_used(self._store):
+            return None
+        try:
+            name = await claim_name(self._renames, kind, config.vmid, disk, "raw", point.stamps.get(key))
+        except KvorumError as error:
+            warn(f"{key} can't keep the name '{disk}': {error}")
+            return None
+        return names.file_name(name)
+
+    async def settled(self, job: str) -> Replica:
+        """Returns a replica's record, after completing an interrupted rename. Raises ``KvorumError``."""
+        await self._renames.finish((await self._replica(job)).vmid)
+        return await self._replica(job)
+
+    def is_used(self, replica: Replica) -> bool:
+        """Returns whether the guest has a replica's volumes as its disks, or is migrating to them."""
+        store = self._store
+        file = store.read(path) if (path := store.guests().get(str(replica.vmid))) else None
+        if file is not None and file.path == config_path(store.node, replica.vmid):
+            return any(volume in file.text for volume in replica.all_volumes)
+        return file is not None and lock_of(file.text) == LOCK
+
+    async def take_back(self, job: str) -> None:
+        """Give the volumes of a replica names of their own again. Raises ``KvorumError``.
+
+        Otherwise, a configuration that somebody moves to this node would take them for the guest's disks.
+        """
+        replica = await self._replicas.current(job)
+        if replica is None or not replica.lent:
+            return
+        replica = await self.settled(job)
+        keys = {v: key for point in replica.points for key, v in point.disks.items()}
+        for name, key in keys.items():
+            volume = VolumeId.parse(name)
+            kind = self._storages.of(volume)
+            if await kind.exists(volume):
+                await self._renames.rename(
+                    volume, kind.reassigned_name(volume, replica.vmid, name_suffix(job, key))
+                )
+        await self._replicas.set_lent(job, False)
+
+    async def _replica(self, job: str) -> Replica:
+        if (replica := await self._replicas.current(job)) is None:
+            raise ReplicationError(f"replication job {job}: this node has no replica")
+        return replica

@@ -1,0 +1,663 @@
+"""Manages this node's replicas, which are copies of the disks of guests on other nodes.
+
+Each replica has a record, which lists the replica's volumes and restore points. Every operation leaves the
+replica in a consistent state, even if the node crashes in the middle of the operation.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import secrets
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+from types import MappingProxyType
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
+from kvorum.replication.transfer import carried
+from kvorum.replication.transfer import replica as core
+from kvorum.replication.transfer.replica import Labels, Point, Replica
+from kvorum.storage import names
+from kvorum.storage.model import Stamp
+
+KEPT = "kept"
+"""Stands for the newest volume in ``Replica.kept`` where a disk's key is expected."""
+ASIDE = 900
+"""The lowest job number for a replica that is set aside."""
+
+
+class ReplicationError(KvorumError):
+    """A guest could not be replicated. The message says why."""
+
+
+class DisksElsewhere(ReplicationError):
+    """A guest's configuration has come to this node without its disks."""
+
+
+class Volumes(ABC):
+    """The storage operations that replicas need. A volume's name is its volume id."""
+
+    @abstractmethod
+    async def make(
+        self,
+        vmid: int,
+        storage: str,
+        suffix: str,
+        size_bytes: int,
+        reserve: Callable[[str], None],
+        format: str = "",
+    ) -> str:
+        """Create an empty volume and return its name, which ends with ``suffix``.
+
+        Without a ``format``, the volume gets one that has snapshots.
+        ``reserve`` is called with the name before the volume is created, and may block.
+        """
+
+    @abstractmethod
+    async def exists(self, volume: str) -> bool:
+        """Returns whether a volume exists. Raises ``KvorumError`` if its storage can't tell."""
+
+    @abstractmethod
+    async def size(self, volume: str) -> int:
+        """Returns a volume's size in bytes."""
+
+    @abstractmethod
+    def rolls_back_freely(self, volume: str) -> bool:
+        """Returns whether a volume can return to a snapshot although it has newer ones."""
+
+    @abstractmethod
+    async def grow(self, volume: str, size_bytes: int) -> None:
+        """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
+
+    @abstractmethod
+    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
+        """Rename a volume, and return its new name, which ends with ``suffix``.
+
+        ``reserve`` is called with the new name before the volume is renamed, and may block.
+        """
+
+    @abstractmethod
+    async def free(self, volume: str, job: str) -> None:
+        """Remove a volume of a job's replica, if it exists and nothing else claims it."""
+
+    @abstractmethod
+    async def snapshots(self, volume: str) -> frozenset[str]:
+        """Returns the names of a volume's snapshots."""
+
+    @abstractmethod
+    async def snapshot(self, volume: str, name: str) -> None:
+        """Make a snapshot of a volume."""
+
+    @abstractmethod
+    async def roll_back(self, volume: str, name: str) -> None:
+        """Roll a volume back to a snapshot."""
+
+    @abstractmethod
+    async def delete_snapshot(self, volume: str, name: str) -> None:
+        """Delete a snapshot."""
+
+
+class OpenVolumes(ABC):
+    """Takes and deletes snapshots of volumes that another process has open for writing.
+
+    That process does the work, because it alone is allowed to change the snapshots.
+    """
+
+    keys: frozenset[str]
+    """The keys of the disks that are open."""
+
+    @abstractmethod
+    async def snapshot(self, keys: Collection[str], name: str) -> None:
+        """Make a snapshot of these disks."""
+
+    @abstractmethod
+    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
+        """Delete the snapshot ``name`` of each disk in ``keys``."""
+
+
+class Disk(msgspec.Struct, frozen=True, kw_only=True):
+    """A disk that the source sends."""
+
+    key: str
+    size: int
+    storage: str
+    """The disk's storage on the source."""
+    id: str = ""
+    """The disk's id (``guests.disk_ids``). It is empty while a node knows no ids."""
+    stamp: Stamp | None = None
+
+
+class Snapshots(msgspec.Struct, frozen=True, kw_only=True):
+    """The guest's snapshots at the time of a run."""
+
+    wanted: Mapping[str, Labels] = {}
+    """The result of ``carried.wanted``. The replica loses all other snapshots."""
+    are_sent: bool = False
+    """Whether the source sends the missing ones. It then enlarges their volumes itself."""
+
+
+NO_SNAPSHOTS = Snapshots()
+
+
+class NewVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume that only snapshots need."""
+
+    storage: str
+    format: str
+    size: int
+
+
+class Change(msgspec.Struct, frozen=True, kw_only=True):
+    """What the target does to a volume between two states, in the order of the fields."""
+
+    run: str
+    """The id of the restore point that the run will make."""
+    key: str
+    give_up: bool = False
+    """Whether the source can't complete the volume ``KEPT``, which is then removed."""
+    create: NewVolume | None = None
+    detour: bool = False
+    """Whether the volume is about to change outside the ranges of the dirty bitmap."""
+    take: str = ""
+    """The name of a new snapshot."""
+    labels: Labels = {}
+    """The guest's snapshots that the volume now has too."""
+    roll_back: str = ""
+    size: int = 0
+    """The size of the next state."""
+    serve: bool = False
+    """Whether the source writes to the volume next."""
+
+
+class Replicas:
+    """Manages the replicas on this node, with one record for each job.
+
+    Only one task at a time may change a job's record.
+    """
+
+    def __init__(self, volumes: Volumes, folder: Path) -> None:
+        self._volumes = volumes
+        self._folder = folder
+        self._tidied: set[str] = set()
+        """The jobs whose replicas are known to have no leftover volumes or snapshots."""
+        self.changed = asyncio.Event()
+        """Set when a record was written."""
+        self._receiving: dict[str, Mapping[str, Disk]] = {}
+        """The disks that are being received, by job."""
+        self._wanted: dict[str, Mapping[str, Labels]] = {}
+        """The snapshots that the latest run of each job has asked for."""
+        self._changed_jobs: set[str] = set()
+        """The jobs whose run has sent snapshots, which may have left a helping snapshot."""
+        self._vanished: dict[str, set[str]] = {}
+        """The volumes that ``find_vanished`` has missed, by job."""
+        self._expired: dict[str, tuple[Point, ...]] = {}
+        """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
+        self._readers: Counter[tuple[str, str]] = Counter()
+        """Maps (job id, restore point id) to the number of operations that are reading the restore point."""
+        self._cache: dict[str, Replica] = {}
+        """A cache of the records that this object has written, because a run needs its record many times."""
+
+    def read(self, job: str) -> Replica | None:
+        """Returns the record of a job. Raises ``ReplicationError`` if it can't be read. This call blocks."""
+        try:
+            return self._record(job).read()
+        except Unreadable as error:
+            raise ReplicationError(
+                f"replication job {job} can't run until its record on the target is repaired or removed "
+                f"(without the record, the next run makes a full copy): {error}"
+            ) from error
+
+    async def current(self, job: str) -> Replica | None:
+        """Returns a job's replica record, or ``None``.
+
+        Unlike ``read``, this does not block the event loop.
+        """
+        return self._cache.get(job) or await asyncio.to_thread(self.read, job)
+
+    def all(self) -> list[Replica]:
+        """Returns all records that can be read. This call blocks."""
+        return [replica for _, replica in read_all(self._folder, Replica) if isinstance(replica, Replica)]
+
+    def existing(self) -> list[Replica]:
+        """Like ``all``, but leaves out the volumes that ``find_vanished`` has missed. This call blocks."""
+        return [
+            core.without_volumes(replica, gone) if (gone := self._vanished.get(replica.job)) else replica
+            for replica in self.all()
+        ]
+
+    async def find_vanished(self, job: str) -> set[str]:
+        """Returns the volumes of a replica that no longer exist. Raises ``KvorumError``.
+
+        The record keeps them until the next run, because they may come back with their file system.
+        """
+        replica = await self.current(job)
+        volumes = {*(volume for volume, _ in replica.volumes.values()), *replica.kept} if replica else set()
+        gone = {volume for volume in volumes if not await self._volumes.exists(volume)}
+        if await self.current(job) != replica:
+            return set()  # a volume may have been renamed meanwhile
+        if gone != self._vanished.get(job, set()):
+            self._vanished[job] = gone
+            self.changed.set()
+        return gone
+
+    async def is_ready(
+        self, blank: Replica, disks: Mapping[str, Disk], snapshots: Snapshots = NO_SNAPSHOTS
+    ) -> bool:
+        """Returns whether a replica is ready. If so, its volumes can stay open: ``begin`` won't change them.
+
+        A ready replica has one volume of the right size for each disk, and no clean-up is pending.
+
+        ``blank`` is an empty replica record, which only identifies the job and its guest.
+        """
+        stored = await self.current(blank.job)
+        if stored is None or blank.job not in self._tidied or not _is_same_guest(stored, blank):
+            return False
+        if stored.abandoned or await self.find_vanished(blank.job):
+            return False
+        if (
+            stored.detoured
+            or carried.pruned(stored, snapshots.wanted, disks) != stored
+            or _lacking(stored, snapshots)
+        ):
+            return False
+        return {key: size for key, (_, size) in stored.volumes.items()} == _sizes(disks)
+
+    async def begin(
+        self, blank: Replica, disks: Mapping[str, Disk], snapshots: Snapshots = NO_SNAPSHOTS
+    ) -> tuple[Replica, set[str]]:
+        """Prepare a replica's volumes on this node, so that a replication job can write to them.
+
+        ``blank`` is an empty replica record, which only identifies the job and its guest. It is used as the
+        initial record if there is no replica yet.
+
+        Returns the replica's updated record, and the keys of the disks whose volumes are new and empty.
+        Raises ``KvorumError``.
+        """
+        job, sizes = blank.job, _sizes(disks)
+        stored = await self.current(job)
+        if stored is not None and core.is_last_copy(stored, blank) and await self.set_aside(job):
+            stored = None
+        if stored is not None and not _is_same_guest(stored, blank):
+            await self.remove(job)  # another guest had the same id
+            stored = None
+        replica = stored or blank
+        if gone := await self.find_vanished(job):
+            replica = core.without_volumes(replica, gone)
+            await self._write(replica)
+            self._tidied.discard(job)
+        measured = {
+            key: (volume, size or await self._volumes.size(volume))  # see ``forget_sizes``
+            for key, (volume, size) in replica.volumes.items()
+        }
+        after = carried.pruned(msgspec.structs.replace(replica, volumes=measured), snapshots.wanted, disks)
+        if after != replica:
+            await self._write(replica := after)
+            self._tidied.discard(job)
+        if job not in self._tidied:
+            replica = await self._tidy(replica)
+        lacking = _lacking(replica, snapshots)
+        fresh = core.outdated(replica, sizes)
+        for key, wanted in lacking.items():
+            volume = replica.volumes[key][0]
+            if VolumeId.parse(volume).storage != disks[key].storage:
+                fresh.add(key)  # the disk has moved, and its former storage may not hold all its states
+            # A last state keeps the snapshots that the guest has lost, whose names may be used again.
+            elif wanted & await self._volumes.snapshots(volume):
+                fresh.add(key)
+        volumes = {key: entry for key, entry in replica.volumes.items() if key in disks and key not in fresh}
+        for key in core.grown(replica, sizes) - fresh - lacking.keys():
+            await self._volumes.grow(volumes[key][0], sizes[key])
+            volumes[key] = (volumes[key][0], sizes[key])
+        replica = msgspec.structs.replace(
+            replica, guest=blank.guest, uuid=blank.uuid, source=blank.source, volumes=volumes,
+            identity=blank.identity,
+        )  # fmt: skip
+        if fresh:
+            self._tidied.discard(job)  # if this is interrupted, the next run removes the new volumes
+        for key in sorted(fresh):
+
+            def reserve(volume: str) -> None:
+                nonlocal replica
+                replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
+                self._write_blocking(replica)
+
+            volumes[key] = (
+                await self._volumes.make(
+                    blank.vmid, disks[key].storage, name_suffix(job, key), sizes[key], reserve
+                ),
+                sizes[key],
+            )
+        replica = msgspec.structs.replace(replica, volumes=volumes)
+        if replica != stored:
+            await self._write(replica)  # the record must be on disk before the volumes get any data
+        self._receiving[job], self._wanted[job] = disks, snapshots.wanted
+        return replica, fresh
+
+    async def change(self, job: str, change: Change) -> str:
+        """Carry out a change of a closed volume, and return that volume. Raises ``KvorumError``."""
+        stored, key = await self.current(job), change.key
+        if stored is None or job not in self._receiving or key not in (*stored.volumes, KEPT):
+            raise ReplicationError(f"replication job {job}: no transfer of {key} is in progress")
+        replica = stored
+        self._tidied.discard(job)
+
+        def reserve(volume: str) -> None:
+            nonlocal replica
+            replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
+            self._write_blocking(replica)
+
+        async def save(after: Replica) -> None:
+            nonlocal replica
+            if after != replica:
+                await self._write(replica := after)
+
+        if change.give_up:
+            await save(
+                msgspec.structs.replace(replica, kept=tuple(filter(replica.snapshots.get, replica.kept)))
+            )
+            await self._tidy(replica)
+            return ""
+        if (new := change.create) is not None:
+            made = await self._volumes.make(
+                replica.vmid, new.storage, name_suffix(job, KEPT), new.size, reserve, new.format
+            )
+            await save(msgspec.structs.replace(replica, kept=(*replica.kept, made)))
+        volume = replica.kept[-1] if key == KEPT else replica.volumes[key][0]
+        if change.detour and key != KEPT:
+            await save(msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key}))))
+        labels = replica.snapshots.get(volume, {})
+        if change.take:
+            begun = core.with_labels(replica, volume, {**labels, **dict.fromkeys(change.labels, "")})
+            await save(msgspec.structs.replace(begun, recent=tuple(sorted({*begun.recent, *change.labels}))))
+            await self._volumes.snapshot(volume, change.take)
+        await save(core.with_labels(replica, volume, {**labels, **change.labels}))
+        if change.roll_back:
+            await self._volumes.roll_back(volume, change.roll_back)
+        if change.size:
+            if key != KEPT:  # first, because the next run must not take a larger volume for a smaller one
+                volumes = {**replica.volumes, key: (volume, change.size)}
+                await save(msgspec.structs.replace(replica, volumes=volumes))
+            await self._volumes.grow(volume, change.size)
+        self._changed_jobs.add(job)
+        return volume
+
+    def point(self, job: str, id: str) -> tuple[Replica, Point]:
+        """Returns a job's replica record and the restore point ``id``. This call blocks.
+
+        An empty ``id`` selects the newest restore point. Raises ``ReplicationError`` if the restore point
+        does not exist.
+        """
+        replica = self.read(job)
+        point = core.find_point(replica, id) if replica is not None else None
+        if replica is None or point is None:
+            label = f"restore point '{id}'" if id else "restore point"
+            raise ReplicationError(f"replication job {job} has no {label}; see 'pvesr points {job}'")
+        return replica, point
+
+    @contextlib.contextmanager
+    def holding(self, job: str, id: str) -> Iterator[None]:
+        """Prevent a restore point from expiring while the context is open."""
+        self._readers[job, id] += 1
+        try:
+            yield
+        finally:
+            self._readers[job, id] -= 1
+
+    def is_held(self, job: str) -> bool:
+        """Returns whether a restore point of a job is being read."""
+        return any(readers for (job_id, _), readers in self._readers.items() if job_id == job)
+
+    async def complete(
+        self, job: str, point: Point, keep: int = 1, open_volumes: OpenVolumes | None = None
+    ) -> Replica:
+        """Make a restore point from the current content of a job's replica.
+
+        The newest ``keep`` restore points are kept, and so are those that are being read. If another process
+        has some of the replica's volumes open for writing, their snapshots are taken through
+        ``open_volumes``. Raises ``KvorumError``.
+        """
+        replica = await self.current(job)
+        if replica is None or job not in self._receiving:
+            raise ReplicationError(f"replication job {job}: no transfer is in progress")
+        held = [id for (job_id, id), readers in self._readers.items() if job_id == job and readers]
+        ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
+        stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
+        after = core.completed(replica, msgspec.structs.replace(point, ids=ids, stamps=stamps), keep, held)
+        needed = carried.pruned(after, self._wanted[job], self._receiving[job]).kept
+        after = msgspec.structs.replace(after, kept=needed)
+        assert after.newest is not None
+        name = after.newest.snapshot
+        volumes = after.newest.disks
+        opened = frozenset[str]() if open_volumes is None else open_volumes.keys & volumes.keys()
+        self._tidied.discard(job)
+        if open_volumes is not None and opened:
+            await open_volumes.snapshot(opened, name)
+        await _await_all(self._volumes.snapshot(volumes[key], name) for key in volumes.keys() - opened)
+        await self._write(after)
+        self._receiving.pop(job, None)
+        self._expired[job] = tuple(old for old in replica.points if old not in after.points)
+        return after
+
+    async def clean_up(self, job: str, open_volumes: OpenVolumes | None = None) -> None:
+        """Remove the snapshots and volumes that became obsolete when the last restore point was made.
+
+        If this is interrupted, the next call of ``begin`` finishes the clean-up. Raises ``KvorumError``.
+        """
+        replica, expired = await self.current(job), self._expired.pop(job, None)
+        if replica is None or expired is None:
+            return
+        opened = frozenset[str]() if open_volumes is None else open_volumes.keys & replica.volumes.keys()
+        for old in expired:
+            open_keys = {key for key in opened if old.disks.get(key) == replica.volumes[key][0]}
+            if open_volumes is not None and open_keys:
+                await open_volumes.delete_snapshot(open_keys, old.snapshot)
+            closed_volumes = [volume for key, volume in old.disks.items() if key not in open_keys]
+            await _await_all(self._volumes.delete_snapshot(volume, old.snapshot) for volume in closed_volumes)
+        if core.unneeded(replica) or job in self._changed_jobs:
+            await self._tidy(replica)
+            self._changed_jobs.discard(job)
+        self._tidied.add(job)
+
+    def register(self, replica: Replica) -> None:
+        """Write the record of a new replica whose volumes the caller provides.
+
+        This call blocks. Raises ``KvorumError``.
+        """
+        self._write_blocking(replica)
+
+    async def adopt(
+        self,
+        job: str,
+        vmid: int,
+        guest: str,
+        uuid: str,
+        volumes: Mapping[str, tuple[str, int]],
+        on_renamed: Callable[[str, str], None] = lambda old, new: None,
+        snapshots: Mapping[str, Labels] = MappingProxyType({}),
+    ) -> None:
+        """Make a new replica from a guest's old disks, which stayed on this node when the guest moved away.
+
+        ``volumes`` maps each disk's key to its volume id and size. ``on_renamed`` is called with each
+        volume's old and new name, and may block. ``snapshots`` has the guest's snapshots on these and on
+        other volumes. The next run of the job compares the volumes with the disks. Raises ``KvorumError``.
+        """
+        if await self.current(job) is not None:
+            raise ReplicationError(f"replication job {job} already has a replica on this node")
+        replica = Replica(job=job, vmid=vmid, guest=guest, uuid=uuid)
+
+        def reserve(volume: str) -> None:
+            nonlocal replica
+            replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
+            self._write_blocking(replica)
+
+        keys, new = dict.fromkeys(snapshots, KEPT) | {volume: key for key, (volume, _) in volumes.items()}, {}
+        for volume, key in keys.items():
+            new[volume] = await self._volumes.rename(volume, vmid, name_suffix(job, key), reserve)
+            await asyncio.to_thread(on_renamed, volume, new[volume])
+        self._tidied.discard(job)
+        kept = tuple(volume for volume, key in keys.items() if key == KEPT)
+        adopted = msgspec.structs.replace(replica, volumes=volumes, snapshots=snapshots, kept=kept)
+        await self._write(core.renamed(adopted, lambda volume: new.get(volume, volume)))
+
+    async def set_lent(self, job: str, lent: bool) -> None:
+        """Record whether a replica's volumes may have the names of the guest's disks."""
+        if (replica := await self.current(job)) is not None and replica.lent != lent:
+            await self._write(msgspec.structs.replace(replica, lent=lent))
+
+    async def record_rename(self, old: VolumeId, new: VolumeId) -> None:
+        """Update the record that lists a renamed volume. Raises ``KvorumError``."""
+        paths = await asyncio.to_thread(lambda: list(self._folder.glob(f"{names.owner(old)}-*{SUFFIX}")))
+        for job in (path.name.removesuffix(SUFFIX) for path in paths):
+            with contextlib.suppress(Unreadable):  # a damaged record claims whatever its text names
+                replica = self._cache.get(job) or await asyncio.to_thread(self._record(job).read)
+                after = replica and core.renamed(replica, lambda name: names.after_rename(name, old, new))
+                if after is not None and after != replica:
+                    await self._write(after)
+
+    async def roll_back_volume(self, replica: Replica, volume: str, point: core.Point) -> None:
+        """Roll a volume back to a restore point. Raises ``KvorumError``."""
+        # An interrupted run may have left a newer snapshot, and ZFS rolls back only to the newest one.
+        for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
+            await self._volumes.delete_snapshot(volume, name)
+        labels = replica.snapshots.get(volume, {})
+        if (newer := labels.keys() & replica.recent) and not self._volumes.rolls_back_freely(volume):
+            stored = await self.current(replica.job) or replica
+            await self._write(core.with_labels(stored, volume, {**labels, **dict.fromkeys(newer, "")}))
+            self._tidied.discard(replica.job)
+            for name in sorted(newer):
+                await self._volumes.delete_snapshot(volume, name)
+        await self._volumes.roll_back(volume, point.snapshot)
+
+    async def forget_sizes(self, job: str) -> None:
+        """Set the volume sizes in a job's record to 0, because a rollback may shrink the volumes.
+
+        The next run then measures the volumes.
+        """
+        replica = await self.current(job)
+        if replica is not None:
+            volumes = {key: (volume, 0) for key, (volume, _) in replica.volumes.items()}
+            await self._write(msgspec.structs.replace(replica, volumes=volumes))
+
+    async def abandon(self, job: str) -> None:
+        """Record that a replica's guest and job are gone. Raises ``KvorumError``."""
+        if (replica := await self.current(job)) is not None:
+            await self._write(msgspec.structs.replace(replica, abandoned=True))
+
+    async def set_aside(self, job: str) -> str:
+        """Give a replica an unused job id, so that its job neither updates nor removes it.
+
+        Returns the new id, or "" if the job has no restore point here. Raises ``KvorumError``.
+        """
+        replica = await self.current(job)
+        if replica is None or not replica.points:
+            return ""
+        taken = {each.job for each in await asyncio.to_thread(self.all)}
+        ids = (f"{replica.vmid}-{number}" for number in itertools.count(ASIDE))
+        id = next(each for each in ids if each not in taken)
+        await self._write(msgspec.structs.replace(replica, job=id, abandoned=True))
+        self._cache.pop(job, None)
+        self._tidied.discard(job)
+        await durable.in_thread(self._record(job).remove)
+        self.changed.set()
+        return id
+
+    async def remove(self, job: str, *, keeping: Collection[str] = ()) -> None:
+        """Remove a job's record, and its volumes. Those in ``keeping`` lose only the restore points.
+
+        Raises ``KvorumError``. A failed call can be repeated.
+        """
+        if self.is_held(job):
+            raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
+        replica = await self.current(job)
+        if replica is not None:
+            for volume, name in ((v, each.snapshot) for each in replica.points for v in each.disks.values()):
+                with contextlib.suppress(KvorumError):  # a snapshot that stays only takes space
+                    if volume in keeping and name in await self._volumes.snapshots(volume):
+                        await self._volumes.delete_snapshot(volume, name)
+            # Empty the record first, so that no run can build on a half-removed replica.
+            await self._write(msgspec.structs.replace(replica, points=(), volumes={}, snapshots={}, kept=()))
+            for volume in replica.all_volumes:
+                if volume not in keeping:
+                    await self._volumes.free(volume, job)
+            self._cache.pop(job, None)
+            await durable.in_thread(self._record(job).remove)
+
+    async def _tidy(self, replica: Replica) -> Replica:
+        """Remove the volumes and snapshots that a replica no longer needs.
+
+        ``replica`` is the replica's record, and the result is its updated version. If a removal fails, the
+        next call tries again.
+        """
+        before, unneeded = replica, core.unneeded(replica)
+        for volume in replica.all_volumes:
+            labels = replica.snapshots.get(volume, {})
+            if volume in unneeded:
+                await self._volumes.free(volume, replica.job)
+                replica = core.with_labels(replica, volume, {})
+            elif volume not in replica.kept or (labels and not carried.is_memory(labels)):
+                unwanted = [name for name, label in labels.items() if not label]
+                found = await self._volumes.snapshots(volume)
+                for name in (*core.orphaned_snapshots(replica, volume, found), *found.intersection(unwanted)):
+                    await self._volumes.delete_snapshot(volume, name)
+                replica = core.with_labels(
+                    replica, volume, {name: each for name, each in labels.items() if each}
+                )
+        remaining = tuple(volume for volume in replica.all_volumes if volume not in unneeded)
+        replica = msgspec.structs.replace(replica, all_volumes=remaining)
+        if replica != before:
+            await self._write(replica)
+        self._tidied.add(replica.job)
+        return replica
+
+    async def _write(self, replica: Replica) -> None:
+        await durable.in_thread(self._write_blocking, replica)
+        self.changed.set()
+
+    def _write_blocking(self, replica: Replica) -> None:
+        self._cache.pop(replica.job, None)
+        try:
+            self._record(replica.job).write(replica)
+        except OSError as error:
+            raise ReplicationError(
+                f"can't write the record of replication job {replica.job} to '{self._folder}': "
+                f"{error.strerror}"
+            ) from error
+        self._cache[replica.job] = replica
+
+    def _record(self, job: str) -> Intent[Replica]:
+        return Intent(self._folder / f"{job}{SUFFIX}", Replica)
+
+
+def _sizes(disks: Mapping[str, Disk]) -> dict[str, int]:
+    return {key: disk.size for key, disk in disks.items()}
+
+
+def _lacking(replica: Replica, snapshots: Snapshots) -> dict[str, set[str]]:
+    """Returns the snapshots that the source will send to existing volumes of disks, by key."""
+    keys = snapshots.wanted.keys() & replica.volumes.keys() if snapshots.are_sent else set()
+    missing = {key: carried.missing(replica, replica.volumes[key][0], snapshots.wanted[key]) for key in keys}
+    return {key: names for key, names in missing.items() if names}
+
+
+def _is_same_guest(stored: Replica, blank: Replica) -> bool:
+    return stored.vmid == blank.vmid and core.same_guest(stored, blank)
+
+
+def name_suffix(job: str, key: str) -> str:
+    """Returns the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
+    return f"{core.PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
+
+
+async def _await_all(awaitables: Iterable[Awaitable[None]]) -> None:
+    """Await all of ``awaitables`` concurrently, even if one fails. Then raise the first error, if any."""
+    results = await asyncio.gather(*awaitables, return_exceptions=True)
+    if error := next((result for result in results if result is not None), None):
+        raise error

@@ -1,0 +1,276 @@
+"""Rolls a stopped guest back to a restore point. The restore points are kept on the replication target.
+
+First, a replication run saves the current disks as a new restore point. Then the blocks that differ from the
+chosen restore point are fetched from the target. The guest keeps its configuration and snapshots.
+
+The guest has the lock ``rollback`` while its disks are only partly restored. If the rollback is interrupted
+before it has changed a disk, the recovery unlocks the guest. Otherwise, the user runs the same command again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Collection, Mapping
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
+from kvorum.guests import GuestConfig, GuestManager, storage_daemon
+from kvorum.guests.config.devices import render_size
+from kvorum.guests.gate import Kind, Operation, Origin, locked
+from kvorum.guests.point_in_time import Extent, PointDisk
+from kvorum.guests.rate import RateLimiter
+from kvorum.guests.snapshots import tree
+from kvorum.interface import TaskLog
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.transfer import contents
+from kvorum.replication.transfer.ranges import copy
+from kvorum.replication.transfer.remote import connect_nbd
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.serving import Endpoint
+from kvorum.replication.transfer.source import MIB, Sender, replicated, size_of
+from kvorum.storage import Storages
+
+LOCK = "rollback"
+
+
+class Rollback:
+    """Rolls back this node's guests."""
+
+    def __init__(self, manager: GuestManager, storages: Storages, sender: Sender, folder: Path) -> None:
+        self._manager = manager
+        self._storages = storages
+        self._sender = sender
+        self._folder = folder
+        """The folder for marker files, which are named after the guests' ids.
+
+        A marker exists from the start of a rollback until the guest's current disks are saved as a restore
+        point.
+        """
+        self.finisher = Finisher(
+            "rollbacks to restore points",
+            self._unlock_unchanged,
+            self._pending,
+            asyncio.Event(),
+            Urgency.BEFORE_GUESTS,
+        )
+
+    def check(self, vmid: int) -> GuestConfig:
+        """Check that the guest can be rolled back now, and return its configuration.
+
+        Raises ``KvorumError`` if it can't. Changes nothing.
+        """
+        self._manager.gate.check(Operation(Kind.ROLLBACK_TO_POINT, vmid, Origin.USER))
+        config = self._manager.registry.config(vmid)
+        if config.template:
+            raise ReplicationError(
+                f"VM {vmid} is a template and can't be rolled back; make a new VM from the restore point "
+                "with 'pvesr clone'"
+            )
+        if config.lock and not self._has_own_lock(config):
+            raise locked(vmid, config.lock)
+        if self._manager.running(vmid) is not None:
+            raise ReplicationError(f"VM {vmid} is running; shut it down first: 'qm shutdown {vmid}'").because(
+                ErrorCode.GUEST_RUNNING, vmid=vmid
+            )
+        return config
+
+    def _has_own_lock(self, config: GuestConfig) -> bool:
+        """Returns whether the guest's lock is this rollback's. Snapshots and failovers use the same lock."""
+        if config.lock != LOCK:
+            return False
+        return not (tree.unsettled(config) or failover.pending(self._manager.store, config.vmid))
+
+    async def run(self, job: Job, id: str, *, who: str, log: TaskLog) -> None:
+        """Roll the guest's disks back to a restore point. Raises ``KvorumError``."""
+        vmid, gate = job.vmid, self._manager.gate
+        operation = Operation(
+            Kind.ROLLBACK_TO_POINT, vmid, Origin.USER, f"rollback to restore point {id}", who
+        )
+        with contextlib.ExitStack() as stack:
+            async with gate.hold(operation):
+                config = self.check(vmid)
+                stack.enter_context(gate.job(operation))
+                if config.lock != LOCK:
+                    await self._set_unsaved_marker(vmid, unsaved=True)
+                    await self._manager.registry.edit(vmid, {"lock": LOCK}, who=who)
+            saved = await self._restore_disks(operation, job, id, config, log)
+        log.line(f"the disks of VM {vmid} are rolled back to restore point {id}")
+        # Replicate at once, so that a failover would use the restored disks.
+        try:
+            await self._sender.run(job, log, keep_point=saved)
+        except KvorumError as error:
+            log.warn(
+                f"the rolled-back disks could not be replicated: {error}; until the job's next run, the "
+                "replica has only the disks from before the rollback"
+            )
+
+    async def _restore_disks(
+        self, operation: Operation, job: Job, id: str, config: GuestConfig, log: TaskLog
+    ) -> str:
+        """Save the locked guest's disks, roll them back, and unlock it. Returns the id of the saved point."""
+        vmid, who, registry = job.vmid, operation.who, self._manager.registry
+        maybe_modified = not await self._is_unchanged(vmid)
+        try:
+            # If an earlier attempt has saved the disks, they are in the newest restore point, because the
+            # guest's lock has blocked all runs since then.
+            if maybe_modified:
+                saved = await self._sender.newest(job)
+            else:
+                log.line("saving the current disks as a restore point")
+                saved = (await self._sender.run(job, log, keep_point=id)).id
+                await self._set_unsaved_marker(vmid, unsaved=False)
+            async with self._manager.gate.hold(operation):
+                async with (
+                    self._open_point_disks(job, id) as remote,
+                    self._open_guest_disks(config, remote, log) as local,
+                ):
+                    extents = {
+                        key: await self._differing_ranges(job, local[key], remote[key]) for key in local
+                    }
+                    size = sum(extent.length for ranges in extents.values() for extent in ranges)
+                    log.line(f"receiving {size / MIB:.1f} MiB of differences")
+                    maybe_modified = True
+                    for disk in local.values():
+                        await asyncio.to_thread(_clear_end, disk, remote[disk.key])
+                    target = next(iter(local.values())).socket
+                    await copy(
+                        {key: remote[key] for key in local}, target, extents, RateLimiter(job.rate_bytes_s)
+                    )
+                changes = contents.new_vmgenid_setting(self._manager.store, config)
+                current, restored = registry.config(vmid), [config.disks[key].file for key in extents]
+                after = current.edit(changes, frozenset({"lock"}))
+                await registry.replace(current, after, who=who, rewritten=restored)
+        except BaseException as error:
+            if not maybe_modified:
+                await asyncio.shield(registry.edit(vmid, {}, frozenset({"lock"}), who=who))
+            elif isinstance(error, KvorumError):
+                raise ReplicationError(
+                    f"VM {vmid} stays locked, because its disks are only partly rolled back to restore "
+                    f"point {id}; run 'pvesr rollback {job.id} {id}' again: {error}"
+                ) from error
+            raise
+        return saved
+
+    def _is_interrupted(self, vmid: int) -> bool:
+        registry = self._manager.registry
+        with contextlib.suppress(KvorumError):  # the guest has left, or its configuration is invalid
+            if not self._manager.gate.runs(vmid, Kind.ROLLBACK_TO_POINT) and registry.lock(vmid) == LOCK:
+                return self._has_own_lock(registry.config(vmid))
+        return False
+
+    def _interrupted(self) -> list[int]:
+        """Returns the replicated guests of this node whose rollback was interrupted."""
+        return sorted(filter(self._is_interrupted, {job.vmid for job in jobs(self._manager.store).values()}))
+
+    async def _is_unchanged(self, vmid: int) -> bool:
+        return await asyncio.to_thread((self._folder / str(vmid)).exists)
+
+    async def _pending(self) -> list[Pending]:
+        pending = []
+        for vmid in self._interrupted():
+            text = f"the rollback of VM {vmid} to a restore point was not completed"
+            if not (is_unchanged := await self._is_unchanged(vmid)):
+                text += ", so its disks may be partly rolled back; run 'pvesr rollback' again"
+            pending.append(Pending(text, vmid, automatic=is_unchanged))
+        return pending
+
+    async def _unlock_unchanged(self, task_log: TaskLog | None) -> None:
+        """Unlock the guests whose rollback was interrupted before it changed a disk."""
+        for vmid in self._interrupted():
+            clean_up = Operation(Kind.CLEAN_UP, vmid, Origin.RECOVERY, "clean up after a rollback")
+            async with self._manager.gate.hold(clean_up):
+                if await self._is_unchanged(vmid) and self._is_interrupted(vmid):
+                    await self._manager.registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
+                    (task_log or DaemonLog()).line(f"VM {vmid} was not rolled back; its disks are unchanged")
+
+    async def _set_unsaved_marker(self, vmid: int, *, unsaved: bool) -> None:
+        """Create a guest's marker file if ``unsaved`` is true, or else remove it.
+
+        The marker means that the guest's current disks have not been saved as a restore point yet. Raises
+        ``ReplicationError``.
+        """
+        path = self._folder / str(vmid)
+        try:
+            if unsaved:
+                await durable.in_thread(durable.write, path, b"")
+            else:
+                await durable.in_thread(durable.remove, path)
+        except OSError as error:
+            raise ReplicationError(
+                f"can't record the rollback of VM {vmid} in '{path}': {error.strerror}; check this disk"
+            ) from error
+
+    @contextlib.asynccontextmanager
+    async def _open_point_disks(self, job: Job, id: str) -> AsyncIterator[Mapping[str, PointDisk]]:
+        """Yield the disks of a restore point, which are read from the target."""
+        endpoint = msgspec.convert(await self._sender.call(job, "show", point=id), Endpoint, strict=False)
+        name = f"{job.id}-back"  # the connection of the last run may still be open under the job's id
+        try:
+            async with connect_nbd(
+                endpoint, self._sender.folder, name, endpoint.disks, read_only=True
+            ) as path:
+                yield {key: PointDisk(key, path) for key in endpoint.disks}
+        finally:
+            with contextlib.suppress(KvorumError):
+                await self._sender.call(job, "end")
+
+    @contextlib.asynccontextmanager
+    async def _open_guest_disks(
+        self, config: GuestConfig, keys: Collection[str], log: TaskLog
+    ) -> AsyncIterator[Mapping[str, PointDisk]]:
+        """Open the guest's own disks for writing, and yield them by key.
+
+        Opens only disks that are replicated, writable, and listed in ``keys``.
+        """
+        disks, nodes = replicated(config, self._storages), {}
+        for key in sorted(disks.keys() ^ keys):
+            side = "the VM" if key in keys else "the restore point"
+            log.warn(f"{key} is omitted, because {side} has no such disk")
+        for key in sorted(disks.keys() & keys):
+            if disks[key].flag("ro", False):
+                log.warn(f"{key} is omitted, because it is read-only (ro=1)")
+                del disks[key]
+        if not disks.keys() & keys:
+            raise ReplicationError(
+                f"VM {config.vmid} has none of the disks of this restore point, or only read-only ones"
+            )
+        async with contextlib.AsyncExitStack() as stack:
+            for key in disks.keys() & keys:
+                volume = disks[key].volume
+                assert volume is not None
+                target = await stack.enter_async_context(self._storages.volumes.open(volume, "a rollback"))
+                nodes[key] = storage_daemon.node(target.source, read_only=False)
+            path = self._sender.folder / f"{config.vmid}.back"
+            server = stack.enter_context(storage_daemon.listening(path))
+            await stack.enter_async_context(storage_daemon.serving(server, nodes))
+            yield {key: PointDisk(key, path) for key in nodes}
+
+    async def _differing_ranges(self, job: Job, local: PointDisk, remote: PointDisk) -> list[Extent]:
+        """Returns the ranges in which a guest's disk differs from its copy in a restore point.
+
+        ``local`` is the guest's disk, and ``remote`` is the copy. Raises ``ReplicationError`` if the disk is
+        now smaller than the copy.
+        """
+        current_size, point_size = await asyncio.to_thread(lambda: (size_of(local), size_of(remote)))
+        if current_size < point_size:
+            raise ReplicationError(
+                f"{local.key} now has {render_size(current_size)}, but had {render_size(point_size)} in the "
+                "restore point; enlarge it first: "
+                f"'qm disk resize {job.vmid} {local.key} {render_size(point_size)}'"
+            )
+        return await self._sender.differences(job, local, point_size)
+
+
+def _clear_end(disk: PointDisk, point_disk: PointDisk) -> None:
+    """Zero the space that was added to a disk after the restore point was taken. This call blocks."""
+    with disk.open() as target:
+        for extent in target.extents(start=size_of(point_disk)):
+            if extent.data:
+                target.write_zeroes(extent.offset, extent.length)

@@ -1,0 +1,366 @@
+"""Sends a point-in-time copy of a guest's disks to the target of a replication job."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import secrets
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core.features import EXTRA_POINTS, REPLICATED_SNAPSHOTS
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, GuestManager, disk_ids
+from kvorum.guests.config import Disk as GuestDisk
+from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.config.references import foreign_message, volume_references
+from kvorum.guests.errors import GuestError, GuestLocked
+from kvorum.guests.point_in_time import (
+    Extent,
+    PointDisk,
+    PointInTime,
+    PointsInTime,
+)
+from kvorum.guests.rate import RateLimiter
+from kvorum.interface import Peers, TaskLog
+from kvorum.replication.copies.failover import LOCK
+from kvorum.replication.jobs.config import Job
+from kvorum.replication.transfer import carried
+from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
+from kvorum.replication.transfer.ranges import copy
+from kvorum.replication.transfer.remote import Connections
+from kvorum.replication.transfer.replica import Send, send_mode
+from kvorum.replication.transfer.replicas import Disk, ReplicationError, Snapshots
+from kvorum.replication.transfer.serving import Endpoint
+from kvorum.replication.transfer.snapshot_source import SnapshotSender
+from kvorum.replication.transfer.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
+from kvorum.storage import Storages
+from kvorum.storage.renames import stamp_of
+from kvorum.store.node_versions import node_versions
+
+COMPARED_BYTES = 256 << 20
+"""The size of the disk range whose block digests are fetched from the target in one request."""
+SAMPLE_EVERY_BYTES = 16 << 20
+CALL_S = 120.0
+STALE_CONNECTION_S = 10.0
+"""A reused connection counts as stale if a transfer fails within this many seconds of starting.
+
+The transfer is then retried on a new connection.
+"""
+MIB = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """The result of a successful run."""
+
+    at: float
+    """The time of the restore point."""
+    bytes: int
+    id: str = ""
+    """The restore point's id."""
+
+
+class Sender:
+    """Sends the disks of this node's guests to the targets of their replication jobs."""
+
+    def __init__(
+        self, manager: GuestManager, storages: Storages, points: PointsInTime, peers: Peers, folder: Path
+    ) -> None:
+        self._manager = manager
+        self._storages = storages
+        self._points = points
+        self._peers = peers
+        self.folder = folder
+        self._connections = Connections(folder)
+        self._last_points: dict[tuple[str, str], str] = {}
+        """Maps (job id, target) to the id of the last run's restore point. A failed run leaves no entry."""
+
+    async def close(self) -> None:
+        """Close the connections to the targets."""
+        await self._connections.close()
+
+    async def run(self, job: Job, log: TaskLog, *, keep_point: str = "", extra: bool = False) -> Sent:
+        """Copy the guest's disks to the job's target, and make a restore point there.
+
+        A rollback passes ``keep_point``, the restore point that must survive this run. Any other run raises
+        ``GuestLocked`` while the guest is locked for a rollback. ``extra`` is as in ``Point``.
+
+        Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
+        """
+        config = self._manager.registry.config(job.vmid)
+        disks = replicated(config, self._storages)
+        if not disks:
+            raise ReplicationError(
+                f"VM {job.vmid} has no disk to replicate: all disks are on shared storages, have "
+                "replicate=0, or belong to another VM"
+            )
+        for ref in volume_references(config):
+            if ref.is_foreign and not ref.section and ref.key in _wanted(config, self._storages):
+                log.warn(f"{foreign_message(ref)}, so it is not replicated")
+        # The ids are read before the disks. A disk that is replaced in between is then sent under an id that
+        # has ended, which does no harm.
+        file = self._manager.registry.file(job.vmid)
+        ids = await disk_ids.assign(self._manager.store, file, [disk.file for disk in disks.values()])
+        base = self._last_points.pop((job.id, job.target), "") or await self.newest(job)
+        if not keep_point and self._manager.registry.lock(job.vmid) == LOCK:
+            raise GuestLocked(
+                f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
+                "runs again when the rollback is complete"
+            )
+        with contextlib.ExitStack() as stack:
+            async with self._points.take(
+                job.vmid, f"replication to {job.target}", log,
+                wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
+            ) as point:  # fmt: skip
+                total = await self._transfer(job, point, ids, base, log)
+                text = point.config.document.render()
+                keep = self._keeping(job, base) if extra else {"beside": keep_point}
+                complete = self.call(
+                    job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
+                )
+                # The target completes the restore point while this node releases the guest's disks.
+                completing = asyncio.create_task(complete, name=f"restore point {point.id}")
+                stack.callback(completing.cancel)
+            await completing
+        self._last_points[job.id, job.target] = point.id
+        log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
+        return Sent(point.at, total, point.id)
+
+    async def _transfer(
+        self, job: Job, point: PointInTime, ids: disk_ids.Ids | None, base: str, log: TaskLog
+    ) -> int:
+        """Send the missing snapshots, and then the point's content. Returns the number of bytes."""
+        store, sizes = self._manager.store, await asyncio.to_thread(_sizes, point.disks.values())
+        wanted = carried.wanted(point.config, read_shared_storages(store), point.disks)
+        obstacle = node_versions(store).missing_feature_message(REPLICATED_SNAPSHOTS) if wanted else ""
+        if obstacle:
+            log.warn(f"{obstacle} Until then, a failover loses the snapshots of VM {job.vmid}.")
+        snapshots = Snapshots(wanted=wanted, are_sent=not obstacle)
+
+        async def changes(ready: Ready, key: str) -> list[Extent] | None:
+            is_recorded = _mode(ready, point.disks[key], base) is Send.CHANGES
+            return (
+                await asyncio.to_thread(_data_extents, point.disks[key], recorded=True)
+                if is_recorded
+                else None
+            )
+
+        begin = partial(self._begin, job, point, ids, snapshots)
+        ready, total, done = await begin(sizes), 0, set[str]()
+        if wanted and not obstacle:
+            history = SnapshotSender(self, self._storages, job, point, ready, log)
+            done = await point.run(history.send(wanted, sizes, begin, changes))
+            ready, total = history.ready, history.sent_bytes
+        extents = {key: list[Extent]() for key in done}
+        for key in (key for key in point.disks if key not in done):
+            disk, volume = point.disks[key], point.config.disks[key].volume
+            assert volume is not None
+            if (mode := _mode(ready, disk, base)) is Send.WHOLE:
+                extents[key] = await asyncio.to_thread(_data_extents, disk, recorded=False)
+            else:
+                extents[key] = await self.extents(job, disk, sizes[key], volume, await changes(ready, key))
+            size = sum(extent.length for extent in extents[key])
+            log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
+        return total + await self._send(job, point, extents, ready.fresh)
+
+    def _keeping(self, job: Job, newest: str) -> Mapping[str, object]:
+        """Returns the parameters for an extra restore point. An older target keeps at least its newest."""
+        knows_extra = node_versions(self._manager.store).has(job.target, EXTRA_POINTS)
+        return {"extra": True} if knows_extra else {"beside": newest}
+
+    async def newest(self, job: Job) -> str:
+        """Returns the id of the target's newest restore point, or "" if there is none."""
+        return str(await self.call(job, "newest") or "")
+
+    async def _begin(
+        self,
+        job: Job,
+        point: PointInTime,
+        ids: disk_ids.Ids | None,
+        snapshots: Snapshots,
+        sizes: Mapping[str, int],
+    ) -> Ready:
+        requested, config = [], point.config
+        for key, size in sizes.items():
+            volume = config.disks[key].volume
+            assert volume is not None
+            id = "" if ids is None else disk_ids.of(ids, str(volume)).id or secrets.token_hex(12)
+            stamp = await stamp_of(self._storages.of(volume), volume)
+            requested.append(Disk(key=key, size=size, storage=volume.storage, id=id, stamp=stamp))
+        node = self._manager.store.node
+        request = Request(
+            job=job.id,
+            vmid=job.vmid,
+            guest=identity(config),
+            source=node,
+            disks=tuple(requested),
+            uuid=uuid_of(config),
+            run=point.id,
+            snapshots=snapshots,
+        )
+        answer = await self.call(job, "begin", request=msgspec.json.encode(request).decode())
+        return msgspec.convert(answer, Ready, strict=False)  # the API returns booleans as 0 and 1
+
+    async def extents(
+        self, job: Job, disk: PointDisk, size: int, volume: VolumeId, changes: Sequence[Extent] | None
+    ) -> list[Extent]:
+        """Returns the ranges of a state of ``volume`` that must be sent. ``changes`` are its dirty ranges."""
+        if changes is None:
+            return await self.differences(job, disk, size)
+        within = [
+            each._replace(length=min(each.length, size - each.offset))
+            for each in changes
+            if each.offset < size
+        ]
+        if self._storages.of(volume).capabilities.zeroes_take_space:
+            return await self._without_known_zeroes(job, disk, within)
+        return within
+
+    async def _without_known_zeroes(
+        self, job: Job, disk: PointDisk, changes: Sequence[Extent]
+    ) -> list[Extent]:
+        """Returns the changes, but of a large one that seems to be a trim, only the blocks that differ.
+
+        A guest's trim marks all its free space as changed. Writing these zeroes would fill the replica.
+        """
+        extents: list[Extent] = []
+        for change, is_trim in zip(changes, await asyncio.to_thread(_find_trims, disk, changes), strict=True):
+            end = change.offset + change.length
+            extents += await self.differences(job, disk, end, change.offset) if is_trim else [change]
+        return extents
+
+    async def differences(self, job: Job, disk: PointDisk, size: int, start: int = 0) -> list[Extent]:
+        """Returns the ranges from ``start`` to ``size`` in which a local disk differs from its copy.
+
+        Raises ``KvorumError``.
+        """
+        extents: list[Extent] = []
+        for offset in range(start, size, COMPARED_BYTES):
+            length = min(COMPARED_BYTES, size - offset)
+            remote, local = await asyncio.gather(
+                self.call(job, "digests", key=disk.key, offset=offset, length=length),
+                asyncio.to_thread(_digests, disk, offset, length),
+            )
+            extents += differing(local, base64.b64decode(str(remote)), offset, size)
+        return extents
+
+    async def _send(
+        self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]], fresh: Sequence[str]
+    ) -> int:
+        """Send the ranges, and have the target write them to disk. Returns the number of bytes sent."""
+        if not any(extents.values()):
+            return 0
+        endpoint = msgspec.convert(await self.call(job, "open"), Endpoint, strict=False)
+
+        async def send() -> int:
+            async with self._connections.connect(endpoint, job.id) as path:
+                return await copy(
+                    point.disks, path, extents, RateLimiter(job.rate_bytes_s), endpoint.synced, fresh
+                )
+
+        reused, started_at = self._connections.has(endpoint, job.id), time.monotonic()
+        try:
+            return await send()
+        except GuestError:
+            if not reused or time.monotonic() - started_at > STALE_CONNECTION_S:
+                raise  # don't retry, or the run would wait twice for a target that does not answer
+        return await send()  # the connection may have broken since the last run
+
+    async def call(self, job: Job, method: str, **parameters: object) -> object:
+        """Call an API method for the job's replica on the target node. Raises ``KvorumError``."""
+        path = f"/kvorum/nodes/{job.target}/replica/{job.id}/{method}"
+        return await self._peers.call(job.target, "POST", path, parameters, timeout=CALL_S)
+
+
+def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
+    """Returns how to send a disk whose dirty bitmap, if it has one, began at the restore point ``base``."""
+    newest = ready.replica.newest
+    incremental = disk.incremental and newest is not None and newest.id == base
+    return send_mode(ready.replica, disk.key, fresh=disk.key in ready.fresh, incremental=incremental)
+
+
+def bitmap_prefix(id: str) -> str:
+    """Returns the name prefix of a job's dirty bitmaps: ``replication-100-0`` for the job ``100-0``."""
+    return f"replication-{id}"
+
+
+def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
+    """Returns the guest's disks that are replicated: its own local disks without ``replicate=0``."""
+    return {key: disk for key, disk in _wanted(config, storages).items() if not is_foreign(config.vmid, disk)}
+
+
+def _wanted(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
+    disks = {}
+    for key, disk in config.disks.items():
+        if disk.volume is None or disk.is_cdrom or not disk.flag("replicate", True):
+            continue
+        if not storages.config().get(disk.volume.storage).shared:
+            disks[key] = disk
+    return disks
+
+
+def differing(local: bytes, remote: bytes, offset: int, end: int) -> Iterable[Extent]:
+    """Yield the ranges in which a local disk differs from its remote copy. Does no I/O.
+
+    ``local`` and ``remote`` contain one digest per block, starting at ``offset``. Adjacent blocks that differ
+    are merged into one range.
+    """
+    last: Extent | None = None
+    for number in range(len(local) // DIGEST_BYTES):
+        digest = slice(number * DIGEST_BYTES, (number + 1) * DIGEST_BYTES)
+        if local[digest] == remote[digest]:
+            continue
+        start = offset + number * BLOCK_BYTES
+        length = min(BLOCK_BYTES, end - start)
+        if last is not None and last.offset + last.length == start:
+            last = last._replace(length=last.length + length)
+            continue
+        if last is not None:
+            yield last
+        last = Extent(start, length, True)
+    if last is not None:
+        yield last
+
+
+# Blocking functions, for threads
+
+
+def size_of(disk: PointDisk) -> int:
+    """Returns the size of a disk in bytes."""
+    with disk.open() as source:
+        return source.size
+
+
+def _sizes(disks: Iterable[PointDisk]) -> dict[str, int]:
+    return {disk.key: size_of(disk) for disk in disks}
+
+
+def _data_extents(disk: PointDisk, *, recorded: bool) -> list[Extent]:
+    with disk.open(recorded=recorded) as source:
+        return [extent for extent in source.extents() if extent.data]
+
+
+def _find_trims(disk: PointDisk, changes: Sequence[Extent]) -> list[bool]:
+    """Returns for each change whether one of its samples has only zeroes. Small changes have no samples."""
+    with disk.open() as source:
+        return [
+            any(
+                source.read(offset, BLOCK_BYTES) == bytes(BLOCK_BYTES)
+                for offset in range(
+                    change.offset + MIB, change.offset + change.length - MIB, SAMPLE_EVERY_BYTES
+                )
+            )
+            for change in changes
+        ]
+
+
+def _digests(disk: PointDisk, offset: int, length: int) -> bytes:
+    with disk.open() as source:
+        return digests(source, offset, length)

@@ -1,0 +1,181 @@
+"""Manages the volumes that hold replicas on this node.
+
+If a disk is on the storage ``local`` of the source node, the replica's volume is created on this node's
+storage ``local``. The volume gets a format that supports snapshots.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.ids import VolumeId
+from kvorum.guests import config_path, storage_daemon
+from kvorum.guests.claims import guests_naming
+from kvorum.guests.migration import differences
+from kvorum.guests.rate import RateLimiter
+from kvorum.replication.transfer.replica import PREFIX, Replica
+from kvorum.replication.transfer.replicas import ReplicationError, Volumes
+from kvorum.replication.transfer.serving import serve_locally
+from kvorum.storage import NotADiskImage, NoVolume, Source, StorageError, StorageKind, Storages
+from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
+from kvorum.store import Store
+
+LAST_STATE = "last-state-"
+"""The name prefix of the snapshots that preserve a disk as it was when its node failed."""
+
+
+class ReplicaClaims(RecordClaimant[Replica]):
+    """The claims of the replicas on this node. The holder is the job's id."""
+
+    label = "replica"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, Replica)
+
+    def claims_of(self, record: Replica) -> Iterator[Claim]:
+        for name in record.all_volumes:
+            yield Claim(
+                name=name, type=self.label, holder=record.job,
+                reason=f"it is a replica of VM {record.vmid} (job {record.job})",
+                remedy=f"if the job still exists, delete it instead (pvesr delete {record.job}), or else the "
+                f"replica (pvesr remove-replica {record.job})",
+            )  # fmt: skip
+
+
+class StorageVolumes(Volumes):
+    """Implements ``Volumes`` on real storages.
+
+    A volume is named by its id, such as ``local:100/vm-100-replica-0-scsi0-1f2e3d.qcow2``.
+    """
+
+    def __init__(self, storages: Storages, store: Store) -> None:
+        self._storages = storages
+        self._store = store
+
+    async def make(
+        self,
+        vmid: int,
+        storage: str,
+        suffix: str,
+        size_bytes: int,
+        reserve: Callable[[str], None],
+        format: str = "",
+    ) -> str:
+        kind = self._storages.get(storage)
+
+        def on_reserve(volume: VolumeId | None) -> None:
+            if volume is not None:
+                reserve(str(volume))
+
+        format = format or snapshot_format(kind)
+        return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve))
+
+    async def exists(self, volume: str) -> bool:
+        return await self._storage_of(volume).exists(VolumeId.parse(volume))
+
+    async def size(self, volume: str) -> int:
+        return await self._storage_of(volume).size(VolumeId.parse(volume))
+
+    def rolls_back_freely(self, volume: str) -> bool:
+        return self._storage_of(volume).capabilities.any_rollback
+
+    async def grow(self, volume: str, size_bytes: int) -> None:
+        kind, id = self._storage_of(volume), VolumeId.parse(volume)
+        if await kind.size(id) < size_bytes:
+            await kind.grow(id, size_bytes)
+
+    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
+        kind, old = self._storage_of(volume), VolumeId.parse(volume)
+        await asyncio.to_thread(reserve, str(kind.reassigned_name(old, vmid, suffix)))
+        return str(await kind.hand_over(old, vmid, suffix))
+
+    async def free(self, volume: str, job: str) -> None:
+        id = VolumeId.parse(volume)
+        if vmids := await guests_naming(self._storages, id):  # the volume is now a guest's disk
+            files = (self._store.read(config_path(self._store.node, vmid)) for vmid in vmids)
+            await self._forget_snapshots(volume, "".join(file.text for file in files if file is not None))
+            return
+        # A crash can leave a last state's record with the volume's earlier name, so look at the volume too.
+        if any(re.fullmatch(rf"{LAST_STATE}\d{{8}}-\d{{6}}", name) for name in await self.snapshots(volume)):
+            return
+        try:
+            await self._storages.volumes.remove(id, releasing=job)
+        except VolumeNeeded as error:
+            if not error.is_kept:
+                raise
+
+    async def snapshots(self, volume: str) -> frozenset[str]:
+        kind, id = self._storage_of(volume), VolumeId.parse(volume)
+        if kind.format(id) not in kind.capabilities.snapshots:
+            with contextlib.suppress(StorageError):  # only a small volume may have some, such as a TPM's
+                return await kind.snapshots(id)
+            return frozenset()
+        try:
+            return await kind.snapshots(id)
+        except (NoVolume, NotADiskImage):
+            return frozenset()  # the name was reserved, but the volume was never fully created
+
+    async def snapshot(self, volume: str, name: str) -> None:
+        await self._storage_of(volume).snapshot(VolumeId.parse(volume), name)
+
+    async def roll_back(self, volume: str, name: str) -> None:
+        kind, id = self._storage_of(volume), VolumeId.parse(volume)
+        try:
+            await kind.check_rollback(id, name)
+        except StorageError:
+            if kind.capabilities.any_rollback or name not in await kind.snapshots(id):
+                raise
+            await self._copy_back(id, name)
+        else:
+            await kind.rollback(id, name)
+
+    async def _copy_back(self, volume: VolumeId, name: str) -> None:
+        """Give a volume a snapshot's content, where another program's newer snapshot forbids a rollback."""
+        volumes, progress = self._storages.volumes, differences.Progress()
+        size = await self._storages.of(volume).size(volume)
+        async with contextlib.AsyncExitStack() as stack:
+            source = await stack.enter_async_context(volumes.reading(volume, "a failover", name))
+            target = await stack.enter_async_context(volumes.writing(volume, "a failover"))
+            writable = storage_daemon.node(Source(target.path, target.format), read_only=False)
+            socket = Path(stack.enter_context(tempfile.TemporaryDirectory()), "nbd")
+            await serve_locally(stack, socket, {"point": storage_daemon.node(source), "disk": writable})
+            stack.callback(progress.stop.set)
+            point, disk = differences.Export(socket, "point"), differences.Export(socket, "disk")
+            await asyncio.to_thread(differences.copy, point, disk, disk, size, None, RateLimiter(0), progress)
+
+    async def delete_snapshot(self, volume: str, name: str) -> None:
+        await self._storage_of(volume).delete_snapshot(VolumeId.parse(volume), name)
+
+    async def _forget_snapshots(self, volume: str, config: str) -> None:
+        """Remove the replication snapshots from a former replica, which is now a guest's disk.
+
+        Keeps the snapshots that ``config`` lists. Removes nothing if the volume is in use.
+        """
+        with contextlib.suppress(StorageError):
+            for name in await self.snapshots(volume):
+                if name.startswith(PREFIX) and f"[{name}]" not in config:
+                    await self.delete_snapshot(volume, name)
+
+    def _storage_of(self, volume: str) -> StorageKind:
+        return self._storages.of(VolumeId.parse(volume))
+
+
+def snapshot_format(kind: StorageKind) -> str:
+    """Returns the format for replicas on a storage: the first of its formats that supports snapshots.
+
+    Raises ``ReplicationError`` if the storage has no such format.
+    """
+    capabilities = kind.capabilities
+    for format in capabilities.formats:
+        if format in capabilities.snapshots:
+            return format
+    raise ReplicationError(
+        f"storage '{kind.id}' ({kind.type}) does not support restore points, because it has no "
+        "snapshots; move the disk to a storage that has them, such as dir, btrfs, lvmthin or zfspool"
+    ).because(ErrorCode.REPLICATION_UNSUPPORTED, storage=kind.id)

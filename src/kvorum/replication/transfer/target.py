@@ -1,0 +1,557 @@
+"""Receives the disks that other nodes replicate to this node.
+
+In each replication run, the source node writes to the replica's volumes over NBD with TLS. This node then
+saves the replica's new state as a *restore point*.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import hashlib
+import logging
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, config_path, storage_daemon
+from kvorum.guests.migration import network
+from kvorum.guests.migration.transport import cluster_transport
+from kvorum.guests.point_in_time import NbdClient
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer.disk_names import DiskNames
+from kvorum.replication.transfer.replica import Labels, Point, Replica
+from kvorum.replication.transfer.replicas import (
+    NO_SNAPSHOTS,
+    Change,
+    Disk,
+    Replicas,
+    ReplicationError,
+    Snapshots,
+)
+from kvorum.replication.transfer.serving import Endpoint, Served, serve, serve_for_writing, serve_locally
+from kvorum.storage import Source, Storages, identities
+from kvorum.storage.renames import Renames
+from kvorum.store import Store
+
+log = logging.getLogger(__name__)
+
+BLOCK_BYTES = 64 << 10
+CLOSE_S = 10.0
+KEEP_OPEN_S = 20.0
+"""How long a replica's volumes stay open after a replication run.
+
+If the next run begins within this time, it reuses the processes that serve the volumes.
+"""
+BUSY_CHECKS = 600
+"""Limits how long a run waits for another operation to release the guest. Checks are 0.1 s apart."""
+WATCH_S = 10.0
+"""How often the target checks that the volumes of its replicas still exist."""
+DIGEST_BYTES = 16
+"""Source and target compare disk blocks by their SHA-256 digests, shortened to this many bytes."""
+
+
+class Request(msgspec.Struct, frozen=True, kw_only=True):
+    """The source node's request to begin a replication run. It lists the disks to be sent."""
+
+    job: str
+    vmid: int
+    guest: str
+    source: str
+    disks: tuple[Disk, ...]
+    uuid: str = ""
+    """The guest's SMBIOS UUID."""
+    run: str = ""
+    """The id of the restore point that the run will make."""
+    snapshots: Snapshots = NO_SNAPSHOTS
+
+
+class Ready(msgspec.Struct, frozen=True, kw_only=True):
+    """The target node's answer to a ``Request``: the replica is ready for the replication run."""
+
+    replica: Replica
+    fresh: tuple[str, ...]
+    """The keys of the disks whose volumes on the target are new and empty."""
+
+
+class Lent(msgspec.Struct, frozen=True, kw_only=True):
+    """The target node's answer to the source of a migration that uses the replica."""
+
+    volumes: Mapping[str, str]
+    """The volume of each disk, by key."""
+    warnings: tuple[str, ...] = ()
+    """A sentence for each disk that can't keep its name."""
+
+
+class Receiver:
+    """Receives the disks that other nodes replicate to this node. Each job has only one run at a time."""
+
+    def __init__(
+        self,
+        store: Store,
+        storages: Storages,
+        replicas: Replicas,
+        renames: Renames,
+        folder: Path,
+        *,
+        is_busy: Callable[[int], bool],
+        before_run: Callable[[Request], Awaitable[None]],
+        on_renamed: Callable[[str, str], None],
+    ) -> None:
+        self.replicas = replicas
+        self.names = DiskNames(store, storages, replicas, renames)
+        self._store = store
+        self._storages = storages
+        self._folder = folder
+        self._is_busy = is_busy
+        """A function that returns whether an operation on this node is using a given guest."""
+        self._server_stacks: dict[str, contextlib.AsyncExitStack] = {}
+        self._served: dict[str, Served] = {}
+        self._removed = set[str]()
+        """The jobs whose replicas this daemon has removed, until they get a new one."""
+        self._opened = set[str]()
+        """The jobs whose current run has opened the volumes for writing.
+
+        These volumes may have data that is not yet synced to disk.
+        """
+        self._cleanup_tasks: dict[str, asyncio.Task[None]] = {}
+        """Each job's background task, which cleans up after the last run and later closes the volumes."""
+        self._runs: dict[str, str] = {}
+        """The latest ``Request.run`` of each job."""
+        self._completed_at: dict[str, float] = {}
+        self._locks: dict[str, asyncio.Lock] = {}
+        self._before_run = before_run
+        """A callback that is called before each replication run, and may raise ``KvorumError``.
+
+        If the guest has failed over from this node to another, the callback turns the guest's old disks into
+        the replica.
+        """
+        self._on_renamed = on_renamed
+        """Called with the old and the new volume id when a disk becomes part of a replica.
+
+        The callback is allowed to block.
+        """
+
+    async def begin(self, request: Request) -> Ready:
+        """Prepare the replica's volumes for a new run. Raises ``KvorumError``.
+
+        If the job's previous run was interrupted, the new run replaces it.
+        """
+        # Wait while an operation on this node uses the guest. It may be a migration that has just moved
+        # the guest away, and is about to turn the guest's old volumes into the replica.
+        for _ in range(BUSY_CHECKS):
+            if not self._is_busy(request.vmid):
+                break
+            await asyncio.sleep(0.1)
+        async with self.exclusive(request.job, while_served=True):
+            self._check_not_removed(request.job)
+            replica = await self._check_replica(request.job)
+            node = self._store.node
+            if request.source != node and self._store.read(config_path(node, request.vmid)) is not None:
+                raise ReplicationError(
+                    f"VM {request.vmid} is now on node '{node}', so it gets no replica there"
+                )
+            if replica is not None and (replica.lent or failover.left_disks(self._store, replica)):
+                await self._stop_serving(request.job)
+                replica = await self._release_names(replica)
+            if replica is not None and self.is_earlier(replica):
+                await self._stop_serving(request.job)
+                await self.replicas.set_aside(request.job)
+            await self._before_run(request)
+            disks = {disk.key: disk for disk in request.disks}
+            blank = Replica(
+                job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
+                source=request.source, identity=self.identity(request.vmid),
+            )  # fmt: skip
+            if not await self.replicas.is_ready(blank, disks, request.snapshots):
+                await self._stop_serving(request.job)
+            self._opened.discard(request.job)
+            self._runs[request.job] = request.run
+            replica, fresh = await self.replicas.begin(blank, disks, request.snapshots)
+            return Ready(replica=replica, fresh=tuple(sorted(fresh)))
+
+    def _check_not_removed(self, id: str) -> None:
+        """Refuse a run that began before its job was deleted. Nobody would remove its new replica."""
+        job = jobs(self._store).get(id)
+        # After a migration or a failover, this node is the job's source until the job has been reversed.
+        is_wanted = job is not None and not job.removing and self._store.node in (job.target, job.source)
+        if id in self._removed and not is_wanted:
+            raise ReplicationError(f"replication job {id} was deleted")
+        self._removed.discard(id)
+
+    async def change(self, job: str, change: Change) -> Endpoint | None:
+        """Get a volume ready for the next state of the guest's history. Raises ``KvorumError``."""
+        async with self._lock(job):
+            if self._runs.get(job) != change.run:
+                raise ReplicationError(f"replication job {job}: another run has begun")
+            self._cancel_delayed_close(job)
+            await self._stop_serving(job)
+            await self._replica(job)
+            name = await self.replicas.change(job, change)
+            if not change.serve:
+                return None
+            volume = VolumeId.parse(name)
+            stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+            opened = await stack.enter_async_context(
+                self._storages.volumes.open(volume, f"replication job {job}")
+            )
+            nodes = {change.key: storage_daemon.node(opened.source, read_only=False)}
+            return await serve(stack, self._address(), nodes, tls=self._tls(job))
+
+    def identity(self, vmid: int) -> str:
+        """Returns the identity that a guest's replica carries."""
+        return identities.token_of(self._store, vmid)
+
+    def is_earlier(self, replica: Replica) -> bool:
+        """Returns whether a replica is of an earlier guest, and another guest has that id now."""
+        return identities.is_earlier(self._store, replica.vmid, replica.identity, replica.at)
+
+    async def own_replica(self, job: str) -> Replica | None:
+        """Returns a job's replica, unless an earlier guest has left it. Raises ``KvorumError``."""
+        replica = await self.replicas.current(job)
+        return None if replica is None or self.is_earlier(replica) else replica
+
+    async def digests(self, job: str, key: str, offset: int, length: int) -> str:
+        """Returns the digests of the blocks in a range of the disk ``key``, concatenated and in base64.
+
+        Raises ``KvorumError``.
+        """
+        async with self._lock(job):
+            if job in self._served or job not in self._server_stacks:
+                await self._stop_serving(job)
+                stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+                sources = await self._open_volumes(stack, await self._replica(job))
+                nodes = {key: storage_daemon.node(source) for key, source in sources.items()}
+                await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
+
+        def read() -> bytes:
+            with NbdClient(self._folder / f"{job}.nbd", key) as source:
+                return digests(source, offset, length)
+
+        return base64.b64encode(await asyncio.to_thread(read)).decode()
+
+    async def open(self, job: str) -> Endpoint:
+        """Let the source node write to the replica's volumes. Raises ``KvorumError`` on failure.
+
+        The volumes stay open for ``KEEP_OPEN_S`` after the run, because the next run may follow soon.
+        """
+        async with self.exclusive(job, while_served=True):
+            self._opened.add(job)
+            return (await self._open(job)).endpoint
+
+    async def _open(self, job: str) -> Served:
+        replica, address, tls = await self._replica(job), self._address(), self._tls(job)
+        served = self._served.get(job)
+        if served is not None:
+            is_unchanged = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
+            if is_unchanged and await served.is_alive():
+                return served
+        await self._stop_serving(job)
+        stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+        sources = await self._open_volumes(stack, replica)
+        nodes = {key: storage_daemon.node(source, read_only=False) for key, source in sources.items()}
+        qcow2_keys = [key for key, source in sources.items() if source.format == "qcow2"]
+        served = await serve_for_writing(stack, job, address, nodes, tls=tls, synced=qcow2_keys)
+        self._served[job] = served
+        return served
+
+    async def serve_point(self, job: str, point: str) -> Endpoint:
+        """Export a restore point for reading, until ``end`` is called or the next replication run begins.
+
+        The guest must be off, because this method may roll back the replica's volumes. Raises
+        ``KvorumError`` on failure.
+        """
+        async with self.exclusive(job):
+            await self._check_replica(job)
+            replica, restore_point = await asyncio.to_thread(self.replicas.point, job, point)
+            if self.is_earlier(replica):
+                raise ReplicationError(
+                    f"restore point '{point}' is of an earlier VM with the id {replica.vmid}"
+                )
+            stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+            stack.enter_context(self.replicas.holding(job, restore_point.id))
+            nodes = {}
+            await self.replicas.forget_sizes(job)
+            for key, name in restore_point.disks.items():
+                volume = VolumeId.parse(name)
+                reading = self._storages.volumes.reading(volume, "a rollback", restore_point.snapshot)
+                source = await stack.enter_async_context(reading)
+                if source.snapshot:  # the NBD server can't export an internal snapshot, so roll back to it
+                    # The next run must undo this rollback by comparing all blocks. It does so for a stopped
+                    # guest, which has no dirty bitmap. A running guest's bitmap would miss these changes.
+                    await self.replicas.roll_back_volume(replica, name, restore_point)
+                nodes[key] = storage_daemon.node(source)
+            await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
+            return await serve(stack, self._address(), nodes, tls=self._tls(job))
+
+    async def end(self, job: str) -> None:
+        """Stop serving a job's volumes."""
+        async with self.exclusive(job):
+            return
+
+    async def complete(
+        self,
+        job: str,
+        point: str,
+        at: float,
+        config: str,
+        sent: int = 0,
+        keep_point: str = "",
+        extra: bool = False,
+    ) -> Replica:
+        """Make a restore point from the received data. Raises ``KvorumError``.
+
+        Expired restore points are then removed in the background. Other operations on the replica wait until
+        the removal is done. ``keep_point`` is the id of a restore point that must be kept, even if it is due
+        to expire. ``extra`` is as in ``Point``.
+        """
+        lock = self._lock(job)
+        await lock.acquire()
+        try:
+            self._cancel_delayed_close(job)
+            if job not in self._served:
+                if job in self._opened:
+                    raise ReplicationError(
+                        f"replication job {job}: its volumes were closed during the transfer; "
+                        "the next run repeats the transfer"
+                    )
+                await self._stop_serving(job)
+                if time.monotonic() - self._completed_at.get(job, -KEEP_OPEN_S) < KEEP_OPEN_S:
+                    # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
+                    await self._open(job)
+            await self._check_replica(job)
+            configured = jobs(self._store).get(job)
+            new = Point(id=point, at=at, disks={}, config=config, sent_bytes=sent, extra=extra)
+            keep = configured.points if configured is not None else 1
+            with self.replicas.holding(job, keep_point):
+                replica = await self.replicas.complete(job, new, keep, self._served.get(job))
+        except BaseException:
+            try:
+                await asyncio.shield(self._stop_serving(job))
+            finally:
+                lock.release()
+            raise
+        self._completed_at[job] = time.monotonic()
+        self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
+        return replica
+
+    @contextlib.asynccontextmanager
+    async def adopting(
+        self,
+        job: str,
+        vmid: int,
+        guest: str,
+        uuid: str,
+        volumes: Mapping[str, tuple[str, int]],
+        snapshots: Mapping[str, Labels],
+    ) -> AsyncIterator[None]:
+        """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``.
+
+        No run can change the replica while the context is open.
+        """
+        async with self.exclusive(job):
+            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self._on_renamed, snapshots)
+            yield
+
+    async def lend(self, job: str, config: str, keys: str) -> Lent:
+        """Give a replica's volumes the names of the disks ``keys`` of a guest that is migrating to them.
+
+        ``config`` is the guest's configuration, and spaces separate the ``keys``. Raises ``KvorumError``.
+        """
+        async with self.exclusive(job):
+            warnings: list[str] = []
+            guest = GuestConfig.parse((await self._replica(job)).vmid, config)
+            point = (await self.names.lend(job, guest, keys.split(), warnings.append)).newest
+            return Lent(volumes=point.disks if point is not None else {}, warnings=tuple(warnings))
+
+    async def remove(self, job: str) -> None:
+        """Remove a job's replica. One of an earlier job with this id stays. Raises ``KvorumError``."""
+        async with self.exclusive(job):
+            replica = await self.replicas.current(job)
+            if replica is not None and (replica.abandoned or self.is_earlier(replica)):
+                await self.replicas.set_aside(job)
+            await self.discard(job)
+            self._removed.add(job)
+
+    async def discard(self, job: str) -> None:
+        """Remove a replica, except for the volumes that have become its guest's disks.
+
+        The caller has exclusive access. Raises ``KvorumError``.
+        """
+        if (replica := await self.replicas.current(job)) is not None:
+            await self.replicas.remove(job, keeping=failover.left_disks(self._store, replica))
+
+    async def watch_volumes(self) -> None:
+        """Look for vanished volumes and for disks that a guest has left, and take back unused names.
+
+        Runs until it is cancelled.
+        """
+        unused = set[str]()
+        while True:
+            replicas = await asyncio.to_thread(self.replicas.all)
+            # A migration's lock may reach this node late, so the names must be unused twice in a row.
+            before, unused = unused, {each.job for each in replicas if self._has_unused_names(each)}
+            for replica in replicas:
+                with contextlib.suppress(KvorumError, TimeoutError):
+                    if self._store.membership.quorate:
+                        await self._give_up_if_left(replica)
+                    if replica.job in before & unused:
+                        async with self.exclusive(replica.job):
+                            if self._has_unused_names(current := await self._replica(replica.job)):
+                                await self._release_names(current)
+                    if not self._lock(replica.job).locked():
+                        async with asyncio.timeout(WATCH_S):
+                            await self.replicas.find_vanished(replica.job)
+            await asyncio.sleep(WATCH_S)
+
+    async def give_up_left_disks(self, vmid: int) -> None:
+        """End each replica that a guest has run on until this node failed. Raises ``KvorumError``."""
+        for replica in await asyncio.to_thread(self.replicas.all):
+            if replica.vmid == vmid:
+                await self._give_up_if_left(replica)
+
+    async def _give_up_if_left(self, replica: Replica) -> None:
+        if failover.left_disks(self._store, replica):
+            async with self.exclusive(replica.job):
+                is_same = await self.replicas.current(replica.job) == replica
+                # The configuration may have come back while this call waited.
+                if is_same and (disks := failover.left_disks(self._store, replica)):
+                    await self.replicas.remove(replica.job, keeping=disks)
+
+    async def _release_names(self, replica: Replica) -> Replica | None:
+        """Make sure that a replica has no volume with a disk's name. Returns the replica, if it remains.
+
+        The volumes are renamed, unless the guest has run on them until this node failed. They then hold its
+        newest data, and leave the replica.
+        """
+        if disks := failover.left_disks(self._store, replica):
+            await self.replicas.remove(replica.job, keeping=disks)
+        else:
+            await self.names.take_back(replica.job)
+        return await self.replicas.current(replica.job)
+
+    def _has_unused_names(self, replica: Replica) -> bool:
+        return replica.lent and self._store.membership.quorate and not self.names.is_used(replica)
+
+    async def close(self) -> None:
+        """Stop serving all volumes. Each running operation first gets ``CLOSE_S`` seconds to finish."""
+        for job in {*self._server_stacks, *self._cleanup_tasks}:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(CLOSE_S), self.exclusive(job):
+                    continue
+            await self._stop_serving(job)
+
+    @contextlib.asynccontextmanager
+    async def exclusive(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
+        """Get exclusive access to a job's replica: hold its lock, and stop serving its volumes.
+
+        There is one exception: with ``while_served``, volumes that are open for the source node's writes stay
+        open.
+        """
+        async with self._lock(job):
+            self._cancel_delayed_close(job)
+            if not (while_served and job in self._served):
+                await self._stop_serving(job)
+            yield
+
+    def _lock(self, job: str) -> asyncio.Lock:
+        return self._locks.setdefault(job, asyncio.Lock())
+
+    def _cancel_delayed_close(self, job: str) -> None:
+        """Cancel the delayed closing of the volumes. The caller must hold the job's lock."""
+        if (task := self._cleanup_tasks.pop(job, None)) is not None:
+            task.cancel()
+
+    async def _clean_up(self, job: str, lock: asyncio.Lock) -> None:
+        """Remove expired restore points and release the lock.
+
+        Then wait ``KEEP_OPEN_S`` and close the job's volumes. If a new run begins first, it cancels this
+        wait.
+        """
+        try:
+            await self.replicas.clean_up(job, self._served.get(job))
+        except KvorumError as error:
+            log.info("replication job %s: expired restore points are removed later: %s", job, error)
+        finally:
+            lock.release()
+        await asyncio.sleep(KEEP_OPEN_S)
+        async with lock:
+            del self._cleanup_tasks[job]
+            await self._stop_serving(job)
+
+    def _transport(self) -> dict[str, str]:
+        """Returns how replication data travels: over which ``network``, and with or without TLS (``type``).
+
+        Each setting comes from the cluster-wide option ``replication``, or else from the option
+        ``migration``.
+        """
+        return cluster_transport(self._store) | cluster_transport(self._store, "replication")
+
+    def _tls(self, job: str) -> Path | None:
+        insecure = self._transport().get("type") == "insecure"
+        return None if insecure else self._folder / f"{job}.tls"
+
+    async def _stop_serving(self, job: str) -> None:
+        self._served.pop(job, None)
+        if stack := self._server_stacks.pop(job, None):
+            await stack.aclose()
+
+    async def _check_replica(self, job: str) -> Replica | None:
+        """Returns the record of a job's replica, after checking that the replica may still be changed.
+
+        Raises ``ReplicationError`` if the guest has failed over to the replica, because the volumes are then
+        the guest's disks.
+        """
+        replica = await self.replicas.current(job)
+        file = self._store.read(config_path(self._store.node, replica.vmid)) if replica else None
+        if replica and file and any(volume in file.text for volume in replica.all_volumes):
+            raise ReplicationError(
+                f"VM {replica.vmid} now runs from this replica on node '{self._store.node}', so the "
+                "replica is no longer updated"
+            )
+        return replica
+
+    async def _replica(self, job: str) -> Replica:
+        replica = await self._check_replica(job)
+        if replica is None:
+            raise ReplicationError(f"replication job {job}: this node has no replica")
+        return replica
+
+    async def _open_volumes(self, stack: contextlib.AsyncExitStack, replica: Replica) -> Mapping[str, Source]:
+        """Keep a replica's volumes open until ``stack`` is closed. Returns their images by disk key."""
+        sources = {}
+        for key, (name, _) in replica.volumes.items():
+            opening = self._storages.volumes.open(VolumeId.parse(name), f"replication job {replica.job}")
+            sources[key] = (await stack.enter_async_context(opening)).source
+        return sources
+
+    def _address(self) -> str:
+        """Returns this node's address in the replication network.
+
+        If no such network is configured, returns the node's cluster address.
+        """
+        if subnet := self._transport().get("network", ""):
+            addresses = network.within(subnet, network.own_addresses())
+            if len(addresses) != 1:
+                raise ReplicationError(
+                    f"node '{self._store.node}' needs one address in the network {subnet}, but has "
+                    f"{len(addresses)}; choose another network with the option 'replication' in "
+                    "datacenter.cfg"
+                )
+            return addresses[0]
+        return self._store.membership.address_of(self._store.node) or "127.0.0.1"
+
+
+def digests(source: NbdClient, offset: int, length: int) -> bytes:
+    """Returns the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks."""
+    hashes = []
+    for position in range(offset, min(offset + length, source.size), BLOCK_BYTES):
+        block = source.read(position, min(BLOCK_BYTES, source.size - position))
+        hashes.append(hashlib.sha256(block).digest()[:DIGEST_BYTES])
+    return b"".join(hashes)
