@@ -21,7 +21,7 @@ from enum import Enum, auto
 from kvorum.core import property_string
 from kvorum.ha.model import MOVING, NOTHING, Fit, Node, Request, Resource, State, Status, Usage
 from kvorum.ha.rules import Constraints
-from kvorum.replication.jobs.freshness import span
+from kvorum.replication.jobs.age_limit import span
 
 MEMORY_WEIGHT = 4
 """The weight of memory relative to CPUs in a node's load. Guests can share CPUs, but not memory."""

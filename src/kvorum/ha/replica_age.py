@@ -15,8 +15,8 @@ from kvorum.guests import owners
 from kvorum.ha import config
 from kvorum.ha.changes import read_file
 from kvorum.ha.model import Request, Resource, vmid_of
+from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness import span
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
 from kvorum.tasks.schedule import next_run

@@ -37,9 +37,8 @@ from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import LocalCopy, Switch
 from kvorum.replication.copies.survey import KeptCopy, Survey
-from kvorum.replication.jobs.age_limit import is_too_old
+from kvorum.replication.jobs.age_limit import is_too_old, span
 from kvorum.replication.jobs.config import FILE, changed, jobs
-from kvorum.replication.jobs.freshness import span
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.replicas import DisksElsewhere, ReplicationError, name_suffix

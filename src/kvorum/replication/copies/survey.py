@@ -12,8 +12,8 @@ from typing import Literal
 
 import msgspec
 
+from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job
-from kvorum.replication.jobs.freshness import span
 
 DISKS = "disks"
 """The id of the copy that consists of the volumes which the guest's configuration names."""

@@ -1,4 +1,7 @@
-"""The rule for ``max_replica_age``, which HA and ``qm start`` share. Does no I/O."""
+"""The rule for ``max_replica_age``, which HA and ``qm start`` share, and the wording of an age.
+
+pve-ha-lrm loads this module, so it must import nothing heavy.
+"""
 
 from __future__ import annotations
 
@@ -9,3 +12,11 @@ def is_too_old(lag_s: float | None, limit_s: float | None) -> bool:
     ``lag_s`` is ``None`` for a replica that has everything. The limit 0 accepts only such a replica.
     """
     return lag_s is not None and limit_s is not None and lag_s >= limit_s
+
+
+def span(seconds: float) -> str:
+    """Returns a duration for a sentence, such as ``45 s``, ``12 min`` or ``3 h``."""
+    for unit, size in (("days", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 5 * size or (seconds >= 2 * size and seconds % size == 0):
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} s"

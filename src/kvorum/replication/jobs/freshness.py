@@ -22,6 +22,7 @@ from typing import Annotated
 import msgspec
 
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced, Needs
@@ -174,14 +175,6 @@ def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
             )
             states.append(replace(_replica(guest, id, node), neglect=Neglect.NO_JOB, neglect_text=text))
     return tuple(states)
-
-
-def span(seconds: float) -> str:
-    """Returns a duration for a sentence, such as ``45 s``, ``12 min`` or ``3 h``."""
-    for unit, size in (("days", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 5 * size or (seconds >= 2 * size and seconds % size == 0):
-            return f"{seconds / size:.0f} {unit}"
-    return f"{seconds:.0f} s"
 
 
 def _replica(guest: Guest, job: str, node: str) -> Freshness:
