@@ -242,8 +242,9 @@ async def _ports(node: Node) -> list[str]:
 
 
 async def test_a_usb_device_is_removed_or_replaced_and_the_last_takes_its_controller_along(
-    node: Node, stand_in: None
+    node: Node, stand_in: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("kvorum.guests.qemu.plug.UNPLUG_DEADLINE_S", 60)  # while QEMU does release devices
     await node.store.write("nodes/n1/qemu-server/100.conf", f"{BASE}usb0: host=1-2\nusb1: host=1-3\n")
     await node.manager.start(100)
     await change(node, {"usb1": "host=1-4"})
@@ -251,6 +252,7 @@ async def test_a_usb_device_is_removed_or_replaced_and_the_last_takes_its_contro
     await change(node, {}, "usb1")
     assert not config(node).pending and await _fd_sets(node) == {900}
     assert "usb1" not in await devices(node)
+    monkeypatch.setattr("kvorum.guests.qemu.plug.UNPLUG_DEADLINE_S", 0.3)  # this guest never does
     with pytest.raises(ParameterError, match="xhci: the guest did not release the device"):
         await change(node, {}, "usb0")
     assert {"xhci", "usb0"} <= await devices(node) and config(node).pending.delete.keys() == {"usb0"}
