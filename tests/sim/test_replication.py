@@ -207,13 +207,13 @@ class Walk:
         replica = self.replicas.read("100-0")
         if replica is None:
             return
-        for point in replica.points:
+        for point in (point for each in self.replicas.all() for point in each.points):
             assert point.disks.keys() == self.expected[point.id].keys()
             for key, volume in point.disks.items():
                 assert self.volumes.kept[volume, point.snapshot] == self.expected[point.id][key]
         if self.completed and replica.guest == self.guest.identity and replica.newest:
             assert replica.newest.id >= self.completed[-1]
-        assert set(self.volumes.blocks) <= set(replica.all_volumes)
+        assert set(self.volumes.blocks) <= {name for each in self.replicas.all() for name in each.all_volumes}
 
 
 @pytest.fixture(autouse=True)
@@ -238,7 +238,8 @@ async def walk(seed: int, folder: Path) -> int:
     state.check()
     replica = state.replicas.read("100-0")
     assert replica is not None
-    assert len(state.volumes.kept) == sum(len(point.disks) for point in replica.points), "snapshots were left"
+    own = [volume for volume, _ in state.volumes.kept if volume in replica.all_volumes]
+    assert len(own) == sum(len(point.disks) for point in replica.points), "snapshots were left"
     return len(state.completed)
 
 

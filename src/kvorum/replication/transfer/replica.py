@@ -122,15 +122,6 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
         return self.points[-1] if self.points else None
 
 
-def is_last_copy(stored: Replica, blank: Replica) -> bool:
-    """Returns whether a replica may be all that is left of a guest, so that a new run must not replace it.
-
-    ``blank`` identifies the run's guest and node. If another guest with that id comes from the same node, an
-    administrator has destroyed or overwritten the earlier guest there.
-    """
-    return stored.abandoned or (not same_guest(stored, blank) and stored.source != blank.source)
-
-
 class Send(Enum):
     """The way in which a disk is sent."""
 

@@ -11,7 +11,7 @@ import contextlib
 import itertools
 import secrets
 from abc import ABC, abstractmethod
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import MappingProxyType
@@ -202,6 +202,7 @@ class Replicas:
         """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
         self._readers: Counter[tuple[str, str]] = Counter()
         """Maps (job id, restore point id) to the number of operations that are reading the restore point."""
+        self._warnings = defaultdict[str, list[str]](list)
         self._cache: dict[str, Replica] = {}
         """A cache of the records that this object has written, because a run needs its record many times."""
 
@@ -282,12 +283,7 @@ class Replicas:
         Raises ``KvorumError``.
         """
         job, sizes = blank.job, _sizes(disks)
-        stored = await self.current(job)
-        if stored is not None and core.is_last_copy(stored, blank) and await self.set_aside(job):
-            stored = None
-        if stored is not None and not _is_same_guest(stored, blank):
-            await self.remove(job)  # another guest had the same id
-            stored = None
+        stored = await self._own_record(blank)
         replica = stored or blank
         if gone := await self.find_vanished(job):
             replica = core.without_volumes(replica, gone)
@@ -340,6 +336,24 @@ class Replicas:
             await self._write(replica)  # the record must be on disk before the volumes get any data
         self._receiving[job], self._wanted[job] = disks, snapshots.wanted
         return replica, fresh
+
+    async def _own_record(self, blank: Replica) -> Replica | None:
+        """Returns the record on which a run may build. Any other replica of the job is set aside."""
+        job, stored = blank.job, await self.current(blank.job)
+        if stored is None or (_is_same_guest(stored, blank) and not (stored.abandoned and stored.points)):
+            return stored
+        if aside := await self.set_aside(job):
+            self._warnings[job].append(
+                f"the target had restore points of another or earlier VM {blank.vmid}; they are kept as "
+                f"{aside} until you delete them, see 'pvesr copies {blank.vmid}'"
+            )
+        else:
+            await self.remove(job)  # it has no restore point
+        return None
+
+    def take_warnings(self, job: str) -> tuple[str, ...]:
+        """Returns what has happened to a replica since the last call, for the log of its job."""
+        return tuple(self._warnings.pop(job, ()))
 
     async def change(self, job: str, change: Change) -> str:
         """Carry out a change of a closed volume, and return that volume. Raises ``KvorumError``."""

@@ -154,6 +154,8 @@ class Sender:
 
         begin = partial(self._begin, job, point, ids, snapshots)
         ready, total, done = await begin(sizes), 0, set[str]()
+        for warning in ready.warnings:
+            log.warn(warning)
         if wanted and not obstacle:
             history = SnapshotSender(self, self._storages, job, point, ready, log)
             done = await point.run(history.send(wanted, sizes, begin, changes))

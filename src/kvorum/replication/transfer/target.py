@@ -78,6 +78,7 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
     replica: Replica
     fresh: tuple[str, ...]
     """The keys of the disks whose volumes on the target are new and empty."""
+    warnings: tuple[str, ...] = ()
 
 
 class Lent(msgspec.Struct, frozen=True, kw_only=True):
@@ -174,7 +175,8 @@ class Receiver:
             self._opened.discard(request.job)
             self._runs[request.job] = request.run
             replica, fresh = await self.replicas.begin(blank, disks, request.snapshots)
-            return Ready(replica=replica, fresh=tuple(sorted(fresh)))
+            warnings = self.replicas.take_warnings(request.job)
+            return Ready(replica=replica, fresh=tuple(sorted(fresh)), warnings=warnings)
 
     def _check_not_removed(self, id: str) -> None:
         """Refuse a run that began before its job was deleted. Nobody would remove its new replica."""
