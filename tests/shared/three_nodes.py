@@ -388,10 +388,10 @@ class ThreeNodes:
         """Let snapshots stay on their node, as they do beside a node of version 0.2."""
         for module in ("guests.migration.fit", "ha.daemons.fit"):
             self.patch.setattr(f"kvorum.{module}.MOVED_SNAPSHOTS", Feature("unknown", "", ""))
-        for module in ("replication.source", "ha.daemons.fit"):
-            self.patch.setattr(
-                f"kvorum.{module}.REPLICATED_SNAPSHOTS", replace(REPLICATED_SNAPSHOTS, name="?")
-            )
+        self.patch.setattr(
+            "kvorum.ha.daemons.fit.REPLICATED_SNAPSHOTS", replace(REPLICATED_SNAPSHOTS, name="?")
+        )
+        self.patch.setattr("kvorum.replication.transfer.carried.wanted", lambda *_: {})
 
     def image(self, node: str, volume: VolumeId) -> Path:
         """Returns the file that holds a volume, without asking Kvorum."""

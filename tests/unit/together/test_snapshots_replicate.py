@@ -264,13 +264,10 @@ async def test_a_run_that_fails_among_older_snapshots_spoils_no_later_run(
             raise KvorumError("no space")
         return volume
 
-    with monkeypatch.context() as patch:
-        patch.setattr(cluster, "patch", patch)
-        cluster.pin_snapshots()
+    with monkeypatch.context() as patch:  # a replica that an earlier release has made without snapshots
+        patch.setattr("kvorum.replication.transfer.carried.wanted", lambda *_: {})
         await cluster.replicate(100, "n2")
-        assert "needs Kvorum 0.3 on all nodes" in (await cluster.run_replication(100)).log and not held(
-            cluster
-        )
+        assert not held(cluster)
     with monkeypatch.context() as patch, pytest.raises(TaskFailed, match="no space"):
         patch.setattr(Replicas, "change", failing)
         await cluster.run_replication(100)

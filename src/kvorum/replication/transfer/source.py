@@ -14,7 +14,6 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core.features import EXTRA_POINTS, REPLICATED_SNAPSHOTS
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config import Disk as GuestDisk
@@ -42,7 +41,6 @@ from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
-from kvorum.store.node_versions import node_versions
 
 COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
@@ -121,7 +119,7 @@ class Sender:
             ) as point:  # fmt: skip
                 total = await self._transfer(job, point, ids, base, log)
                 text = point.config.document.render()
-                keep = self._keeping(job, base) if extra else {"beside": keep_point}
+                keep = {"extra": True} if extra else {"beside": keep_point}
                 complete = self.call(
                     job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
                 )
@@ -139,10 +137,7 @@ class Sender:
         """Send the missing snapshots, and then the point's content. Returns the number of bytes."""
         store, sizes = self._manager.store, await asyncio.to_thread(_sizes, point.disks.values())
         wanted = carried.wanted(point.config, read_shared_storages(store), point.disks)
-        obstacle = node_versions(store).missing_feature_message(REPLICATED_SNAPSHOTS) if wanted else ""
-        if obstacle:
-            log.warn(f"{obstacle} Until then, a failover loses the snapshots of VM {job.vmid}.")
-        snapshots = Snapshots(wanted=wanted, are_sent=not obstacle)
+        snapshots = Snapshots(wanted=wanted, are_sent=True)
 
         async def changes(ready: Ready, key: str) -> list[Extent] | None:
             is_recorded = _mode(ready, point.disks[key], base) is Send.CHANGES
@@ -156,7 +151,7 @@ class Sender:
         ready, total, done = await begin(sizes), 0, set[str]()
         for warning in ready.warnings:
             log.warn(warning)
-        if wanted and not obstacle:
+        if wanted:
             history = SnapshotSender(self, self._storages, job, point, ready, log)
             done = await point.run(history.send(wanted, sizes, begin, changes))
             ready, total = history.ready, history.sent_bytes
@@ -171,11 +166,6 @@ class Sender:
             size = sum(extent.length for extent in extents[key])
             log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
         return total + await self._send(job, point, extents, ready.fresh)
-
-    def _keeping(self, job: Job, newest: str) -> Mapping[str, object]:
-        """Returns the parameters for an extra restore point. An older target keeps at least its newest."""
-        knows_extra = node_versions(self._manager.store).has(job.target, EXTRA_POINTS)
-        return {"extra": True} if knows_extra else {"beside": newest}
 
     async def newest(self, job: Job) -> str:
         """Returns the id of the target's newest restore point, or "" if there is none."""
