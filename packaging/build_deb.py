@@ -301,7 +301,7 @@ def add_control(content: Path, version: str) -> None:
     ]
     put(content / "DEBIAN/md5sums", "".join(sums))
     put(content / "DEBIAN/conffiles", "".join(f"/{path.relative_to(content)}\n" for path in configured))
-    for script in ("postinst", "prerm", "postrm"):
+    for script in ("preinst", "postinst", "prerm", "postrm"):
         put(content / "DEBIAN" / script, (HERE / "debian" / script).read_text(), 0o755)
 
 

@@ -4,9 +4,9 @@ If older versions can't read your new format or protocol, add a ``Feature`` to `
 the feature, check the nodes with ``kvorum.store.node_versions``::
 
     versions = node_versions(store)
-    if not versions.all_have(HIGH_AVAILABILITY):
-        raise KvorumError(versions.missing_feature_message(HIGH_AVAILABILITY))
-        # High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0.
+    if not versions.all_have(CLUSTER_UPDATES):
+        raise KvorumError(versions.missing_feature_message(CLUSTER_UPDATES))
+        # An update of the whole cluster needs Kvorum 0.3 on all nodes; n3 has 0.2.0.
 
 Each node publishes its version and features under the key ``NODE_RECORD_KEY``. A node of version 0.1.0
 publishes no features, so it supports nothing in ``FEATURES``. A node that has never published anything also
@@ -25,6 +25,12 @@ from dataclasses import asdict, dataclass, field
 
 NODE_RECORD_KEY = "node"
 """The key under which a node publishes its status, version and features in the store."""
+OLDEST_PEER = "0.3"
+"""The oldest release beside which HA, migration and replication work. That is the previous release.
+
+Beside an older one, only the store, quorum, the page and running guests must work. So HA, migration and
+replication need not check a feature that this release has. packaging/debian/preinst repeats the value.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +103,10 @@ FEATURES: tuple[Feature, ...] = (
     CLUSTER_UPDATES,
     METRIC_SERVERS,
 )
-"""The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
+"""The features that were added after 0.1.0.
+
+Only append to this list. Older nodes check these names, also those that this version no longer checks.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,20 +147,23 @@ class NodeVersions:
 
     def missing_feature_message(self, feature: Feature) -> str:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
-        unsupported = self._nodes_lacking(feature)
-        if not unsupported:
-            return ""
-        online = [entry for entry in unsupported if entry.online]
-        offline = [entry for entry in unsupported if not entry.online]
-        parts = [_describe_versions(online)] if online else []
-        parts += [f"{entry.node} is off and {_describe_last_version(entry.advertised)}" for entry in offline]
-        message = f"{feature.title} needs Kvorum {feature.since} on all nodes; {', '.join(parts)}."
-        if offline:
-            names = " and ".join(entry.node for entry in offline)
-            message += (
-                f" Upgrade {names} after the next start, or remove it from the cluster (pvecm delnode)."
-            )
-        return message
+        return _needs(f"{feature.title} needs Kvorum {feature.since}", self._nodes_lacking(feature))
+
+    def too_old_message(self, activity: str) -> str:
+        """Returns a message that names the nodes older than ``OLDEST_PEER``, or "" if there are none.
+
+        ``activity`` is what has to wait, such as ``Migration``. An offline node of unknown version is too
+        old, because 0.1.0 recorded no version. An online one has just joined, and will soon publish it.
+        """
+        old = [
+            entry
+            for entry in self.nodes
+            if version_key(entry.advertised.version) < version_key(OLDEST_PEER)
+            and (entry.advertised.version or not entry.online)
+        ]
+        message = _needs(f"{activity} needs Kvorum {OLDEST_PEER} or later", old)
+        online = [entry.node for entry in old if entry.online]
+        return f"{message} Upgrade {_names(online)}." if online else message
 
     def newest(self) -> str:
         """Returns the newest version that any node has, or "" if no node has published its version."""
@@ -213,6 +225,21 @@ def version_file_writer(advertised: Mapping[str, Advertised]) -> str | None:
     in alphabetical order that publishes features. Returns ``None`` if no node publishes features.
     """
     return min((node for node, entry in advertised.items() if entry.features is not None), default=None)
+
+
+def _needs(requirement: str, lacking: Sequence[NodeVersion]) -> str:
+    """Returns a message that names the nodes that fail a requirement, or "" if there are none."""
+    if not lacking:
+        return ""
+    online = [entry for entry in lacking if entry.online]
+    offline = [entry for entry in lacking if not entry.online]
+    parts = [_describe_versions(online)] if online else []
+    parts += [f"{entry.node} is off and {_describe_last_version(entry.advertised)}" for entry in offline]
+    message = f"{requirement} on all nodes; {', '.join(parts)}."
+    if offline:
+        names = " and ".join(entry.node for entry in offline)
+        message += f" Upgrade {names} after the next start, or remove it from the cluster (pvecm delnode)."
+    return message
 
 
 def _describe_versions(nodes: Sequence[NodeVersion]) -> str:

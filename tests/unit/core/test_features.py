@@ -116,3 +116,20 @@ def test_each_feature_name_is_unique() -> None:
     names = [feature.name for feature in features.FEATURES]
     assert len(set(names)) == len(names)
     assert features.own_advertised("0.2.0") == Advertised("0.2.0", tuple(names))
+
+
+@pytest.mark.parametrize(
+    ("version", "online", "named"),
+    [
+        ("0.3.0", True, ""),
+        ("0.10.0", False, ""),
+        ("", True, ""),
+        ("0.2.0", True, "n2 has 0.2.0. Upgrade n2."),
+        ("0.1.0", False, "n2 is off and last had 0.1.0. Upgrade n2 after the next start"),
+        ("", False, "n2 is off and has not reported its version. Upgrade n2 after the next start"),
+    ],
+)
+def test_a_node_before_the_previous_release_is_too_old(version: str, online: bool, named: str) -> None:
+    message = NodeVersions([NodeVersion("n2", online, Advertised(version))]).too_old_message("Migration")
+    assert message.startswith(f"Migration needs Kvorum 0.3 or later on all nodes; {named}") == bool(named)
+    assert bool(message) == bool(named)
