@@ -14,7 +14,13 @@ from kvorum.cluster.link_options import Link, addresses
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.corosync import Configuration, ConfiguredNode
 
-JOIN_API_VERSION = 1
+JOIN_API_VERSION = 2
+"""Version 2 has the same messages as version 1, which releases up to 0.3 use.
+
+The higher number keeps these releases out, because they would ignore records that the cluster relies on.
+"""
+JOINABLE_VERSIONS = (1, JOIN_API_VERSION)
+"""The protocol versions of the clusters that this node can join."""
 MAX_CLOCK_SKEW_S = 30.0
 """The largest clock difference, in seconds, that is allowed between a joining node and the cluster."""
 

@@ -16,6 +16,7 @@ from collections.abc import Mapping
 
 from kvorum.cluster.admission import (
     JOIN_API_VERSION,
+    JOINABLE_VERSIONS,
     address_refusals,
     clock_refusals,
     format_refusals,
@@ -36,8 +37,10 @@ _ADDRESS = re.compile(r"ring([0-7])_addr")
 
 async def check_cluster(
     remote: RemoteNode, node: str, addresses: Ring, secret: str | None, *, force: bool = False
-) -> None:
+) -> int:
     """Check that ``node`` can join with ``addresses``. If not, raise ``Conflict`` with all reasons.
+
+    Returns the version of the join protocol that the cluster expects.
 
     ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in as root. With
     ``force``, the node is accepted even if the cluster already lists its name.
@@ -46,7 +49,7 @@ async def check_cluster(
     refusals = clock_refusals(remote.host, remote.clock_ahead_s)
     seconds = round(abs(remote.clock_ahead_s or 0))
     cause = ErrorCode.JOIN_CLOCKS_DIFFER.cause(host=remote.host, seconds=seconds) if refusals else None
-    if isinstance(version, int) and version != JOIN_API_VERSION:
+    if isinstance(version, int) and version not in JOINABLE_VERSIONS:
         refusals.append(
             f"{remote.host} uses version {version} of the join protocol, this node uses version "
             f"{JOIN_API_VERSION}; upgrade the older one"
@@ -68,6 +71,7 @@ async def check_cluster(
         refusals += reach_refusals(addresses, others, await silent_links(addresses, others))
     if refusals:
         raise Conflict(format_refusals(refusals)).with_cause(cause)
+    return version if isinstance(version, int) else JOIN_API_VERSION
 
 
 async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> dict[str, str]:

@@ -53,7 +53,7 @@ def test_the_same_address_for_two_links_is_refused() -> None:
 
 def test_a_node_is_taken_in_with_the_lowest_free_id_and_a_grown_version() -> None:
     old = one_node()
-    new, refusals = admit(old, Admission("n2", {}, address="10.0.0.2", api_version=1))
+    new, refusals = admit(old, Admission("n2", {}, address="10.0.0.2", api_version=2))
     assert new is not None and refusals == []
     node = new.node("n2")
     assert node is not None
@@ -70,7 +70,7 @@ def test_a_node_is_taken_in_with_the_lowest_free_id_and_a_grown_version() -> Non
         (Admission("n2", {1: Link("10.0.0.2")}), "set exactly --link0 ADDRESS"),
         (Admission("n2", {}), "sent no address"),
         (Admission("n2", {}, address="10.0.0.2", api_version=9), "upgrade the cluster's nodes first"),
-        (Admission("n2", {}, address="10.0.0.2", api_version=0), "upgrade node 'n2' first"),
+        (Admission("n2", {}, address="10.0.0.2", api_version=1), "upgrade node 'n2' first"),
     ],
 )
 def test_a_node_is_refused_with_the_reason(request_: Admission, message: str) -> None:

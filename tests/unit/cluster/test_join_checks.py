@@ -61,13 +61,19 @@ async def test_a_node_that_fits_may_join(secret: str | None) -> None:
     assert await cluster_guests(cluster, "n3", secret) == {"100": "nodes/n1/qemu-server/100.conf"}
 
 
+@pytest.mark.parametrize("version", [1, 2])
+async def test_a_node_uses_the_protocol_version_of_the_cluster(version: int) -> None:
+    cluster: Any = Cluster(**{"/cluster/config/apiversion": version})
+    assert await check_cluster(cluster, "n3", {0: "192.0.2.3"}, None) == version
+
+
 async def test_all_reasons_are_named_at_once() -> None:
-    cluster = Cluster(**{"/cluster/config/apiversion": 2})
+    cluster = Cluster(**{"/cluster/config/apiversion": 3})
     cluster.clock_ahead_s = 120.0
     message = await refusal(cluster, {0: "192.0.2.2", 1: "198.51.100.3"}, node="n1")
     for part in (
         "the clock of this node is 120 s behind that of n1",
-        "n1 uses version 2 of the join protocol",
+        "n1 uses version 3 of the join protocol",
         "the cluster already has a node 'n1'",
         "link 0: address '192.0.2.2' is already used by node 'n2'",
         "the cluster has link 0; set exactly --link0 ADDRESS",

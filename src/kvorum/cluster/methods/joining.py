@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from kvorum.access import Authentication
 from kvorum.cluster.admission import (
-    JOIN_API_VERSION,
     create_refusals,
     format_refusals,
     guests_cause,
@@ -115,13 +114,14 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     password = None if secret else p.password
     guests = _own_guests(ctx.store) if keeps_guests else {}
     async with RemoteNode(p.hostname, password, fingerprint) as remote:
-        await check_cluster(remote, ctx.store.node, addresses(links) or {0: address}, secret, force=p.force)
+        ring = addresses(links) or {0: address}
+        version = await check_cluster(remote, ctx.store.node, ring, secret, force=p.force)
         taken = await cluster_guests(remote, ctx.store.node, secret) if guests else {}
 
     storage_file = ctx.store.read("storage.cfg")
     storages = storage_file.text if storage_file is not None else ""
     lost_settings = lost_settings_warnings(ctx.store)
-    form = _request(links, address, p)
+    form = _request(links, address, p, version)
     renumbering = Renumbering()
     if p.renumber:
         renumbering = await draft(Storages(ctx.store, cluster.paths, claimants=()), guests, taken)
@@ -214,9 +214,9 @@ def _own_guests(store: Store) -> dict[str, str]:
     return {file.path.rpartition("/")[2].removesuffix(".conf"): file.text for file in files if file}
 
 
-def _request(links: dict[int, Link], address: str, p: Join) -> dict[str, str]:
+def _request(links: dict[int, Link], address: str, p: Join, version: int) -> dict[str, str]:
     values = {f"link{number}": str(link) for number, link in links.items()}
-    values |= {"apiversion": str(JOIN_API_VERSION), "new_node_ip": address, "force": str(int(p.force))}
+    values |= {"apiversion": str(version), "new_node_ip": address, "force": str(int(p.force))}
     if p.nodeid is not None:
         values["nodeid"] = str(p.nodeid)
     if p.votes is not None:
