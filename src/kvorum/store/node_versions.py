@@ -49,6 +49,15 @@ def node_versions(store: Store) -> NodeVersions:
     )
 
 
+def check_peers(store: Store, activity: str) -> None:
+    """Raise ``KvorumError`` if a member is too old for HA, migration and replication, even an offline one.
+
+    ``activity`` begins the message, such as ``Migration``.
+    """
+    if message := node_versions(store).too_old_message(activity):
+        raise KvorumError(message)
+
+
 async def need_feature(store: Store, feature: Feature) -> None:
     """Raise ``KvorumError`` if a node lacks a feature.
 

@@ -17,8 +17,6 @@ from stand_ins import Everything
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.features import (
     Advertised,
-    NodeVersion,
-    NodeVersions,
     own_advertised,
     render_version_file,
     version_file_path,
@@ -101,7 +99,7 @@ async def api(tmp_path: Path) -> Api:
     for vmid, text in GUESTS.items():
         await store.write(config_path("n1", vmid), text)
     for node in ("n2", "n3"):
-        await store.write(version_file_path(node), render_version_file(own_advertised("0.2")))
+        await store.write(version_file_path(node), render_version_file(own_advertised("0.3.0")))
     return Api(store, tmp_path)
 
 
@@ -161,20 +159,8 @@ async def test_a_guest_that_ha_cannot_manage_is_refused(
 
 async def test_a_node_of_an_older_version_is_named(api: Api) -> None:
     await api.store.write(version_file_path("n3"), render_version_file(Advertised("0.1.0")))
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.2 on all nodes; n3 has 0\.1\.0"):
+    with pytest.raises(KvorumError, match=r"0\.3 or later on all nodes; n3 has 0\.1\.0\. Upgrade n3\."):
         await api("POST", "resources", sid="100")
-
-
-async def test_a_new_resource_waits_for_the_version_of_a_node_that_has_just_joined(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    reports = iter([Advertised(), own_advertised("0.2.0")])
-    monkeypatch.setattr(
-        "kvorum.store.node_versions.node_versions",
-        lambda store: NodeVersions([NodeVersion("n2", True, next(reports))]),
-    )
-    await api("POST", "resources", sid="100")
-    assert next(reports, None) is None and "vm: 100" in api.text("ha/resources.cfg")
 
 
 async def test_a_strict_rule_makes_room_for_a_storage_that_few_nodes_have(api: Api) -> None:

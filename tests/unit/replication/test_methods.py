@@ -15,7 +15,7 @@ from built import services_in
 
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import NODE_RECORD_KEY, Advertised, NodeVersion, NodeVersions, own_advertised
+from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, Identity, NoParameters
 from kvorum.notifications import Event
@@ -49,17 +49,13 @@ dir: here
 
 
 @pytest.fixture
-async def ctx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
+async def ctx(tmp_path: Path) -> Context:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n1", Membership(cluster="c", members=members, quorate=True, version=1))
     await store.write("storage.cfg", STORAGES)
     await store.write("nodes/n1/qemu-server/100.conf", "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n")
     await store.write("nodes/n1/qemu-server/101.conf", "scsi0: here:101/vm-101-disk-0.qcow2,size=1G\n")
     services = services_in(tmp_path, store)
-    monkeypatch.setattr(
-        "kvorum.store.node_versions.node_versions",
-        lambda store: SimpleNamespace(missing_feature_message=lambda feature: ""),
-    )
     return Context(store, services, Identity("root@pam"), AccessAuthority(store))
 
 
@@ -84,18 +80,6 @@ async def test_a_job_is_added_changed_and_removed(ctx: Context) -> None:
     assert "remove_job full" in text(ctx)
     await jobs.delete(ctx, DeleteParameters(id="100-0", force=True))
     assert text(ctx) == ""
-
-
-async def test_a_new_job_waits_for_the_version_of_a_node_that_has_just_joined(
-    ctx: Context, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    reports = iter([Advertised(), own_advertised("0.2.0")])
-    monkeypatch.setattr(
-        "kvorum.store.node_versions.node_versions",
-        lambda store: NodeVersions([NodeVersion("n2", True, next(reports))]),
-    )
-    await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
-    assert "local: 100-0" in text(ctx)
 
 
 @pytest.mark.parametrize(

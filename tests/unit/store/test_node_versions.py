@@ -15,8 +15,11 @@ from msgspec.structs import replace
 
 import kvorum
 from kvorum.core.features import (
+    FEATURES,
     NODE_RECORD_KEY,
     Advertised,
+    NodeVersion,
+    NodeVersions,
     own_advertised,
     parse_version_file,
     render_version_file,
@@ -24,7 +27,7 @@ from kvorum.core.features import (
 )
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
-from kvorum.store.node_versions import node_versions, update_version_files
+from kvorum.store.node_versions import need_feature, node_versions, update_version_files
 
 NAMES = ("n1", "n2", "n3")
 MEMBERS = tuple(Member(name, number, f"10.0.0.{number}", True) for number, name in enumerate(NAMES, 1))
@@ -153,3 +156,15 @@ async def test_a_node_without_cluster_or_quorum_writes_nothing(quorate: bool) ->
         await update_version_files(standalone)
     assert standalone.version == 0
     assert node_versions(standalone).nodes[0].advertised == HERE
+
+
+async def test_a_feature_waits_for_the_version_of_a_node_that_has_just_joined(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    reports = iter([Advertised(), HERE])
+    monkeypatch.setattr(
+        "kvorum.store.node_versions.node_versions",
+        lambda store: NodeVersions([NodeVersion("n2", True, next(reports))]),
+    )
+    await need_feature(MemoryStore("n1"), FEATURES[-1])
+    assert next(reports, None) is None

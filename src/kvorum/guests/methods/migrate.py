@@ -32,7 +32,7 @@ from kvorum.interface import (
 from kvorum.storage import Storages
 
 _PATH = "/nodes/{node}/qemu/{vmid}/migrate"
-_CPU_CODES = (Code.ACCELERATOR, Code.PROCESSOR, Code.VERSION)
+_CPU_CODES = (Code.ACCELERATOR, Code.PROCESSOR)
 _MIGRATE = Privilege("/vms/{vmid}", "VM.Migrate")
 
 

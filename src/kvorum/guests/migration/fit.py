@@ -5,12 +5,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import partial
-
-import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import KEPT_CPU, MOVED_SNAPSHOTS, PASSTHROUGH, NodeVersions
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Finding, Guest, Node, Offer, Run, Verdict, Way, judge, offers
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -39,8 +35,7 @@ def verdict_at_source(
 ) -> Verdict:
     """Judges a migration by what its source knows for certain. The target then adds its own, fresh facts."""
     guest = _guest(manager, storages, config, None)
-    node = _with_version(Node(target, storages=mapping), node_versions(manager.store))
-    return judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE)
+    return judge(guest, Node(target, storages=mapping), Way.LIVE if guest.run else Way.OFFLINE)
 
 
 def warnings_at_source(
@@ -66,22 +61,13 @@ async def verdicts(
         with contextlib.suppress(KvorumError):
             needed = await needed_processor(manager, running)
     guest = _guest(manager, storages, config, needed)
-    published, versions = offers.read(manager.store), node_versions(manager.store)
-    return {
-        name: judge(
-            guest,
-            _with_version(Node(name, published.get(name, Offer())), versions),
-            Way.LIVE if guest.run else Way.OFFLINE,
-        )
-        for name in nodes
-    }
-
-
-def _with_version(node: Node, versions: NodeVersions) -> Node:
-    has = partial(versions.has, node.name)
-    if not has(PASSTHROUGH):
-        node = replace(node, offer=msgspec.structs.replace(node.offer, has_passthrough=False))
-    return replace(node, keeps_cpu=has(KEPT_CPU), takes_snapshots=has(MOVED_SNAPSHOTS))
+    published, way = offers.read(manager.store), Way.LIVE if guest.run else Way.OFFLINE
+    by_node = {name: judge(guest, Node(name, published.get(name, Offer())), way) for name in nodes}
+    if not (too_old := node_versions(manager.store).too_old_message("a migration")):
+        return by_node
+    message, _, remedy = too_old.partition("; ")
+    obstacles = (Finding(Code.VERSION, message, remedy.removesuffix(".")),)
+    return {name: replace(verdict, obstacles=obstacles) for name, verdict in by_node.items()}
 
 
 def _guest(manager: GuestManager, storages: Storages, config: GuestConfig, needed: Processor | None) -> Guest:

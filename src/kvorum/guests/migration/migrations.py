@@ -13,6 +13,7 @@ from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.transport import transport
 from kvorum.guests.rate import copied_storages, limit_kib_s
 from kvorum.interface import TaskLog, Work
+from kvorum.store.node_versions import check_peers
 
 if TYPE_CHECKING:
     from kvorum.guests.migration.source import Services
@@ -53,6 +54,7 @@ class Migrations:
         if target == manager.store.node:
             raise GuestError(f"VM {vmid} is already on node '{target}'; choose another target")
         check_node(target, manager.store.membership.nodes, "target")
+        check_peers(manager.store, "Migration")
         if manager.running(vmid) is not None and not request.online:
             raise GuestError(f"can't migrate running VM {vmid} without --online")
 

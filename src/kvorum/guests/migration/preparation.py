@@ -39,6 +39,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.volumes.names import claim_name
 from kvorum.storage import StorageError, Storages, names
 from kvorum.storage.renames import Renames
+from kvorum.store.node_versions import check_peers
 
 
 class Preparation:
@@ -52,8 +53,10 @@ class Preparation:
     async def check(self, request: Request, *, already_incoming: bool) -> list[str]:
         """Returns all reasons why the guest can't migrate to this node. Changes nothing.
 
-        ``already_incoming`` is true if another migration of the guest to this node is under way.
+        ``already_incoming`` is true if another migration of the guest to this node is under way. Raises
+        ``KvorumError`` if the cluster allows no migration at all.
         """
+        check_peers(self._manager.store, "Migration")  # an old source does not know this rule
         errors, free, present = {}, {}, {}
         for disk in request.disks:
             if disk.storage not in errors:

@@ -20,6 +20,7 @@ from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.prospects import Prospects
 from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
+from kvorum.store.node_versions import check_peers
 
 _PATH = "/cluster/ha/resources/{sid}"
 
@@ -155,6 +156,7 @@ async def arm(ctx: Context, p: NoParameters) -> None:
     """Arm HA again after it was disarmed, so that it recovers the guests of failed nodes. Refused while a
     node is being renamed.
     """
+    check_peers(ctx.store, "High availability")
     require_daemons(ctx.store)
     if (rename := running_rename(ctx.store)) is not None:
         raise Conflict(

@@ -12,7 +12,7 @@ from pydantic import Field
 
 from kvorum.core.error_codes import Cause, ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import HIGH_AVAILABILITY, REPLICA_AGE
+from kvorum.core.features import REPLICA_AGE
 from kvorum.core.sections import Section
 from kvorum.guests import owners
 from kvorum.ha import config
@@ -42,7 +42,7 @@ from kvorum.ha.reports import daemons_run
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, Parameters, method
 from kvorum.interface.result_schema import Marked
 from kvorum.store import Store
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers, need_feature
 
 _PATH = "/cluster/ha/resources/{sid}"
 _DISABLE_S = 10.0
@@ -157,7 +157,7 @@ async def create(ctx: Context, p: Create) -> Added | None:
     store, (type, _, id) = ctx.store, p.sid.partition(":")
     if p.type not in (None, type):
         raise ParameterError({"type": f"'{p.sid}' is not a resource of type '{p.type}'"})
-    await need_feature(store, HIGH_AVAILABILITY if p.max_replica_age is None else REPLICA_AGE)
+    check_peers(store, "High availability")
     check_guests(store, [p.sid], "sid")
     options = {"state": p.state, **settings(p, *_SETTINGS)}
     owner = owners(store.guests())[int(id)]

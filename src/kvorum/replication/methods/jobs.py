@@ -11,7 +11,6 @@ from pydantic import Field
 from kvorum.core import sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, check_node
-from kvorum.core.features import REPLICATION
 from kvorum.guests import GuestConfig, config_path, disk_ids, owners
 from kvorum.interface import (
     Boolean,
@@ -33,7 +32,7 @@ from kvorum.replication.jobs.requirements import check_storage
 from kvorum.replication.transfer.source import replicated
 from kvorum.storage import Storages
 from kvorum.store import Store, edit_file, edit_files
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 Row = dict[str, object]
 _FLAGS = ("disable",)
@@ -173,7 +172,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     """
     store, vmid = ctx.store, int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
-    await need_feature(store, REPLICATION)
+    check_peers(store, "Replication")
     _check_is_new(store, p)
     source = owners(store.guests()).get(vmid)
     if source is None:

@@ -41,6 +41,7 @@ from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
+from kvorum.store.node_versions import check_peers
 
 COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
@@ -92,6 +93,7 @@ class Sender:
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """
+        check_peers(self._manager.store, "Replication")
         config = self._manager.registry.config(job.vmid)
         disks = replicated(config, self._storages)
         if not disks:

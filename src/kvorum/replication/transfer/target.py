@@ -39,6 +39,7 @@ from kvorum.replication.transfer.serving import Endpoint, Served, serve, serve_f
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.renames import Renames
 from kvorum.store import Store
+from kvorum.store.node_versions import check_peers
 
 log = logging.getLogger(__name__)
 
@@ -144,6 +145,7 @@ class Receiver:
 
         If the job's previous run was interrupted, the new run replaces it.
         """
+        check_peers(self._store, "Replication")
         # Wait while an operation on this node uses the guest. It may be a migration that has just moved
         # the guest away, and is about to turn the guest's old volumes into the replica.
         for _ in range(BUSY_CHECKS):
