@@ -6,15 +6,17 @@ import asyncio
 import dataclasses
 import os
 import shutil
+import signal
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import guests_world
 import pytest
 from guests_world import QEMU, Lines, Node, World
 
-from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes
 from kvorum.guests.config import GuestConfig
@@ -37,6 +39,8 @@ class Moves:
     def __init__(self, world: World) -> None:
         self.world = world
         self.log = Lines()
+        self.flushed: list[int] = []
+        """The guest's flushed writes. Write number N fills 64 KiB at N MiB with the byte N."""
 
     @property
     def node(self) -> Node:
@@ -86,6 +90,27 @@ class Moves:
             check=True, capture_output=True, text=True,
         )  # fmt: skip
         return "verification failed" not in done.stdout
+
+    async def write_as_guest(self) -> None:
+        """Write to a new place of the disk and flush, unless the guest is paused."""
+        guest, number = self.node.manager.require_running(100), 4 + len(self.flushed)
+        if await guest.refresh() == "running":
+            for command in (f"write -P {number} {number}M 64k", "flush"):
+                line = f'qemu-io -d scsi0 "{command}"'
+                assert not await guest.monitor.execute("human-monitor-command", {"command-line": line})
+            self.flushed.append(number)
+
+    async def kill_qemu(self) -> None:
+        process = self.node.manager.require_running(100).process
+        process.signal(signal.SIGKILL)
+        await process.ended.wait()
+
+    def lost_writes(self) -> list[int]:
+        """Returns the flushed writes that the configured volume lacks."""
+        kind, raw = self.node.storages.of(self.volume()), self.world.root / "content"
+        subprocess.run(["qemu-img", "convert", "-U", kind.path(self.volume()), raw], check=True)
+        data = raw.read_bytes()
+        return [n for n in self.flushed if data[n * MIB :][: 64 << 10] != bytes([n]) * (64 << 10)]
 
     async def file(self, key: str = "scsi0") -> str:
         guest = self.node.manager.require_running(100)
@@ -260,9 +285,6 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
     Otherwise, it deletes the copy.
     """
 
-    class Died(BaseException):
-        pass
-
     async def dies(*_: object, **__: object) -> None:
         raise Died
 
@@ -289,8 +311,116 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
     await moves.node.unfinished.recover_interrupted()
     await moves.assert_one_node()
     assert moves.images() == {str(Path(moves.volume().storage, "images", moves.volume().name))}
+    assert await moves.node.manager.require_running(100).refresh() == "running"
     await moves.node.manager.stop(100)
     assert moves.holds()
+
+
+class Died(BaseException):
+    """The daemon's end."""
+
+
+def die_at(moves: Moves, patch: pytest.MonkeyPatch, step: str) -> None:
+    """Let the guest write once more when the mirror is in sync, and end the daemon at ``step``."""
+    commit, until_synced = Mover._commit, mirror.mirror_until_synced
+
+    async def write_when_synced(*arguments: Any) -> None:
+        await until_synced(*arguments)
+        await moves.write_as_guest()
+
+    async def commit_and_die(*arguments: Any) -> None:
+        if step == "committed":
+            await commit(*arguments)
+        raise Died
+
+    async def die(*_: object) -> None:
+        raise Died
+
+    async def no_clean_up(*_: object, **__: object) -> None:
+        return
+
+    patch.setattr(type(moves.node.unfinished), "_clean_up", no_clean_up)
+    patch.setattr(mirror, "mirror_until_synced", write_when_synced)
+    patch.setattr(*((mirror, "close_others", die) if step == "over" else (Mover, "_commit", commit_and_die)))
+
+
+@pytest.mark.parametrize("step", ["in step", "committed", "over"])
+async def test_the_configured_volume_has_every_flushed_write_if_the_daemon_and_qemu_die(
+    moves: Moves, step: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await moves.setup(format="raw", size_mib=16)
+    await moves.start()
+    die_at(moves, monkeypatch, step)
+    with pytest.raises(Died):
+        await moves.move(format="qcow2")
+    await moves.write_as_guest()
+    await moves.kill_qemu()
+    assert moves.volume().storage == ("local" if step == "in step" else "shared")
+    assert moves.flushed and moves.lost_writes() == []
+
+
+@pytest.mark.parametrize("outcome", ["refused", "lost", "applied"])
+async def test_the_guest_waits_only_while_the_outcome_of_the_commit_is_unknown(
+    moves: Moves, outcome: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit = Mover._commit
+
+    async def no_quorum(*_: object, **__: object) -> None:
+        raise NoQuorum("no quorum")
+
+    async def commit_while_quorum_ends(*arguments: Any) -> None:
+        if outcome == "applied":
+            await commit(*arguments)
+        patch.setattr(moves.node.manager.store, "transact", no_quorum)
+        raise NoQuorum("no quorum") if outcome == "refused" else OutcomeUnknown("no answer")
+
+    await moves.setup(format="raw", size_mib=16)
+    await moves.start()
+    guest = moves.node.manager.require_running(100)
+    with monkeypatch.context() as patch:
+        patch.setattr(Mover, "_commit", commit_while_quorum_ends)
+        with pytest.raises((NoQuorum, OutcomeUnknown)):
+            await moves.move(format="qcow2")
+    assert await guest.refresh() == ("running" if outcome == "refused" else "paused")
+    assert ("stays paused" in moves.log.text) == (outcome != "refused")
+    await moves.node.unfinished.recover_interrupted()
+    await moves.assert_one_node()
+    await moves.write_as_guest()
+    await moves.kill_qemu()
+    assert moves.volume().storage == ("shared" if outcome == "applied" else "local")
+    assert moves.flushed and moves.lost_writes() == []
+
+
+async def test_a_copy_that_fails_after_it_was_in_sync_is_not_committed(
+    moves: Moves, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    until_synced, commits = mirror.mirror_until_synced, []
+
+    async def fail_when_synced(monitor: Any, key: str, *arguments: Any) -> None:
+        await until_synced(monitor, key, *arguments)
+        await mirror.cancel_job(monitor, key)  # as after a failed write, of which the guest learns nothing
+        await moves.write_as_guest()
+
+    async def commit(*arguments: object) -> None:
+        commits.append(arguments)
+
+    await moves.setup(format="raw", size_mib=16)
+    await moves.start()
+    monkeypatch.setattr(mirror, "mirror_until_synced", fail_when_synced)
+    monkeypatch.setattr(Mover, "_commit", commit)
+    with pytest.raises(GuestError, match="scsi0: the copy"):
+        await moves.move(format="qcow2")
+    assert not commits and await moves.node.manager.require_running(100).refresh() == "running"
+    await moves.assert_one_node()
+    assert moves.flushed and moves.lost_writes() == []
+
+
+async def test_a_paused_guest_stays_paused_after_a_move(moves: Moves) -> None:
+    await moves.setup()
+    await moves.start()
+    await moves.node.manager.suspend(100)
+    await moves.move()
+    assert await moves.node.manager.require_running(100).refresh() == "paused"
 
 
 @pytest.mark.usefixtures("opened")

@@ -132,6 +132,7 @@ class LiveRestore:
         self._config = guest.config = unlocked
         for archived in disks:
             await mirror.complete(guest.monitor, archived.key)
+            await mirror.close_others(guest.monitor, archived.key)
         await guest.monitor.execute("set-action", {"shutdown": "poweroff"})
         if await guest.refresh() == "shutdown":
             await self._manager.end(guest.vmid, "the guest has shut down")

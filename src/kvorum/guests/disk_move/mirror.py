@@ -1,8 +1,8 @@
 """Moves a running guest's disk in QEMU: mirrors the disk, then switches the guest to the copy.
 
-The mirror job ends up in the mode ``write-blocking``, in which a write completes only when it has reached
-both volumes. From then on, a crash leaves neither volume outdated. So the caller can safely put the copy into
-the guest's configuration.
+The mirror job ends up in the mode ``write-blocking``, in which each write goes to both volumes. But the job
+passes no flush to the copy, and the guest doesn't learn of a failed write to the copy. So the copy is
+complete only after ``flush_copy``, and only for as long as the guest stays paused.
 
 See QEMU's QMP reference (versions 7.2 to 10).
 """
@@ -46,7 +46,7 @@ async def mirror_until_synced(
     """Mirror a disk to a new block node, and wait until the guest writes to both the disk and the copy.
 
     Raises ``GuestError`` if the copy fails, for example because the target storage is full. The caller must
-    then clean up with ``cancel_move``.
+    then clean up with ``cancel_job`` and ``close_others``.
     """
     await monitor.execute("blockdev-add", dict(target))
     job = job_of(key)
@@ -54,17 +54,8 @@ async def mirror_until_synced(
     # QEMU before 8.2 can't change a job's mode, so its jobs must start in write-blocking mode.
     can_change_mode = any(command["name"] == "block-job-change" for command in commands)
     async with monitor.listen(*_EVENTS) as events:
-        arguments: dict[str, object] = {
-            "job-id": job,
-            "device": await block_nodes.current(monitor, key),
-            "target": target["node-name"],
-            "sync": "full",
-            "copy-mode": "background" if can_change_mode else "write-blocking",
-            "filter-node-name": f"mirror-{key}",
-        }
-        if rate_kib_s:
-            arguments["speed"] = rate_kib_s * 1024
-        await monitor.execute("blockdev-mirror", arguments)
+        mode = "background" if can_change_mode else "write-blocking"
+        await _start_job(monitor, key, {"sync": "full", "copy-mode": mode, "speed": rate_kib_s * 1024})
         await _until_ready(monitor, events, key, log)
         if can_change_mode:
             change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
@@ -79,25 +70,45 @@ async def mirror_until_synced(
     log.line(f"{key}: the copy is in sync")
 
 
+async def flush_copy(monitor: Monitor, key: str) -> None:
+    """Make the copy of a paused guest's disk complete and durable. Raises ``GuestError`` if that fails.
+
+    Only the end of a mirror job flushes the copy and reports the result. So this ends the job without a
+    switch, and starts another one that has nothing to copy. ``complete`` needs that job for the switch.
+    """
+    if key not in await jobs(monitor):
+        raise GuestError(f"{key}: the copy was interrupted; check that its storage works and has free space")
+    await _finish_job(monitor, key, "block-job-cancel")
+    async with monitor.listen(*_EVENTS) as events:
+        await _start_job(monitor, key, {"sync": "none", "copy-mode": "write-blocking"})
+        event = await events.until(lambda e: e.data.get("device") == job_of(key), COMPLETE_S)
+        if event.name != "BLOCK_JOB_READY":
+            raise GuestError(f"{key}: the copy failed: {event.data.get('error', 'I/O error')}")
+
+
 async def complete(monitor: Monitor, key: str) -> None:
-    """Complete a disk's mirror job: switch the guest to the copy, and close the old block node.
+    """Complete a disk's mirror job: switch the guest to the copy. Then call ``close_others``.
 
     Raises ``GuestError``.
     """
+    await _finish_job(monitor, key, "block-job-complete")
+
+
+async def _start_job(monitor: Monitor, key: str, options: Mapping[str, object]) -> None:
+    current = await block_nodes.current(monitor, key)
+    nodes = {"device": current, "target": free_name(current, block_nodes.names(key))}
+    names = {"job-id": job_of(key), "filter-node-name": f"mirror-{key}"}
+    await monitor.execute("blockdev-mirror", {**nodes, **names, **options})
+
+
+async def _finish_job(monitor: Monitor, key: str, command: str) -> None:
+    """End a mirror job that is ready, and wait until it has flushed the copy."""
     job = job_of(key)
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_ERROR") as events:
-        await monitor.execute("block-job-complete", {"device": job})
+        await monitor.execute(command, {"device": job})
         event = await events.until(lambda e: e.data.get("device") == job, COMPLETE_S)
         if event.name == "BLOCK_JOB_ERROR" or "error" in event.data:
             raise GuestError(f"{key}: the copy failed: {event.data.get('error', 'I/O error')}")
-    await close_others(monitor, key)
-
-
-async def cancel_move(monitor: Monitor, key: str) -> None:
-    """Cancel a disk's move and close the copy. The guest keeps its current volume. Safe to call again."""
-    if key in await jobs(monitor):
-        await cancel_job(monitor, key)
-    await close_others(monitor, key)
 
 
 async def cancel_job(monitor: Monitor, key: str) -> None:
@@ -120,7 +131,10 @@ async def cancel_job(monitor: Monitor, key: str) -> None:
 
 
 async def close_others(monitor: Monitor, key: str) -> None:
-    """Close all block nodes of a disk but the one that the guest's device uses, and release their files."""
+    """Close all block nodes of a disk but the one that the guest's device uses, and release their files.
+
+    Resume the guest first: QEMU 7.2 keeps a file that it got as a descriptor open while the guest is paused.
+    """
     current = await block_nodes.current(monitor, key)
     for name in block_nodes.names(key):
         if name != current:

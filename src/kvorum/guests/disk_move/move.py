@@ -5,8 +5,9 @@ A move has these steps:
 1. The request is checked.
 2. The new volume is recorded for clean-up (see ``Unfinished``) and created.
 3. The data is copied, by QEMU if the guest is running, and otherwise by qemu-img.
-4. One write to the store puts the new volume into the configuration. This write commits the move.
-5. If the guest is running, QEMU switches to the new volume.
+4. A running guest is paused, and the new volume is flushed.
+5. One write to the store puts the new volume into the configuration. This write commits the move.
+6. QEMU switches to the new volume, and the guest is resumed.
 
 If the daemon is killed during a move, the module ``reconcile`` later completes or undoes the move.
 """
@@ -14,18 +15,20 @@ If the daemon is killed during a move, the module ``reconcile`` later completes 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Coroutine
 from dataclasses import replace
 from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
 from kvorum.guests.config.references import check_own
-from kvorum.guests.disk_move import mirror
+from kvorum.guests.disk_move import mirror, pause
 from kvorum.guests.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, QmpError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors
@@ -153,19 +156,46 @@ class Mover:
         """Mirror a running guest's disk to a new volume, and switch QEMU to that volume.
 
         ``after`` is the guest's configuration with the new volume. It is written to the store before QEMU
-        switches. Once this write has begun, cancelling the task no longer interrupts the move.
+        switches. Once the copy is in sync, cancelling the task no longer interrupts the move.
         """
         await mirror_to(
             self._manager.starter, guest, options.key, after.disks[options.key], log, options.rate_kib_s
         )
-        await _run_to_completion(self._commit_and_switch(guest, config, after, options))
+        await _run_to_completion(self._commit_and_switch(guest, config, after, options, log))
 
     async def _commit_and_switch(
-        self, guest: RunningGuest, config: GuestConfig, after: GuestConfig, options: DiskMoveOptions
+        self,
+        guest: RunningGuest,
+        config: GuestConfig,
+        after: GuestConfig,
+        options: DiskMoveOptions,
+        log: TaskLog,
     ) -> None:
-        await self._commit(config, after, options)
+        """Commit the move and switch QEMU while the guest is paused, so that both volumes stay complete.
+
+        If the move may have been committed, an error leaves the guest paused. ``reconcile`` resumes it.
+        """
+        starter = self._manager.starter
+        try:
+            await pause.pause(starter, guest)
+            await mirror.flush_copy(guest.monitor, options.key)
+            await self._commit(config, after, options)
+        except OutcomeUnknown:
+            if guest.record.paused_for_move:
+                log.warn(
+                    f"VM {guest.vmid} stays paused until this node has quorum and knows which volume "
+                    f"{options.key} uses. 'qm resume {guest.vmid}' resumes the VM earlier, but a crash could "
+                    "then lose its writes."
+                )
+            raise
+        except KvorumError:
+            with contextlib.suppress(QmpError):  # the clean-up tries again
+                await pause.resume(starter, guest)
+            raise
         await mirror.complete(guest.monitor, options.key)
         guest.config = after
+        await pause.resume(starter, guest)
+        await mirror.close_others(guest.monitor, options.key)
 
     async def _commit(self, config: GuestConfig, after: GuestConfig, options: DiskMoveOptions) -> None:
         names = {disk_of(config, options.key).file: disk_of(after, options.key).file}

@@ -2,7 +2,7 @@
 
 If the configuration still names the old volume, the move is cancelled. If it already names the new volume,
 QEMU is told to switch to the new volume. If QEMU can no longer switch, the configuration is changed back to
-the old volume.
+the old volume. Only then is a guest resumed that the move has paused.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pathlib import Path
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import replaced
-from kvorum.guests.disk_move import mirror
+from kvorum.guests.disk_move import mirror, pause
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors
@@ -61,11 +61,16 @@ class DiskReconciler:
         jobs = await mirror.jobs(guest.monitor)
         nodes = await block_nodes.query_nodes(guest.monitor)
         sets = await descriptors.fd_sets(guest.monitor)
+        interrupted = []
         for key, disk in self._manager.registry.config(guest.vmid).disks.items():
             _, second_node = block_nodes.names(key)
             has_second_set = fd_set(key, moved=True) in sets or lock_fd_set(key, moved=True) in sets
             if disk.volume is not None and (key in jobs or second_node in nodes or has_second_set):
                 await self._reconcile_disk(guest, key, disk.volume, key in jobs, recorded)
+                interrupted.append(key)
+        await pause.resume(self._manager.starter, guest)
+        for key in interrupted:
+            await mirror.close_others(guest.monitor, key)
 
     async def _reconcile_disk(
         self, guest: RunningGuest, key: str, volume: VolumeId, has_job: bool, recorded: Sequence[VolumeId]
@@ -73,9 +78,12 @@ class DiskReconciler:
         monitor = guest.monitor
         if has_job and not await self._uses(guest, key, volume):
             log.info("VM %d: completing the move of %s to '%s'", guest.vmid, key, volume)
-            await mirror.complete(monitor, key)
-        else:
-            await mirror.cancel_move(monitor, key)
+            try:
+                await mirror.complete(monitor, key)
+            except GuestError as error:
+                log.warning("VM %d: %s", guest.vmid, error)
+        if key in await mirror.jobs(monitor):
+            await mirror.cancel_job(monitor, key)
         if not await self._uses(guest, key, volume):
             await self._match_config_to_qemu(guest, key, recorded)
         guest.config = self._manager.registry.config(guest.vmid)

@@ -73,6 +73,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """QEMU's ``-cpu`` argument. Records from older versions lack it; see ``with_cpu``."""
     only_disks: bool = False
     """Whether QEMU only receives the disks of a stopped guest that migrates. It never runs the guest."""
+    paused_for_move: bool = False
+    """Whether a disk move has paused the guest. Unlike ``needs_resume``, the resume needs quorum."""
 
 
 def decode_record(data: bytes) -> RunRecord:
