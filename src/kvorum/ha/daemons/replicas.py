@@ -110,12 +110,12 @@ class ReplicaFacts:
             return {}
         by_node = {}
         for node, copies in self._freshness.copies().get(vmid, {}).items():
-            contents = (
+            held = (
                 {key: ReplicaDisk(volume) for key, volume in contents.held(needs, copy).items()}
                 for copy in copies
                 if same_guest(copy, needs)
             )
-            by_node[node] = max(contents, key=len, default={})
+            by_node[node] = max(held, key=len, default={})
         return by_node
 
     def snapshots(self, config: GuestConfig, file: File, node: str) -> frozenset[str]:
