@@ -116,9 +116,8 @@ def test_the_header_of_every_writer_is_read(sizes: tuple[int, int, int]) -> None
     assert [run.offset for extent in archive.extents() for run in extent.runs] == [90 * CLUSTER_BYTES]
 
 
-def test_the_written_header_equals_a_real_one_unless_old_nodes_must_read_it() -> None:
+def test_the_written_header_equals_a_real_one() -> None:
     assert header.render(REAL_HEADER) == built_header()
-    assert header.render(REAL_HEADER, padded_blobs=True) == built_header(blobs_bytes=512)
 
 
 @pytest.mark.parametrize(

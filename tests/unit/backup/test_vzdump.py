@@ -9,7 +9,6 @@ import os
 import re
 import resource
 import shutil
-import struct
 import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
@@ -35,7 +34,6 @@ from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions, own_advertised
 from kvorum.core.sections import Section
 from kvorum.guests import GuestManager
 from kvorum.guests.gate import Operation
@@ -77,20 +75,6 @@ INFO: archive file size: \d+MB
 INFO: Finished Backup of VM 100 \(00:00:\d\d\)
 INFO: Backup finished at .*
 INFO: Backup job finished successfully"""
-
-
-@pytest.mark.parametrize("old_node", [False, True])
-async def test_every_node_of_the_cluster_can_read_the_header_of_a_backup(
-    saved: Saved, monkeypatch: pytest.MonkeyPatch, old_node: bool
-) -> None:
-    current = own_advertised("0.3.0")
-    other = Advertised("0.2.0", ("replication",)) if old_node else current
-    versions = NodeVersions([NodeVersion("n1", True, current), NodeVersion("n2", False, other)])
-    monkeypatch.setattr("kvorum.backup.vzdump.guest.node_versions", lambda store: versions)
-    await saved.back_up(compress="0")
-    offset, blobs_bytes, size = struct.unpack_from(">III", saved.backups[0].read_bytes(), 48)
-    assert (offset + blobs_bytes == size) is old_node, "0.2 demands that the blobs fill the header"
-    saved.read(await saved.restored(saved.backups[0]), "scsi0", 1)
 
 
 @needs_qemu

@@ -56,11 +56,8 @@ class Header:
     devices: tuple[Device, ...]
 
 
-def render(header: Header, *, padded_blobs: bool = False) -> bytes:
-    """Returns the header's bytes. Raises ``BackupError`` for content that the format does not allow.
-
-    With ``padded_blobs``, the padding counts as part of the blob buffer. Kvorum 0.2 reads no other header.
-    """
+def render(header: Header) -> bytes:
+    """Returns the header's bytes. Raises ``BackupError`` for content that the format does not allow."""
     if len(header.configs) > MAX_CONFIGS or len(header.devices) > MAX_DEVICES:
         raise BackupError(f"a VMA archive has at most {MAX_CONFIGS} files and {MAX_DEVICES} disks")
     blobs = bytearray(1)
@@ -86,9 +83,8 @@ def render(header: Header, *, padded_blobs: bool = False) -> bytes:
     _OFFSETS.pack_into(fixed, _NAMES_OFFSET, *names)
     _OFFSETS.pack_into(fixed, _CONTENTS_OFFSET, *contents)
     size = FIXED_BYTES + len(blobs) + len(padding)
-    blobs_bytes = size - FIXED_BYTES if padded_blobs else len(blobs)
     _START.pack_into(
-        fixed, 0, MAGIC, 1, header.uuid, header.created, bytes(16), FIXED_BYTES, blobs_bytes, size
+        fixed, 0, MAGIC, 1, header.uuid, header.created, bytes(16), FIXED_BYTES, len(blobs), size
     )
     data = fixed + blobs + padding
     data[_MD5] = hashlib.md5(data, usedforsecurity=False).digest()

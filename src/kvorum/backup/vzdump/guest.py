@@ -28,7 +28,6 @@ from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import StorageError, Storages, identities, prune
-from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +67,7 @@ class GuestBackups:
 
     async def target(self, vmid: int, options: BackupOptions) -> Target:
         """Returns the destination of a backup that starts now. Raises ``KvorumError``."""
-        return await target_of(self._storages, vmid, options, node_versions(self._manager.store))
+        return await target_of(self._storages, vmid, options)
 
     async def back_up(self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str) -> int:
         """Back up a guest, and return the number of bytes written. Raises ``KvorumError``."""

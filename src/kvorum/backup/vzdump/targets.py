@@ -15,7 +15,6 @@ from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.worker.jobs import Disk, Pack, Packed, Save, Send, Writing
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import EXACT_VMA_HEADER, NodeVersions
 from kvorum.core.ids import VolumeId
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages, Verification
@@ -81,14 +80,12 @@ class Target(ABC):
 class _File(Target):
     stored: tuple[StorageKind, VolumeId] | None
     """The backup's storage and volume, or ``None`` if the directory belongs to no storage."""
-    padded_blobs: bool
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Pack:
         options = self.options
         return Pack(
             archive=self.name, configs=configs, disks=disks, compress=options.compress,
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
-            padded_blobs=self.padded_blobs,
         )  # fmt: skip
 
     async def complete(self, point: str, packed: Packed, notes: str, identity: str) -> None:
@@ -170,26 +167,21 @@ class _Server(Target):
                 await self.kind.save_verification(volume, result)
 
 
-async def target_of(storages: Storages, vmid: int, options: BackupOptions, versions: NodeVersions) -> Target:
-    """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``.
-
-    The backup gets a format that all nodes in ``versions`` can restore.
-    """
+async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Target:
+    """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``."""
     if options.storage and isinstance(kind := backup_storage(storages, options.storage), PbsStorage):
         return await _on_server(storages, kind, vmid, options)
     while True:
         now = time.time()  # the clock of strftime lags behind this one
         stem = f"vzdump-qemu-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.localtime(now))}"
-        target = await _named(stem, storages, vmid, options, versions)
+        target = await _named(stem, storages, vmid, options)
         if (place := target.name.rpartition(stem)[0] + stem) not in _recent:
             _recent.append(place)
             return target
         await asyncio.sleep(1 - now % 1)  # or this backup would replace the previous one
 
 
-async def _named(
-    stem: str, storages: Storages, vmid: int, options: BackupOptions, versions: NodeVersions
-) -> Target:
+async def _named(stem: str, storages: Storages, vmid: int, options: BackupOptions) -> Target:
     name = f"{stem}.vma.{options.compress}" if options.compress else f"{stem}.vma"
     if not options.storage:
         path, stored = Path(options.dumpdir, name), None
@@ -202,10 +194,7 @@ async def _named(
         volume = VolumeId(kind.id, f"backup/{name}")
         path, stored = kind.file(volume), (kind, volume)
     log = path.with_name(f"{stem}.log")
-    return _File(
-        options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored,
-        padded_blobs=not versions.all_have(EXACT_VMA_HEADER),
-    )  # fmt: skip
+    return _File(options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored)
 
 
 def directory_of(storages: Storages, options: BackupOptions) -> str:

@@ -81,8 +81,6 @@ class Pack(_Writing, frozen=True, kw_only=True, tag="pack"):
 
     archive: str
     compress: Literal["", "zst", "gz", "lzo"] = "zst"
-    padded_blobs: bool = True
-    """Whether to write the header that Kvorum 0.2 can read (see ``header.render``)."""
 
     @property
     def unfinished(self) -> str:

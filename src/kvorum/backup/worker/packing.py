@@ -75,7 +75,7 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, report: SendRepo
         writer_of(job.compress, file, job.threads) as writer,
     ):
         parts = _Parts(writer, writeback)
-        parts.write(header.render(archive, padded_blobs=job.padded_blobs))
+        parts.write(header.render(archive))
         for disk, device, client in zip(job.disks, devices, clients, strict=True):
             announce_search(disk, pace.fraction, report)
             _write_disk(device.number, client, extents, parts, pace)
