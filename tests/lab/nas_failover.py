@@ -103,8 +103,8 @@ class Client(guests_world.Node):
         enter = ("nsenter", "--net", "--uts", "--mount", "--target", pid)
         return programs.run((*enter, *command), deadline_s, stdin, environment)
 
-    async def publish(self, *, supports: Sequence[features.Feature] = features.FEATURES) -> None:
-        record = {"version": "0.3.0", "features": [feature.name for feature in supports]}
+    async def publish(self) -> None:
+        record = features.own_advertised("0.3.0")
         await self.store.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record))
         guests = statistics.encode_records(self.manager.records(), compressed=False)
         await self.store.publish(statistics.KEY, guests)
@@ -305,9 +305,6 @@ async def life_goes_on(n2: Client, n3: Client) -> None:
 
 
 async def a_migration_and_a_second_failure(cluster: Cluster, n2: Client, n3: Client) -> None:
-    await n3.publish(supports=[each for each in features.FEATURES if each != features.FILE_SERVER_LOCKS])
-    await refused(cluster.migrate(100, n2, n3), "node 'n3' needs Kvorum 0.3")
-    await n3.publish()
     await cluster.migrate(100, n2, n3)
     await n3.manager.resume(100)  # QEMU takes over the disks only now
     await n3.manager.suspend(100)

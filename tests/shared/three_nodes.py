@@ -42,8 +42,6 @@ import kvorum
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import (
-    REPLICATED_SNAPSHOTS,
-    Feature,
     own_advertised,
     render_version_file,
     version_file_path,
@@ -383,15 +381,6 @@ class ThreeNodes:
         for settings in (thin, {"type": "lvm", "storage": "san", "vgname": "san", "shared": 1}):
             await self.call("POST", "/storage", settings)
         return lvm
-
-    def pin_snapshots(self) -> None:
-        """Let snapshots stay on their node, as they do beside a node of version 0.2."""
-        for module in ("guests.migration.fit", "ha.daemons.fit"):
-            self.patch.setattr(f"kvorum.{module}.MOVED_SNAPSHOTS", Feature("unknown", "", ""))
-        self.patch.setattr(
-            "kvorum.ha.daemons.fit.REPLICATED_SNAPSHOTS", replace(REPLICATED_SNAPSHOTS, name="?")
-        )
-        self.patch.setattr("kvorum.replication.transfer.carried.wanted", lambda *_: {})
 
     def image(self, node: str, volume: VolumeId) -> Path:
         """Returns the file that holds a volume, without asking Kvorum."""

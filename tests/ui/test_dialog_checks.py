@@ -31,17 +31,6 @@ def test_a_local_cd_is_ejected_before_a_migration(page: Page, server: Any) -> No
     assert last_request(server)[2] == {"ide2": "none,media=cdrom"}
 
 
-def test_snapshots_prevent_a_migration_only_to_an_old_node(page: Page, server: Any) -> None:
-    details(server).settings["scsi0"] = LOCAL_DISK
-    details(server).snapshot("before", "", False)
-    obstacle = {"code": "snapshot", "message": "too old", "remedy": "upgrade", "value": "local:disk"}
-    findings = {"allowed_nodes": ["pve3"], "not_allowed_nodes": {"pve2": {"obstacles": [obstacle]}}}
-    server.world.guests[100]["findings"] = findings
-    dialog = migrate(page)
-    expect(dialog).to_contain_text("Kvorum on pve2 is too old to take the snapshots of local:disk.")
-    expect(dialog.get_by_role("button", name="Migrate", exact=True)).to_be_enabled()
-
-
 def test_a_migration_prefers_a_replica(page: Page, server: Any) -> None:
     details(server).settings["scsi0"] = LOCAL_DISK
     server.world.replication.append({"id": "100-0", "target": "pve3", "last_sync": 1_000})

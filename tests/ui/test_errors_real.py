@@ -92,20 +92,19 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     )
     german.keyboard.press("Escape")
 
-    # The warnings of a task and of an answer
-    nodes.pin_snapshots()
+    # The warnings of an answer and of a task
     cluster.run(nodes.replicate(100, "n2"))
     cluster.run(nodes.manage(100))
+    warnings = german.get_by_role("region", name="Ihre Änderung wurde ausgeführt")
+    visit(german, "100/replication")
+    main.get_by_role("button", name="Replikation nach n2 deaktivieren").click()
+    says(warnings, "100-0 is disabled")
     visit(german, "100/snapshots")
     says(german.locator(".kv-head .kv-state"), "läuft")
     main.get_by_role("button", name="Snapshot erstellen").click()
     dialog.locator("#vmstate").uncheck()  # the QEMU of Debian 12 can't save the memory
     dialog.get_by_label("Name").fill("vorher")
     german.keyboard.press("Enter")
-    warnings = german.get_by_role("region", name="Ihre Änderung wurde ausgeführt")
-    says(warnings, "VM 100 lässt sich im Betrieb nicht migrieren")
-    visit(german, "100/replication")
-    main.get_by_role("button", name="Replikation nach n2 deaktivieren").click()
-    says(warnings, "100-0 is disabled")
+    says(warnings, "ohne einen Teil")
     warnings.get_by_role("button").click()
     sync_api.expect(warnings).to_have_count(0)

@@ -112,7 +112,6 @@ class ErrorCode(Enum):
 
     # Migration
     LOCAL_CD = "The target node lacks the image in a CD drive.", "vmid", "drive", "volume"
-    LOCAL_SNAPSHOTS = "Snapshots tie the guest to its node.", "vmid"
     LOCAL_DEVICE = "A device of its node ties the guest to that node.", "vmid", "key"
     MIGRATION_FAILED = "The migration was undone. The message has the reason.", "vmid", "node"
 

@@ -34,10 +34,7 @@ def config_path(node: str, vmid: int) -> str:
 
 
 def fenced_record(vmid: int, fenced_node: str, new_node: str) -> Write:
-    """Returns the store operation that lets a guest's new node pass the locks of its fenced node.
-
-    ``fenced_node`` is empty if the node's name is unknown.
-    """
+    """Returns the store operation that lets a guest's new node pass the locks of its fenced node."""
     return Write.of(f"{fenced_folder(new_node)}/{vmid}", f"{fenced_node}\n")
 
 

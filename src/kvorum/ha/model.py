@@ -324,8 +324,6 @@ class Node:
     """Whether the node may run guests without an armed watchdog (see ``departure``)."""
     lacks_lrm: bool = False
     """Whether the node is in the quorate partition, but is no ``member`` because its LRM does not run."""
-    may_be_booting: bool = False
-    """Whether the node was shut down in order, and the cluster has only just come back."""
 
 
 @dataclass(frozen=True, slots=True)

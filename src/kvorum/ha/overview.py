@@ -319,9 +319,7 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
     """Add to ``row`` what the resource is waiting for and, if known, how many seconds are left."""
     now, manager = time.time(), facts.crms.get(facts.master, CrmReport(0))
     lrm = facts.lrms.get(status.node)
-    # A manager of Kvorum 0.2 keeps no errors in its record.
-    error = status.error or (lrm.failed[sid].reason if lrm and sid in lrm.failed else "")
-    if error:
+    if error := status.error:
         row["kvorum-error"] = error
     if wait := manager.waiting.get(sid):
         row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause)}

@@ -310,16 +310,6 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
             f"Node {status.node} is back with its disks. The guest starts once pve-ha-lrm runs there.",
         )
         return
-    observed = round.facts.nodes.get(status.node)
-    if has_own_disks and resource.fit.pinned and observed is not None and observed.may_be_booting:
-        round.wait(
-            sid,
-            Cause.RETURNING,
-            f"Node {status.node} was shut down, and may still be booting. HA waits a few minutes, because a "
-            "failover would cost the guest its local snapshots. To start it from its replica now, "
-            f"run: ha-manager fence-confirm {status.node}",
-        )
-        return
     if has_own_disks and round.up_in_maintenance(status.node):
         # The guest's own node has the newest data. So the guest stays there for now, and migrates away later.
         target: str | None = status.node

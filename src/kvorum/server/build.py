@@ -58,7 +58,6 @@ from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import Journal
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.core import durable
-from kvorum.core.features import KEPT_CPU
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
@@ -181,7 +180,6 @@ from kvorum.storage.renames import RenameClaims, Renames
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 from kvorum.tasks import service as tasks_service
 from kvorum.tasks.archive import Archive
@@ -400,7 +398,6 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         machine.facts,
         machine.find_accelerator,
         check_not_elsewhere=StrayQemus(base.store).check_none,
-        has_old_nodes=lambda: not node_versions(base.store).all_have(KEPT_CPU),
         host_devices=add(HostDevices, host_devices),
     )
     manager: GuestManager = GuestManager(

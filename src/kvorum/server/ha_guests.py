@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import AsyncIterator
 
 from kvorum.core.errors import Failure, KvorumError
@@ -13,7 +12,6 @@ from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.registry import SUSPENDED
-from kvorum.ha.daemons import takeover
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.interface import TaskLog
 from kvorum.replication.copies.failover_disks import Failovers
@@ -38,7 +36,6 @@ class NodeGuests:
         self._host = host
         self._shutdown = shutdown
         self._failovers = failovers
-        self._permits: dict[int, int] = {}
 
     def running(self) -> frozenset[int]:
         """Returns the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
@@ -63,8 +60,6 @@ class NodeGuests:
         A guest that has failed over to a replica is first switched to the replica's disks. An operation that
         was interrupted on the guest's former node, such as a snapshot, is first completed or undone.
         """
-        with contextlib.suppress(KvorumError):  # most guests need no permit
-            await takeover.add_missing_permit(self._manager.store, vmid, self._permits)
         await self._failovers.settle(vmid, log)
         if (owner := self._manager.registry.owner(vmid)) not in (None, self._manager.store.node):
             raise KvorumError(f"VM {vmid} is on node '{owner}' now").meaning(Failure.TRY_AGAIN)

@@ -57,28 +57,6 @@ def test_the_old_argument_is_that_of_version_0_2(text: str, accelerator: str, ar
     assert cpu.old_cpu_argument(config(text), accelerator) == argument
 
 
-@pytest.mark.parametrize(
-    ("text", "accelerator", "host_bits", "is_old"),
-    [
-        ("cpu: kvm64", "tcg", 40, True),
-        ("cpu: host", "tcg", 40, True),
-        ("", "kvm", 39, True),
-        ("cpu: EPYC,phys-bits=42\nostype: win11", "kvm", 46, True),
-        (HOTPLUG, "kvm", 46, True),
-        (HOTPLUG, "kvm", 39, False),
-        ("cpu: EPYC,phys-bits=48", "kvm", 43, False),
-        ("cpu: EPYC,phys-bits=host", "kvm", 43, False),
-        ("cpu: host", "kvm", 46, False),
-    ],
-)
-def test_beside_an_old_node_a_guest_gets_the_old_cpu_unless_that_depends_on_the_processor(
-    text: str, accelerator: str, host_bits: int, is_old: bool
-) -> None:
-    guest = config(text)
-    old, new = cpu.old_cpu_argument(guest, accelerator), cpu.cpu_argument(guest, accelerator, host_bits)
-    assert cpu.compatible_cpu_argument(guest, accelerator, host_bits) == (old if is_old else new)
-
-
 @pytest.mark.parametrize("accelerator", ["kvm", "tcg"])
 def test_an_argument_tells_its_accelerator(accelerator: str) -> None:
     types = ("host", "max", "kvm64", "x86-64-v3")

@@ -1,4 +1,4 @@
-"""Tests that a real QEMU keeps its CPU and its accelerator, also among nodes of version 0.2."""
+"""Tests that a real QEMU keeps its CPU and its accelerator, also if version 0.2 has started it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ import pytest
 from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 
-from kvorum.core import features
 from kvorum.core.background import cancelled_on_exit
 from kvorum.guests import GuestManager, emulation
 from kvorum.guests.errors import MigrationFailed, StartFailed
@@ -39,16 +38,11 @@ pytestmark = [
 
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
-    """Two nodes without KVM. They have published no features, so each takes the other for an old one."""
+    """Two nodes without KVM."""
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
     yield world
     await world.close()
-
-
-async def upgrade(world: World, node: str) -> None:
-    advertised = msgspec.msgpack.encode(features.own_advertised("0.3.0"))
-    await world.nodes[node].store.publish(features.NODE_RECORD_KEY, advertised)
 
 
 def give_kvm(world: World, node: str, processor: Processor = Processor()) -> None:  # noqa: B008
@@ -94,23 +88,8 @@ async def test_the_dialog_gets_typed_obstacles_from_the_offer_that_a_node_publis
     assert obstacle["key"] == "ide2" and obstacle["value"] in obstacle["message"]
 
 
-async def test_a_guest_that_boots_beside_an_old_node_migrates_to_it(world: World) -> None:
+async def test_an_emulated_guest_keeps_its_cpu_on_a_node_with_kvm(world: World) -> None:
     await begin(world, extra="cpu: kvm64\n")
-    assert hardware(world.nodes["n1"].manager.require_running(100)) == ("tcg", "kvm64")
-    await world.migration().run()
-    await assert_at_target(world)
-    assert hardware(world.nodes["n2"].manager.require_running(100)) == ("tcg", "kvm64")
-
-
-async def test_a_cpu_that_an_old_node_cannot_build_waits_for_its_upgrade(world: World) -> None:
-    await upgrade(world, "n2")
-    await begin(world, extra="cpu: kvm64\n")
-    await world.nodes["n2"].store.publish(features.NODE_RECORD_KEY, b"")  # as if an old node had joined
-    assert "before 0.3" in await foreseen_obstacle(world)
-    with pytest.raises(MigrationFailed, match=r"node 'n2' has a version of Kvorum before 0\.3"):
-        await world.migration().run()
-    assert_still_at_source(world)
-    await upgrade(world, "n2")
     give_kvm(world, "n2")
     await world.migration().run()
     await assert_at_target(world)
@@ -119,8 +98,8 @@ async def test_a_cpu_that_an_old_node_cannot_build_waits_for_its_upgrade(world: 
     assert (problem.code, problem.object.id) == ("guest-without-kvm", "100")
 
 
-@pytest.mark.parametrize("old_source", [False, True])
-async def test_a_guest_that_an_old_version_started_keeps_its_cpu(world: World, old_source: bool) -> None:
+@pytest.mark.parametrize("cpu_is_unknown", [False, True])
+async def test_a_guest_that_an_old_version_started_keeps_its_cpu(world: World, cpu_is_unknown: bool) -> None:
     await create(world, extra="cpu: kvm64\n")
     manager = world.nodes["n1"].manager
     config, path = manager.registry.config(100), manager.starter.files.path(100, "json")
@@ -131,7 +110,7 @@ async def test_a_guest_that_an_old_version_started_keeps_its_cpu(world: World, o
     guest = await manager.starter.attach(config)
     assert guest is not None and guest.record.cpu == "kvm64"
     manager.adopt(guest)
-    if old_source:  # its request has no CPU
+    if cpu_is_unknown:
         guest.record = msgspec.structs.replace(guest.record, cpu="")
     await world.migration().run()
     await assert_at_target(world)
@@ -154,7 +133,6 @@ async def test_saved_memory_resumes_with_the_accelerator_that_it_ran_with(world:
 
 async def test_a_processor_that_lacks_a_feature_is_refused_before_it_starts_a_qemu(world: World) -> None:
     await begin(world, extra="cpu: max\n")
-    await upgrade(world, "n2")
     give_kvm(world, "n1", Processor(frozenset({"aes", "sse2"})))
     give_kvm(world, "n2", Processor(frozenset({"sse2"})))
     manager = world.nodes["n1"].manager

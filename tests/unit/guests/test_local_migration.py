@@ -82,7 +82,6 @@ async def begin_frozen(world: World, monkeypatch: pytest.MonkeyPatch) -> tuple[A
 async def test_a_pending_thaw_is_done_before_the_guest_leaves(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The target takes no part in this thaw, so it may be an older node."""
     at_source, _ = await begin_frozen(world, monkeypatch)
     at_source.absent = False
     await world.migration().run()
@@ -204,12 +203,6 @@ async def test_the_target_storage_for_local_disks_leaves_shared_disks_where_they
     before = world.nodes["n1"].manager.registry.config(100).disks
     await world.migration(storages={"*": "local"}).run()
     assert world.nodes["n2"].manager.registry.config(100).disks == before
-
-
-async def test_snapshots_are_not_copied_to_a_node_of_an_older_version(world: World) -> None:
-    await create(world, extra="[old]\nscsi0: shared:100/vm-100-disk-0.qcow2,size=8M\n")
-    with pytest.raises(MigrationFailed, match=r"have snapshots.*upgrade all nodes"):
-        await world.migration(storages={"shared": "local"}).run()
 
 
 async def test_local_disks_are_not_copied_unasked(world: World) -> None:

@@ -7,7 +7,7 @@ import pytest
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Guest, Node, Offer, Run, Way, judge
 from kvorum.guests.migration import processors
-from kvorum.guests.qemu.cpu import compatible_cpu_argument, cpu_argument
+from kvorum.guests.qemu.cpu import cpu_argument
 from kvorum.guests.qemu.processor import Processor
 
 V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})
@@ -65,25 +65,3 @@ def test_a_guest_gains_nothing_on_a_better_processor_and_so_can_return() -> None
     assert moved == "host,host-phys-bits=on,host-phys-bits-limit=39,-avx,-avx2"
     assert processors.needs(config, moved, V2, NEW) == OLD
     assert processors.argument_on_target(config, moved, "kvm", OLD, NEW) == moved
-
-
-def test_an_old_node_gets_no_guest_whose_processor_it_would_not_compare() -> None:
-    old = Node("n2", keeps_cpu=False)
-    assert "upgrade that node" in "".join(refusals("cpu: host", Run("kvm", "host"), old))
-    assert not refusals("cpu: host", Run("tcg", "max"), old)
-
-
-@pytest.mark.parametrize("accelerator", ["kvm", "tcg"])
-@pytest.mark.parametrize("bits", [36, 39, 40, 46])
-@pytest.mark.parametrize("hotplug", ["memory", "disk"])
-def test_an_old_node_gets_no_guest_with_fewer_memory_slots_than_it_would_give_it(
-    accelerator: str, bits: int, hotplug: str
-) -> None:
-    text = f"cpu: kvm64,phys-bits={bits}\nnuma: 1\nmemory: 1024\nhotplug: {hotplug}"
-    run = Run(accelerator, compatible_cpu_argument(GuestConfig.parse(100, text + "\n"), accelerator, 46))
-    message = (
-        f"node 'n2' has a version of Kvorum before 0.3, which has no memory hotplug for a CPU with {bits} "
-        "address bits; upgrade that node"
-    )
-    assert refusals(text, run, Node("n2", keeps_cpu=False)) == [message] * (hotplug == "memory" and bits < 40)
-    assert not refusals(text, run, Node("n2"))

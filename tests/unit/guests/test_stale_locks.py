@@ -18,11 +18,9 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.recalls import wards
 from kvorum.guests.registry import fenced_record
-from kvorum.ha.daemons import takeover
-from kvorum.ha.status_file import FILE
 from kvorum.storage.host import mount_table
 from kvorum.storage.images import disk_files, image_locks, lock_generations
-from kvorum.store import Rename, Write
+from kvorum.store import Write
 
 CONFIG = "memory: 32\nscsi0: shared:100/vm-100-disk-0.raw\n"
 HERE, THERE = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"
@@ -111,19 +109,6 @@ async def test_two_guests_with_one_disk_never_start_at_the_same_time(
         await has_begun.wait()
         await asyncio.gather(first, world.nodes["n2"].manager.start(200), return_exceptions=True)
     assert events == ["begin 100", "end 100", "begin 200", "end 200"]
-
-
-@pytest.mark.parametrize("by_manager", [True, False])
-async def test_an_old_managers_takeover_counts_as_fencing(world: World, by_manager: bool) -> None:
-    await world.shared.write(THERE.replace("100", "101"), "")
-    await world.shared.transact([Rename(HERE, THERE), Write.of(FILE, "{}")])
-    await world.shared.transact([Rename(THERE, HERE), *([Write.of(FILE, "{ }")] if by_manager else [])])
-    written: dict[int, int] = {}
-    await takeover.add_missing_permit(world.nodes["n1"].store, 100, written)
-    assert (world.shared.read(RECORD.path) is not None) == by_manager
-    await world.nodes["n1"].manager.stale_locks.settle()
-    await takeover.add_missing_permit(world.nodes["n1"].store, 100, written)
-    assert world.shared.read(RECORD.path) is None, "one fencing excuses a second start"
 
 
 def test_a_generation_follows_its_disk_and_ends_with_it(disk: Path) -> None:

@@ -23,7 +23,6 @@ from stream_server import unix_server
 from kvorum.cluster.methods.keys import renew
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.core.paths import Paths
 from kvorum.ha import closing, departure, reports, status_file, watchdogs
 from kvorum.ha.agent import Leaving
@@ -255,21 +254,6 @@ async def test_a_slow_watchdog_is_armed_only_after_the_store_has_its_time(
     monkeypatch.undo()
     async with world.running():
         await until(lambda: late_resets.read(world.store, ["n1"]) == {})
-
-
-async def test_a_slow_watchdog_is_not_armed_while_a_manager_would_ignore_its_time(
-    world: World, monkeypatch: Patch
-) -> None:
-    versions = NodeVersions([NodeVersion("n2", False, Advertised("0.2.0", ("high-availability",)))])
-    monkeypatch.setattr(late_resets, "node_versions", lambda store: versions)
-    monkeypatch.setattr(watchdogs, "PUNCTUAL", frozenset())
-    async with world.running() as lrm:
-        await world.configure("vm: 100\n")
-        await until(lambda: lrm._needs_lease and bool(lrm_reports(world.store)["n1"].watchdog.problem))
-        assert "needs Kvorum 0.3 on all nodes" in lrm_reports(world.store)["n1"].watchdog.problem
-        assert (world.device.connections, late_resets.read(world.store, ["n1"])) == (0, {})
-        versions = NodeVersions()
-        await until(lambda: world.guests.started == {100})
 
 
 async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_once(world: World) -> None:

@@ -182,14 +182,14 @@ async def test_a_guest_that_waits_for_a_new_disk_is_told_how_to_start_without_it
     assert "ide1: node 'n2' has no replica" in reason and "'pvesr take-over' on node 'n2'" in reason
 
 
-async def test_the_outlook_says_that_a_snapshot_keeps_a_guest_from_migrating_at_a_shutdown() -> None:
+async def test_the_outlook_names_a_lost_snapshot_and_a_device_that_keeps_a_guest_from_migrating() -> None:
     cluster = Cluster()
-    await cluster.set_up(f"{LOCAL}[a]\n{LOCAL}", dict.fromkeys(NODES, offer()), ("n2",))
+    await cluster.set_up(f"{LOCAL}usb0: host=1-2\n[a]\n{LOCAL}", dict.fromkeys(NODES, offer()), ("n2",))
     await cluster.write("datacenter.cfg", "ha: shutdown_policy=migrate\n")
     prospects = Prospects(cluster)
-    lost, pinned = prospects.remarks(prospects.situation(), {SID: "n2"})[SID]
+    lost, _, pinned = prospects.remarks(prospects.situation(), {SID: "n2"})[SID]
     assert lost.startswith("Snapshot 'a' is not in the replica")
-    assert pinned.startswith("It can't migrate before a shutdown. Its local disks have snapshots")
+    assert pinned.startswith("It can't migrate before a shutdown. usb0 is a device")
 
 
 @pytest.mark.parametrize(

@@ -200,7 +200,7 @@ async def test_only_ha_starts_a_guest_whose_source_dies_during_its_migration(
 
 async def test_the_configuration_and_the_volumes_agree_after_a_switch(three_nodes: ThreeNodes) -> None:
     cluster, shared = three_nodes, three_nodes.root / "shared/images/100"
-    cluster.pin_snapshots()
+    cluster.patch.setattr("kvorum.replication.transfer.carried.wanted", lambda *_: {})  # sends no snapshot
     await cluster.create(100, scsi0=DISK, scsi1="shared:0.01,format=qcow2", scsi2=DISK)
     await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"delete": "scsi2"})
     unused = str(cluster.config(100).unused["unused0"].volume)

@@ -9,7 +9,6 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.guests import config_path
 from kvorum.ha import gap_watch, reports
 from kvorum.ha.changes import read_status
@@ -99,33 +98,30 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
     await cluster["n3"].kill()
     assert (await outlook(cluster, "n2"))["resets"][0]["node"] == "n1"
     assert not (await outlook(cluster, "n2"))["shutdown_resets"]
-    await cluster.store.write(version_file_path("n3"), render_version_file(Advertised("0.2.0", ())))
-    assert (await outlook(cluster, "n2"))["shutdown_resets"], "one node with Kvorum 0.2 is enough"
     assert not (await outlook(cluster, "n3"))["online"]
     assert "n1 is reset" in (await status(cluster, "lrm:n2"))["kvorum-trouble"]
     assert "ha-no-majority" in await problems(cluster)
 
 
-async def test_a_guest_with_a_snapshot_is_named_and_stays_while_its_node_is_emptied(
+async def test_a_guest_with_a_foreign_disk_is_named_and_stays_while_its_node_is_emptied(
     three_nodes: ThreeNodes,
 ) -> None:
     cluster = three_nodes
-    cluster.pin_snapshots()
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await cluster.create(101, scsi0=SHARED)
     await protect_by_replica(cluster)
     await cluster.manage(101)
-    task = await cluster.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
-    assert task.status == "OK" and "WARN: vm:100 can't migrate" in task.log
-    assert "have snapshots" in (await outlook(cluster, "n1"))["guests"][0]["immovable"]
-    assert "have snapshots" in (await problems(cluster))["ha-immovable"]
-    with pytest.raises(KvorumError, match=r"can't move to n2\. Its local disks have snapshots"):
+    own = cluster.config(100).document.render()
+    await cluster.store.write(config_path("n1", 100), f"unused0: local:102/vm-102-disk-0.raw\n{own}")
+    assert "another VM" in (await outlook(cluster, "n1"))["guests"][0]["immovable"]
+    assert "another VM" in (await problems(cluster))["ha-immovable"]
+    with pytest.raises(KvorumError, match=r"can't move to n2\..*another VM"):
         await cluster.call("POST", "/cluster/ha/resources/100/relocate", {"node": "n2"})
-    with pytest.raises(TaskFailed, match="have snapshots"):
+    with pytest.raises(TaskFailed, match="another VM"):
         await cluster.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
 
     said = await warnings_of(cluster, "POST", "/kvorum/cluster/ha/maintenance", node="n1", enable=1)
-    assert "vm:100 stays on n1. Its local disks have snapshots" in said and "vm:101" not in said
+    assert "vm:100 stays on n1. " in said and "another VM" in said and "vm:101" not in said
     await until(lambda: read_status(cluster.store).resources["vm:101"].node != "n1")
     assert (await status(cluster, "lrm:n1"))["kvorum-maintenance"] == {
         "leaving": [],
@@ -135,8 +131,16 @@ async def test_a_guest_with_a_snapshot_is_named_and_stays_while_its_node_is_empt
     assert len(await cluster.tasks("n1", "qmigrate")) == 1, "HA has not tried to move VM 100"
     with pytest.raises(KvorumError, match="in maintenance"):
         await cluster.call("POST", "/cluster/ha/resources/101/migrate", {"node": "n1"})
-    await cluster.run("DELETE", "/nodes/n1/qemu/100/snapshot/before")
+    await cluster.store.write(config_path("n1", 100), own)
     await until(lambda: cluster.runs_on(100) == "n2")
+
+
+async def test_a_task_that_opens_a_gap_has_the_warning_in_its_log(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
+    await protect_by_replica(three_nodes)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    task = await three_nodes.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
+    assert task.status == "OK" and "WARN: If n1 fails, vm:100 starts without a part" in task.log
 
 
 async def test_a_guest_in_error_keeps_its_reason_and_takes_no_orders(three_nodes: ThreeNodes) -> None:

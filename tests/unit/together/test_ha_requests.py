@@ -12,7 +12,7 @@ from kvorum.backup.vzdump.hold import Record
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle import manager as manager_module
@@ -43,13 +43,13 @@ async def test_a_failed_migration_fails_the_request_and_ha_learns_why(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(moves, "_check_fit", lambda *_: None)  # as if the obstacle came after the order
-    three_nodes.pin_snapshots()
     await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
     await three_nodes.replicate(100, "n2")
     await three_nodes.manage(100)
-    await three_nodes.run("POST", f"{VM}/snapshot", {"snapname": "one"})
+    own = three_nodes.config(100).document.render()
+    await three_nodes.store.write(config_path("n1", 100), f"unused0: local:101/vm-101-disk-0.raw\n{own}")
     migration = await post(three_nodes, "migrate", target="n2", online=1)
-    assert "VM 100 was not migrated" in migration.status and "snapshot" in migration.status
+    assert "VM 100 was not migrated" in migration.status and "another VM" in migration.status
     failed = reports.lrm_reports(three_nodes["n2"].store)["n1"].failed["vm:100"]
     assert failed == reports.FailedJob(Failure.NEVER, migration.status)
     assert (three_nodes.runs_on(100), three_nodes.ha_state(100)) == ("n1", "started")

@@ -11,7 +11,6 @@ from fake_hardware import Hardware, emulate_vfio
 from three_nodes import NAMES, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import Feature
 from kvorum.guests import GuestManager, device_problems
 from kvorum.guests.fit import offers
 from kvorum.guests.passthrough.host_devices import VIRTIOFSD, HostDevices
@@ -142,13 +141,6 @@ async def test_migration_and_ha_know_which_node_has_a_free_device(
     await three_nodes["n1"].kill()
     await until(lambda: three_nodes.runs_on(100) == "n3")
     assert hardware["n3"].driver(GPU) == "vfio-pci" and not await three_nodes.tasks("n2", "qmstart")
-
-
-async def test_an_older_node_is_no_target(three_nodes: ThreeNodes, hardware: Nodes) -> None:
-    await three_nodes.create(100, hostpci0=GPU, scsi0="local:0.01")
-    three_nodes.patch.setattr("kvorum.guests.migration.fit.PASSTHROUGH", Feature("?", "", ""))
-    with pytest.raises(KvorumError, match="hostpci0: Kvorum on node 'n2' is too old for this setting"):
-        await three_nodes.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2"})
 
 
 async def test_another_device_at_the_mapped_address_is_reported_and_left_alone(

@@ -15,8 +15,7 @@ from kvorum.guests import GuestManager
 from kvorum.guests.migration.target import Incoming
 from kvorum.ha import closing, reports
 from kvorum.ha.agent import Leaving
-from kvorum.ha.daemons import crm, lrm, node_shutdown, waivers
-from kvorum.ha.round import Round
+from kvorum.ha.daemons import lrm, node_shutdown, waivers
 from kvorum.node import cluster_shutdown
 from kvorum.node.services import ServiceControl
 from kvorum.tasks import TaskRunner
@@ -93,19 +92,12 @@ async def test_services_that_stop_node_by_node_leave_the_guest_unprotected_until
     assert three_nodes.runs_on(100) and "neither starts nor stops vm:100" in await status(three_nodes)
 
 
-async def test_no_node_writes_a_waiver_that_an_old_manager_would_ignore(
-    three_nodes: ThreeNodes, exits: AsyncMock
-) -> None:
-    exits.return_value = Leaving.RESTART
-    await three_nodes.create(100, scsi0="shared:0.01")
-    await three_nodes.manage(100)
+async def test_the_shutdown_of_all_nodes_is_refused_beside_an_old_node(three_nodes: ThreeNodes) -> None:
     await three_nodes["n3"].kill()
     old = Advertised("0.2.0", ("high-availability",))
     await three_nodes.store.write(version_file_path("n3"), render_version_file(old))
     with pytest.raises(KvorumError, match=r"needs Kvorum 0\.3 on all nodes"):
         await three_nodes.call("POST", SHUTDOWN)
-    await three_nodes["n2"].stop_ha()
-    assert is_armed(three_nodes["n1"]) and not waivers.read(three_nodes.store, NAMES)
 
 
 async def test_a_guest_fails_over_only_to_a_replica_that_has_everything(three_nodes: ThreeNodes) -> None:
@@ -233,27 +225,3 @@ async def test_a_node_that_has_disarmed_refuses_a_migration_that_was_about_to_be
     order = await three_nodes.call("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
     assert "its watchdog would not protect VM 100" in (await three_nodes.wait(order)).status
     assert three_nodes.runs_on(100) == "n1" and target.service(GuestManager).running(100) is None
-
-
-async def test_after_a_shutdown_of_all_nodes_a_guest_with_snapshots_waits_for_its_slow_node(
-    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(crm, "REPORT_S", 1.0)
-    three_nodes.pin_snapshots()
-    await replicated(three_nodes, 100)
-    await replicated(three_nodes, 101)
-    await three_nodes.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
-    with monkeypatch.context() as patch:
-        patch.setattr(Round, "is_rejoining", lambda self, node: True)  # n2 and n3 leave too
-        await power_off(three_nodes, "n1")
-        for name in ("n2", "n3"):
-            await three_nodes[name].kill()
-    await asyncio.sleep(1)  # the store's times count whole seconds
-    for name in ("n2", "n3"):
-        await three_nodes[name].boot()
-    await until(lambda: three_nodes.runs_on(101) == "n2")
-    await until(lambda: waits_for(three_nodes, 100) == ["returning"] or three_nodes.runs_on(100))
-    assert three_nodes.node_of(100) == "n1" and "fence-confirm n1" in await status(three_nodes)
-    monkeypatch.setattr(crm, "BOOT_GRACE_S", 0.0)
-    await until(lambda: three_nodes.runs_on(100) == "n2")
-    assert three_nodes.read(100) == 7

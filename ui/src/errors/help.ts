@@ -43,7 +43,6 @@ const GUEST_TABS: Partial<Record<ErrorCode, Tab<"guest">>> = {
   "shutdown-timed-out": "console",
   "guest-has-snapshots": "snapshots",
   "snapshot-needs-disk": "snapshots",
-  "local-snapshots": "snapshots",
   "start-failed": "hardware",
   "no-serial-port": "hardware",
   "drive-volume-missing": "hardware",

@@ -95,8 +95,6 @@ export const deErrors: ErrorText = {
       "Der Snapshot {snapshot} braucht die Festplatte {drive} von VM {vmid} an ihrem Ort. Löschen Sie zuerst die Snapshots, oder behalten Sie das Original.",
     "local-cd":
       "VM {vmid} kann nicht migrieren, weil dem Ziel die CD {volume} fehlt. Werfen Sie sie aus, und versuchen Sie es erneut.",
-    "local-snapshots":
-      "VM {vmid} kann nicht migrieren, weil ein Knoten zu alt für Snapshots ist. Aktualisieren Sie alle Knoten, oder löschen Sie die Snapshots.",
     "local-device":
       "VM {vmid} kann nicht migrieren, weil sie ein Gerät ihres Knotens verwendet ({key}). Entfernen Sie das Gerät, oder fahren Sie die VM herunter.",
     "migration-failed":

@@ -81,8 +81,6 @@ export const enErrors = {
       "Snapshot {snapshot} needs the disk {drive} of VM {vmid} where it is. Delete the snapshots first, or keep the original.",
     "local-cd":
       "VM {vmid} can't migrate, because the target lacks the CD {volume}. Eject it, then try again.",
-    "local-snapshots":
-      "VM {vmid} can't migrate, because a node is too old to take snapshots. Upgrade all nodes, or delete the snapshots.",
     "local-device":
       "VM {vmid} can't migrate, because it uses a device of its node ({key}). Remove the device, or shut the VM down.",
     "migration-failed": "VM {vmid} was not migrated, and stays on {node}. The task's log has the reason.",

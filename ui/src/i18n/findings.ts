@@ -17,7 +17,6 @@ const en = {
     volume: "{node} does not find the disk {value} ({key}). Check that the storage is mounted there.",
     snippet: "{node} lacks the file {value} ({key}). Copy it there, or keep it on a shared storage.",
     device: "{key} is a device of the VM's node. Remove the device, or shut the VM down.",
-    snapshot: "Kvorum on {node} is too old to take the snapshots of {value}. Upgrade it, or delete them.",
     "linked-clone": "The linked clone {value} ({key}) becomes a full copy, which takes more space.",
     "foreign-volume": `Disk of another VM – ${SERVERS}`,
     mapping: `Mapping – ${SERVERS}`,
@@ -49,8 +48,6 @@ const de: typeof en = {
     snippet:
       "Auf {node} fehlt die Datei {value} ({key}). Kopieren Sie sie dorthin oder auf ein gemeinsames Storage.",
     device: "{key} ist ein Gerät des jetzigen Knotens. Entfernen Sie es, oder fahren Sie die VM herunter.",
-    snapshot:
-      "Kvorum auf {node} ist zu alt für die Snapshots von {value}. Aktualisieren Sie es, oder löschen Sie sie.",
     "linked-clone": "Der verknüpfte Klon {value} ({key}) wird zu einer vollen Kopie und braucht mehr Platz.",
     "foreign-volume": `Die Festplatte {value} ({key}) gehört nicht zu dieser VM. Details: ${SERVERS}`,
     mapping: `Das Mapping {value} ({key}) ist auf {node} nicht nutzbar. Details: ${SERVERS}`,

@@ -17,7 +17,6 @@ from kvorum.guests.config.cloud import custom
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import VolumeReference, volume_references
 from kvorum.guests.passthrough.model import Mapped
-from kvorum.guests.qemu import firmware, substitutes
 from kvorum.guests.qemu.devices import DeviceNeeds, devices_of
 from kvorum.guests.qemu.processor import Processor
 from kvorum.storage import StorageEntry
@@ -67,7 +66,7 @@ class Code(StrEnum):
     """A linked clone that a migration turns into a full copy."""
 
 
-ON_EVERY_NODE = frozenset({Code.SNAPSHOT, Code.DEVICE, Code.FOREIGN})
+ON_EVERY_NODE = frozenset({Code.DEVICE, Code.FOREIGN})
 """The obstacles to a migration that no choice of the target avoids."""
 
 
@@ -91,8 +90,6 @@ class Finding:
         """Returns the code of the error with which this obstacle refuses a migration, if there is one."""
         if self.code is Code.CD:
             return ErrorCode.LOCAL_CD.cause(vmid=vmid, drive=self.key, volume=self.value)
-        if self.code is Code.SNAPSHOT:
-            return ErrorCode.LOCAL_SNAPSHOTS.cause(vmid=vmid)
         if self.code is Code.DEVICE:
             return ErrorCode.LOCAL_DEVICE.cause(vmid=vmid, key=self.key)
         return None
@@ -140,8 +137,6 @@ class Offer(msgspec.Struct, frozen=True):
     """
     mappings: Mapping[str, Mapped] | None = None
     """The state of each mapping that has an entry for the node, by its id, such as ``pci/gpu``."""
-    has_passthrough: bool = True
-    """Whether the node's version of Kvorum supports PCI devices and the rest of ``Needs.new_settings``."""
 
 
 class ReplicaDisk(NamedTuple):
@@ -168,10 +163,6 @@ class Node:
     """The error message of each storage that does not work on the node."""
     volumes: Mapping[str, bool] = field(default_factory=dict)
     """Whether a volume exists on the node, for the volumes that the caller has looked for."""
-    keeps_cpu: bool = True
-    """Whether the node's version of Kvorum gives a migrating guest the CPU that it runs with."""
-    takes_snapshots: bool = True
-    """Whether the node's version of Kvorum can receive a volume with its snapshots."""
     qemu_version: str = ""
     machine_types: Collection[str] | None = None
     has_spice: bool | None = None
@@ -249,8 +240,6 @@ class Needs:
     """The volumes of the attached drives."""
     cpu: Cpu
     allows_kvm: bool
-    new_settings: tuple[str, ...]
-    """The keys of the settings that Kvorum 0.2 can't start a QEMU with."""
 
     @classmethod
     def of(cls, config: GuestConfig) -> Needs:
@@ -269,17 +258,7 @@ class Needs:
             frozenset(disk.file for disk in disks.values()),
             config.cpu,
             config.flag("kvm", True),
-            _new_settings(config, devices),
         )
-
-
-def _new_settings(config: GuestConfig, devices: Mapping[str, DeviceNeeds]) -> tuple[str, ...]:
-    keys = {key for key, needs in devices.items() if needs.mapping or needs.has_outside_state}
-    keys |= {key for key, _ in substitutes.warnings(config)}
-    efidisk = config.disks.get("efidisk0") if config.efi else None
-    if efidisk and (firmware.has_outdated_disk(config) or efidisk.options.get("ms-cert", "2011") != "2011"):
-        keys.add("efidisk0")
-    return tuple(sorted(keys))
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,7 +293,6 @@ class Demands:
         return (
             offer.accelerator,
             offer.processor,
-            offer.has_passthrough,
             None if offer.mappings is None else tuple(offer.mappings.get(id) for id in sorted(self.mappings)),
             None if offer.bridges is None else offer.bridges & self.bridges,
             frozenset((volume, node.has(volume)) for volume in self.files),

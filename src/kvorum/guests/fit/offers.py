@@ -1,6 +1,6 @@
 """Publishes what this node offers to guests, and reads what the other nodes have published.
 
-A node that is off or has an older version publishes nothing, so its facts are unknown.
+A node that is off publishes nothing, so its facts are unknown.
 """
 
 from __future__ import annotations
@@ -14,20 +14,16 @@ from collections.abc import Mapping
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import PASSTHROUGH
 from kvorum.guests.fit.model import Offer
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.storage import Storages
 from kvorum.store import VALUE_BYTES, Store
-from kvorum.store.node_versions import node_versions
 
 KEY = "offer"
 INTERVAL_S = 10.0
 REPEAT_S = 30.0
 TTL_S = 90.0
 LIST_DEADLINE_S = 5.0
-OLD_NODE = Offer(has_passthrough=False)
-"""What is known about a node whose version of Kvorum publishes no offer."""
 _CONTENT = ("iso", "snippets")
 
 
@@ -49,24 +45,14 @@ def decode(published: Mapping[str, bytes]) -> dict[str, Offer]:
 
 
 def read(store: Store) -> dict[str, Offer]:
-    """Returns the offer of each node that has published one, or that is known to be too old for that."""
-    return dict.fromkeys(old_nodes(store), OLD_NODE) | decode(store.published(KEY))
-
-
-def old_nodes(store: Store) -> tuple[str, ...]:
-    """Returns the nodes that are known to have a version of Kvorum without passthrough."""
-    versions = node_versions(store)
-    return tuple(
-        each.node
-        for each in versions.nodes
-        if each.advertised.version and not versions.has(each.node, PASSTHROUGH)
-    )
+    """Returns the offer of each node that has published one."""
+    return decode(store.published(KEY))
 
 
 def of_node(store: Store, node: str) -> Offer:
     """Returns one node's offer. If it has published none, all of its facts are unknown."""
     data = store.published(KEY).get(node)
-    return decode({node: data} if data else {}).get(node, OLD_NODE if node in old_nodes(store) else Offer())
+    return decode({node: data} if data else {}).get(node, Offer())
 
 
 def own(starter: QemuStarter) -> Offer:

@@ -21,7 +21,7 @@ from kvorum.guests.fit.model import Code, Finding, Guest, Needs, Node, Run, Verd
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.passthrough.mappings import Kind
 from kvorum.guests.passthrough.model import Obstacle, no_entry
-from kvorum.guests.qemu import cpu, memory, spice
+from kvorum.guests.qemu import cpu, spice
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
 from kvorum.storage.names import base_of
@@ -45,7 +45,6 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
         case.check_copy(case.obstacles if starts_qemu else case.warnings)
         if starts_qemu:
             case.check_bridges(guest.now, case.obstacles)
-            case.check_version(guest.now, case.obstacles)
         case.check_cloudinit_snippets()
         if way is Way.LIVE:
             case.check_live(guest.run or Run(""))
@@ -111,11 +110,6 @@ class _Case:
             message = f"snapshot '{ref.snapshot}' is a restore point from before a failover, and stays behind"
             remedy = "it becomes a restore point again if the migration uses the replica, or else is removed"
             self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=ref.snapshot))
-        elif ref.snapshot and ref.is_owned and not self._node.takes_snapshots:
-            message = f"its local disks have snapshots ('{volume}'), which Kvorum before 0.3 can't migrate"
-            remedy = "upgrade all nodes, or delete the snapshots"
-            if all(found.code is not Code.SNAPSHOT for found in self.obstacles):
-                self.obstacles.append(Finding(Code.SNAPSHOT, message, remedy, ref.key, str(volume)))
         elif not ref.snapshot and base_of(volume) is not None:
             message = f"{ref.key}: the linked clone '{volume}' becomes a full copy"
             remedy = "it then also takes the space of its template's data"
@@ -199,8 +193,6 @@ class _Case:
                 config = tree.unmarked(config, name)
                 continue
             remedy = "use a backup to go back to an earlier state"
-            if not self._node.takes_snapshots:
-                remedy = "snapshots are replicated once all nodes have Kvorum 0.3"
             config = tree.deleted(config, name)
             message = f"snapshot '{name}' is not in the replica and is removed from the configuration"
             self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=name))
@@ -254,7 +246,6 @@ class _Case:
         self.check_bridges(needs, failures)
         for key, volume in needs.snippets:
             self._check_snippet(key, volume, failures)
-        self.check_version(needs, failures)
         for key, device in needs.devices.items():
             if device.mapping:
                 self._check_mapping(key, device.mapping, needs, failures)
@@ -266,19 +257,12 @@ class _Case:
         if needs.allows_kvm:
             self._check_cpu_type(needs, failures)
 
-    def check_version(self, needs: Needs, failures: list[Finding]) -> None:
-        """Check that the node's version of Kvorum can start a QEMU with the guest's settings."""
-        for key in () if self._node.offer.has_passthrough else needs.new_settings:
-            message = f"{key}: Kvorum on node '{self._node.name}' is too old for this setting"
-            failures.append(Finding(Code.VERSION, message, "upgrade that node", key))
-
     def _check_mapping(self, key: str, id: str, needs: Needs, failures: list[Finding]) -> None:
         offer, node = self._node.offer, self._node.name
         kind, _, name = id.partition("/")
         noun = Kind(kind).noun
         if offer.mappings is None:
-            if offer.has_passthrough:
-                self._not_known(Code.MAPPING, f"can use {noun} '{name}'", "check the mapping", key, name)
+            self._not_known(Code.MAPPING, f"can use {noun} '{name}'", "check the mapping", key, name)
             return
         wanted = sum(device.exclusive and device.mapping == id for device in needs.devices.values())
         if (state := offer.mappings.get(id)) is None:
@@ -344,18 +328,6 @@ class _Case:
         for key in self._guest.now.devices:
             message = f"{key} is a device of node '{self._guest.node}'"
             self.obstacles.append(Finding(Code.DEVICE, message, f"remove it first, or {_SHUT_DOWN}", key))
-        if run.cpu and not node.keeps_cpu and not _is_old_cpu(config, run):
-            message = (
-                f"node '{node.name}' has a version of Kvorum before 0.3, which can't give the VM the CPU "
-                "that it runs with"
-            )
-            self.obstacles.append(Finding(Code.VERSION, message, f"upgrade that node, or {_SHUT_DOWN}"))
-        if not node.keeps_cpu and "memory" in config.hotplug and memory.slots(run.cpu) < memory.SLOTS:
-            message = (
-                f"node '{node.name}' has a version of Kvorum before 0.3, which has no memory hotplug for a "
-                f"CPU with {cpu.address_bits(run.cpu)} address bits"
-            )
-            self.obstacles.append(Finding(Code.VERSION, message, "upgrade that node", "hotplug"))
         if run.accelerator == "kvm":
             self._check_processor(run.processor)
         if node.machine_types is None:
@@ -422,12 +394,6 @@ class _Case:
     def _not_known(self, code: Code, fact: str, remedy: str, key: str = "", value: str = "") -> None:
         message = f"{f'{key}: ' if key else ''}it is not known whether node '{self._node.name}' {fact}"
         self.unknown.append(Finding(code, message, remedy, key, value))
-
-
-def _is_old_cpu(config: GuestConfig, run: Run) -> bool:
-    """Returns whether Kvorum 0.2 gives the guest the same CPU. It builds its own and compares nothing."""
-    follows_host = run.accelerator == "kvm" and cpu.follows_host(run.cpu)
-    return run.cpu == cpu.old_cpu_argument(config, run.accelerator) and not follows_host
 
 
 def _with_drive(config: GuestConfig, ref: VolumeReference, value: str | None) -> GuestConfig:

@@ -14,7 +14,6 @@ from collections.abc import Collection
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.registry import config_path
@@ -23,7 +22,6 @@ from kvorum.storage import Storages
 from kvorum.storage.images import delegations
 from kvorum.storage.names import owner
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 LOOK_EVERY_S = 2.0
 """How often the node looks for started and changed guests. There is no event for published values."""
@@ -63,10 +61,8 @@ class Recalls:
         if not entries or not await asyncio.to_thread(delegations.are_possible):
             return
         online = self._store.membership.online
-        versions = node_versions(self._store)
-        able = [node for node in online if versions.has(node, FILE_SERVER_LOCKS)]
         duties = {
-            entry.id: wards(self._store.node, online, [node for node in able if entry.available_on(node)])
+            entry.id: wards(self._store.node, online, [node for node in online if entry.available_on(node)])
             for entry in entries
         }
         paths: defaultdict[str, list[Path]] = defaultdict(list)

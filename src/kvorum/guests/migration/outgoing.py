@@ -8,7 +8,6 @@ import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.errors import Failure
-from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
@@ -20,7 +19,7 @@ from kvorum.guests.migration import history, secret
 from kvorum.guests.migration.fit import needed_processor, verdict_at_source, warnings_at_source
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import KEPT, DiskRequest, Request, copied_attached, with_pending_volumes
-from kvorum.guests.qemu import block_nodes, locks
+from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
@@ -29,7 +28,6 @@ from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages, qcow2_copy_bytes
 from kvorum.storage.names import owner
 from kvorum.storage.renames import stamp_of
-from kvorum.store.node_versions import node_versions
 
 MEASURED_FROM_BYTES = 1 << 30
 """A smaller disk counts with its full size, which saves a run of qemu-img."""
@@ -68,7 +66,6 @@ class Outgoing:
                 f"({', '.join(local)}); use --with-local-disks to copy them"
             ).meaning(Failure.NEVER)
         self._check_snapshots_fit(request)
-        await self._check_target_knows_locks()
         if config.template:
             await self._check_no_linked_clones(request)
         await self.check_qemu_allows()
@@ -120,19 +117,6 @@ class Outgoing:
                 f"can't migrate VM {vmid} while it runs: QEMU does not allow it ({reasons}); remove {cause}, "
                 "or shut the VM down before you migrate it"
             ).meaning(Failure.NEVER)
-
-    async def _check_target_knows_locks(self) -> None:
-        """Raise ``GuestError`` if the guest holds a file server lock that an older target would hit."""
-        vmid, target = self._options.vmid, self._options.target
-        guest = self._manager.running(vmid)
-        if guest is None or node_versions(self._manager.store).has(target, FILE_SERVER_LOCKS):
-            return
-        if keys := await locks.held_by(guest.monitor):
-            raise GuestError(
-                f"can't migrate VM {vmid} while it runs: node '{target}' needs Kvorum "
-                f"{FILE_SERVER_LOCKS.since} to take over the locks of {', '.join(keys)} on the file server; "
-                "upgrade that node, or shut the VM down before you migrate it"
-            )
 
     async def _check_no_linked_clones(self, request: Request) -> None:
         """Raise ``GuestError`` if the guest is a template, and linked clones need one of its local disks."""
@@ -231,7 +215,7 @@ class Outgoing:
                     history=bool(drive) or (disk.file in kept and not is_cloudinit(disk)),
                 )
             )
-        # An older target knows no volumes that only snapshots name.
+        # Only a transfer with history takes the volumes that only snapshots name.
         has_history = any(disk.history for disk in disks)
         return [disk for disk in disks if has_history or not disk.key.startswith(KEPT)]
 

@@ -30,7 +30,7 @@ def argument_on_target(
 ) -> str:
     """Returns the ``-cpu`` argument that gives an arriving guest the CPU that it has on the source.
 
-    ``argument`` is empty if the source has an older version.
+    ``argument`` is empty if the source could not read it from a QEMU that Kvorum 0.2 or 0.1 has started.
     """
     if not argument:
         return cpu.old_cpu_argument(config, accelerator)

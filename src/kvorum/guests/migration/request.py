@@ -38,11 +38,11 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
     shared: bool
     """Whether the target can use the same volume, so that nothing is copied."""
     stamp: Stamp | None = None
-    """Recognizes the source's volume, in case the target sees the same file. An older target ignores it."""
+    """Recognizes the source's volume, in case the target sees the same file."""
     thin_size: int | None = None
-    """The space that a copy as qcow2 takes, if it was measured. An older target ignores it."""
+    """The space that a copy as qcow2 takes, if it was measured."""
     history: bool = False
-    """Whether the volume is sent state by state (``history``). Needs the feature ``moved-snapshots``."""
+    """Whether the volume is sent state by state (``history``)."""
     first_size: int = 0
     """With ``history``, the size of the smallest state, with which the copy is created."""
 
@@ -79,7 +79,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     running: bool = True
     """Whether the guest is running. A paused guest stays paused at the target."""
     needs_thaw: bool = False
-    """Whether the target must thaw the guest's file systems. An older target ignores this field."""
+    """Whether the target must thaw the guest's file systems."""
     disks: list[DiskRequest] = []
     bridges: dict[str, str] = {}
     """The bridge of each network card."""
@@ -100,7 +100,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     arrived: dict[str, str] = {}
     """Maps each replicated volume that only snapshots name to its copy. ``disks`` leaves it out."""
     cpu: str = ""
-    """The running guest's ``-cpu`` argument. An older source omits it, and an older target ignores it."""
+    """The running guest's ``-cpu`` argument."""
     processor: Processor | None = None
     """What a guest that runs under KVM needs of the target's processor."""
     keeps_names: bool = False
@@ -110,8 +110,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
 def with_pending_volumes(config: GuestConfig) -> GuestConfig:
     """Returns the configuration to send to the target, with an ``unusedN`` entry for each pending volume.
 
-    A volume is pending if it appears only in a pending change. A target with an older version of Kvorum
-    ignores pending changes, so without these entries it would not receive the volumes.
+    A volume is pending if it appears only in a pending change. The target ignores pending changes, so without
+    these entries it would not receive the volumes.
     """
     known_files = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
     for ref in volume_references(config):
@@ -199,7 +199,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     volumes: dict[str, str] = {}
     """The volume ids of the copied disks, by key."""
     warnings: list[str] = []
-    """A sentence for each disk that can't keep its name. An older source ignores them."""
+    """A sentence for each disk that can't keep its name."""
 
 
 class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):

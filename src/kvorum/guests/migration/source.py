@@ -131,7 +131,7 @@ class Migration:
         async with self._manager.gate.hold(self._options.operation):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
                 if self._guest is not None and self._guest.record.needs_thaw:
-                    await thaw(self._manager, self._guest, self._log)  # an older target would not do it
+                    await thaw(self._manager, self._guest, self._log)
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             has_local_disks = any(not disk.shared for disk in self._request.disks)
             old_volumes = self._outgoing.volumes_to_remove(self._request)
@@ -480,8 +480,7 @@ class Migration:
         if self._request.needs_thaw:
             self._log.warn(
                 f"the file systems of VM {self._options.vmid} may still be frozen; node "
-                f"'{self._options.target}' keeps trying to thaw them, unless it has an older version of "
-                f"Kvorum; in that case, run 'qm guest cmd {self._options.vmid} fsfreeze-thaw' there"
+                f"'{self._options.target}' keeps trying to thaw them"
             )
         if Do.SNAPSHOTS in state.attempted:
             self._log.line(self._history.summary())

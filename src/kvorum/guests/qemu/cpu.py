@@ -57,19 +57,8 @@ def cpu_argument(config: GuestConfig, accelerator: str, host_bits: int) -> str:
     return _argument(config, accelerator, added, _fitting_bits(config, host_bits))
 
 
-def compatible_cpu_argument(config: GuestConfig, accelerator: str, host_bits: int) -> str:
-    """Returns the value of ``-cpu`` for a guest that boots while the cluster has a node with Kvorum 0.2.
-
-    The value is the one of that version, so that the guest can migrate there. The exception is a CPU that
-    must be fitted to this processor, because that version would fit it to no other.
-    """
-    if accelerator == "kvm" and _fitting_bits(config, host_bits) != _configured_bits(config.cpu):
-        return cpu_argument(config, accelerator, host_bits)
-    return old_cpu_argument(config, accelerator)
-
-
 def old_cpu_argument(config: GuestConfig, accelerator: str) -> str:
-    """Returns the value of ``-cpu`` that Kvorum 0.2 builds. It must never change, because of migrations."""
+    """Returns the value of ``-cpu`` with which Kvorum 0.2 and 0.1 started a guest. It must never change."""
     return _argument(config, accelerator, (), _configured_bits(config.cpu))
 
 

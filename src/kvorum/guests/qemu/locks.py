@@ -21,8 +21,6 @@ from kvorum.guests.qemu.qmp import Monitor
 from kvorum.storage import StorageKind
 from kvorum.storage.images import image_locks
 
-_LABEL = "lock of "
-
 
 async def with_lock(
     vmid: int, key: str, disk: Disk, drive: Drive, kind: StorageKind, volume: VolumeId
@@ -72,14 +70,8 @@ async def taken(
 async def hand_to_qemu(monitor: Monitor, descriptors: Mapping[str, int], *, moved: bool = False) -> None:
     """Pass the descriptors from ``taken`` to QEMU. ``descriptors.remove_fd_set`` releases a drive's lock."""
     for key, descriptor in descriptors.items():
-        arguments = {"fdset-id": lock_fd_set(key, moved=moved), "opaque": _LABEL + key}
+        arguments = {"fdset-id": lock_fd_set(key, moved=moved), "opaque": f"lock of {key}"}
         await monitor.send_fd(descriptor, "add-fd", arguments)
-
-
-async def held_by(monitor: Monitor) -> list[str]:
-    """Returns the keys of the drives for which a QEMU holds Kvorum's lock."""
-    labels = [str(fd.get("opaque")) for each in await monitor.execute("query-fdsets") for fd in each["fds"]]
-    return sorted({label.removeprefix(_LABEL) for label in labels if label.startswith(_LABEL)})
 
 
 def _lock_error(vmid: int, key: str, disk: Disk, error: OSError) -> GuestError:

@@ -39,7 +39,7 @@ from kvorum.guests.qemu.commandline import (
     refuse_unsupported,
     socket_names,
 )
-from kvorum.guests.qemu.cpu import accelerator_of, compatible_cpu_argument, cpu_argument, without_enforce
+from kvorum.guests.qemu.cpu import accelerator_of, cpu_argument, without_enforce
 from kvorum.guests.qemu.devices import Launch, devices_of
 from kvorum.guests.qemu.disks import Drive, writable_volumes
 from kvorum.guests.qemu.firmware import check_disk, check_installed, guest_visible_bytes
@@ -91,13 +91,11 @@ class QemuStarter:
         facts: NodeFacts,
         find_accelerator: Callable[[bool], Awaitable[Accelerator]],
         check_not_elsewhere: Callable[[int, str], Awaitable[None]],
-        has_old_nodes: Callable[[], bool],
         host_devices: HostDevices,
     ) -> None:
         """``check_not_elsewhere`` runs before each start, and raises ``KvorumError`` to prevent it.
 
         It gets the guest's id and the source node of a migration (empty for a normal start).
-        ``has_old_nodes`` returns whether the cluster has a node that can't take a guest's ``-cpu`` argument.
         """
         self.resources = resources
         self.storages = storages
@@ -108,7 +106,6 @@ class QemuStarter:
         self._qemu_files = installed_files(facts.binary)
         self._find_accelerator = find_accelerator
         self._check_not_elsewhere = check_not_elsewhere
-        self._has_old_nodes = has_old_nodes
 
     async def check_kvm(self, *, load_module: bool = True) -> NodeFacts:
         """Find out whether KVM works at the moment, and notice a new QEMU. Returns the updated ``facts``."""
@@ -220,8 +217,7 @@ class QemuStarter:
                 f"VM {config.vmid}: its memory comes from a run with KVM, which this node can't use: "
                 f"{facts.reason}; {facts.remedy}"
             )
-        build = compatible_cpu_argument if self._has_old_nodes() else cpu_argument
-        return accel, cpu or build(config, accel, facts.processor.address_bits)
+        return accel, cpu or cpu_argument(config, accel, facts.processor.address_bits)
 
     async def _launch(
         self, launch: Launch, helpers: dict[str, Process], announcer: Announcer | None, options: StartOptions

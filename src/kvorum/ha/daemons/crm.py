@@ -51,8 +51,6 @@ RETRY_S = 1.0
 FENCING_INTERVAL_S = 0.25
 LOAD_INTERVAL_S = 10.0
 """Seconds between two checks of the nodes' measured load, for automatic rebalancing."""
-BOOT_GRACE_S = 300.0
-"""After all nodes were shut down, how long a guest that a failover would harm waits for its own node."""
 
 
 class Crm:
@@ -74,7 +72,6 @@ class Crm:
         self._store, self._socket, self._on_event, self._clock = store, socket, on_event, clock
         self._timing = timing or Timing()
         self._facts = GuestFacts(store)
-        self._started = time.time(), time.monotonic()
         self._status = Memo(parse_record)
         self._ballots = Ballots([read_cluster(store).ballot])
         self._judge = Judge(self._ballots, self._timing)
@@ -317,18 +314,11 @@ class Crm:
                 node,
                 member=node.member and has_lrm,
                 lacks_lrm=node.member and not has_lrm,
-                may_be_booting=not node.member and self._may_be_booting(name),
                 capacity=report.capacity,
                 unmanaged_usage=report.unmanaged_usage,
                 has_watchdog=self._facts.can_arm(name, report),
             )
         return nodes
-
-    def _may_be_booting(self, node: str) -> bool:
-        """Returns whether a node has left in order before this daemon's start, and that start is recent."""
-        started_at, started = self._started
-        left_at = self._facts.left_at(node)
-        return left_at is not None and left_at < int(started_at) and time.monotonic() - started < BOOT_GRACE_S
 
     def _operations(
         self, transaction: Transaction, decisions: Decisions, orders: File | None

@@ -103,12 +103,8 @@ class GuestFacts:
 
         A node that is the last to shut down has no quorum to write the record, but has written a waiver.
         """
-        return self.left_at(node) is not None
-
-    def left_at(self, node: str) -> float | None:
-        """Returns when a node wrote its shutdown record or its waiver, in Unix seconds, or ``None``."""
-        files = filter(None, map(self._store.read, (closing.record_path(node), waivers.path(node))))
-        return max((file.mtime for file in files if node in self._store.membership.nodes), default=None)
+        paths = closing.record_path(node), waivers.path(node)
+        return node in self._store.membership.nodes and any(map(self._store.read, paths))
 
     def can_arm(self, node: str, report: LrmReport) -> bool:
         """Returns the value for ``Node.has_watchdog``. A node that shuts down or has a waiver doesn't arm."""

@@ -11,7 +11,6 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from kvorum.core.features import MOVED_SNAPSHOTS, REPLICATED_SNAPSHOTS
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
@@ -21,7 +20,6 @@ from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
 from kvorum.replication.transfer import announcement, carried, contents
 from kvorum.store import File, Store
-from kvorum.store.node_versions import node_versions
 
 _NO_OFFER = Offer()
 _GUESSED = frozenset({Code.ACCELERATOR, Code.PROCESSOR})
@@ -31,10 +29,7 @@ _GUESSED = frozenset({Code.ACCELERATOR, Code.PROCESSOR})
 class Cluster:
     """The facts that are the same for all guests. ``FitFacts`` returns the same object until they change."""
 
-    def __init__(
-        self, online: Iterable[str], storages: str, offered: Mapping[str, Offer], moves_snapshots: bool
-    ) -> None:
-        self.moves_snapshots = moves_snapshots
+    def __init__(self, online: Iterable[str], storages: str, offered: Mapping[str, Offer]) -> None:
         self.targets = tuple(sorted({*online, *offered}))
         """The nodes that are judged. Nothing is known about the others, and they can't take a guest."""
         self.storages = contents.storage_entries(storages)
@@ -101,11 +96,7 @@ class FitFacts:
         kept = {node: data for node, data in self._published.items() if node in offline}
         self._published = {**kept, **store.published(offers.KEY)}
         nodes, published = sorted({*online, *self._published}), sorted(self._published.items())
-        moves_snapshots = node_versions(store).all_have(MOVED_SNAPSHOTS)
-        old = tuple(node for node in offers.old_nodes(store) if node in nodes)
-        return self._cluster.of(
-            (tuple(nodes), file.text if file else "", tuple(published), moves_snapshots, old)
-        )
+        return self._cluster.of((tuple(nodes), file.text if file else "", tuple(published)))
 
     def fit(self, vmid: int, file: File, cluster: Cluster) -> Fit:
         """Returns the value for ``Resource.fit``. ``file`` is the guest's configuration."""
@@ -125,13 +116,12 @@ class FitFacts:
         guest = self._guest.of((vmid, file, cluster))
         replica = self._replicas.disks(vmid, file).get(node, {})
         snapshots = self._replicas.snapshots(guest.config, file, node)
-        are_sent = node_versions(self._store).all_have(REPLICATED_SNAPSHOTS)
         if replicated is not None:
             shared = {id for id in cluster.storages if guest.is_shared(id)}
-            snapshots = carried.sendable(guest.config, shared) if replicated and are_sent else frozenset()
+            snapshots = carried.sendable(guest.config, shared) if replicated else frozenset()
             disks = guest.local_disks.items() if replicated else ()
             replica = {key: ReplicaDisk(disk.file) for key, disk in disks if disk.flag("replicate", True)}
-        target = Node(node, cluster.offer(node), replica, snapshots, takes_snapshots=are_sent)
+        target = Node(node, cluster.offer(node), replica, snapshots)
         return judge(guest, target, Way.FAILOVER)
 
     def move_obstacle(self, vmid: int, file: File, node: str, *, live: bool) -> str:
@@ -148,16 +138,14 @@ class FitFacts:
 
     def _migration(self, vmid: int, file: File, node: str, way: Way) -> Verdict:
         cluster = self.cluster()
-        target = Node(node, cluster.offer(node), takes_snapshots=cluster.moves_snapshots)
+        target = Node(node, cluster.offer(node))
         return judge(self._guest.of((vmid, file, cluster)), target, way)
 
-    def _new_cluster(
-        self, inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]], bool, tuple[str, ...]]
-    ) -> Cluster:
-        online, storages, published, moves_snapshots, old = inputs
+    def _new_cluster(self, inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]]]) -> Cluster:
+        online, storages, published = inputs
         decoded = {node: self._offers.of(node, data) for node, data in published}
         offered = {node: offer for node, offer in decoded.items() if offer is not None}
-        return Cluster(online, storages, dict.fromkeys(old, offers.OLD_NODE) | offered, moves_snapshots)
+        return Cluster(online, storages, offered)
 
     def _new_fit(self, vmid: int, inputs: _Inputs) -> Fit:
         cluster, file = inputs.cluster, inputs.file
@@ -169,9 +157,7 @@ class FitFacts:
             self._demands[vmid] = file, Demands.of(guest())
         demands, own = self._demands[vmid][1], cluster.offer(_owner(file))
         storages = [cluster.storages.get(id) for id in sorted(demands.storages)]
-        known = self._answers.of(
-            vmid, (file, storages, own.accelerator, own.processor, cluster.moves_snapshots)
-        )
+        known = self._answers.of(vmid, (file, storages, own.accelerator, own.processor))
         answers = _answers(inputs, demands, guest, known)
         return Fit(
             {name: answer.obstacle for name, answer in answers.items() if answer.obstacle},
@@ -219,7 +205,7 @@ def _answers(
     def answer(key: Hashable, name: str) -> _Answer:
         if (found := known.get(key)) is None:
             cluster, replica = inputs.cluster, inputs.replicas.get(name, {})
-            node = Node(name, cluster.offer(name), replica, takes_snapshots=cluster.moves_snapshots)
+            node = Node(name, cluster.offer(name), replica)
             found = known[key] = earlier.get(key) or _judge(guest(), node)
         return found
 

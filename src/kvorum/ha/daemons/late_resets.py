@@ -10,12 +10,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from kvorum.core.features import LATE_WATCHDOGS
 from kvorum.ha.daemons import records
 from kvorum.ha.daemons.watchdog import MAX_TIMEOUT_S
 from kvorum.ha.reports import LateReset
 from kvorum.store import Delete, Expect, Operation, Store, Write
-from kvorum.store.node_versions import node_versions
 
 _UNREADABLE = LateReset(4.0 * MAX_TIMEOUT_S, "Its file ha-watchdog.json is damaged.")
 """Stands in for a record that can't be read. No watchdog that HA accepts is expected to take longer."""
@@ -52,10 +50,6 @@ class OwnRecord:
         self.acknowledged_s = min(announced_s, stored.reset_s) if stored is not None else 0.0
         """The longer reset time that every HA manager will wait for, or 0."""
 
-    def obstacle(self) -> str:
-        """Returns why the record would have no effect (a manager of Kvorum 0.2 ignores it), or ""."""
-        return node_versions(self._store).missing_feature_message(LATE_WATCHDOGS)
-
     def needs_update(self, wanted: LateReset | None, *, may_shorten: bool) -> bool:
         """Returns whether ``update`` has to be called. ``None`` stands for the usual reset time.
 
@@ -64,9 +58,7 @@ class OwnRecord:
         stored, wanted_s = self._stored(), wanted.reset_s if wanted is not None else 0.0
         if stored == wanted and self.acknowledged_s == wanted_s:
             return False
-        if stored is not None and wanted_s < stored.reset_s and not may_shorten:
-            return False
-        return wanted is None or not self.obstacle()
+        return may_shorten or stored is None or wanted_s >= stored.reset_s
 
     async def update(self, wanted: LateReset | None) -> None:
         """Write or delete the record. Raises ``KvorumError``."""

@@ -27,11 +27,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from kvorum.cluster.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_digest, stored_key
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import ORDERLY_SHUTDOWN
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.ha import departure
@@ -64,7 +61,6 @@ from kvorum.ha.reports import LateReset, WatchdogReport
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.timing import FAST, Timing, announced_timing
 from kvorum.store import Expect, Store
-from kvorum.store.node_versions import node_versions
 from kvorum.systemd.descriptors import DescriptorStore
 
 log = logging.getLogger(__name__)
@@ -162,20 +158,16 @@ class Lrm:
         self._leaving = leaving = await detect_exit_reason()
         self._changed.set()
         self._send_grants()
-        is_orderly = node_versions(self._store).all_have(ORDERLY_SHUTDOWN)
 
         def is_free() -> bool:
             return self._released or not (self._guard.armed or self._waiver.acknowledged)
 
-        if not is_orderly:
-            await self._wait_until(is_free, LEAVE_S[leaving])
-        else:
-            if leaving is not Leaving.RESTART:
-                await self._wait_until(lambda: is_free() or not self._runs_guests, LEAVE_S[leaving])
-            await self._wait_until(lambda: is_free() or not self._can_be_frozen(), departure.FREEZE_WAIT_S)
-            self._is_ending = True
-            await self._wait_until(self._is_waiver_settled, LEAVE_S[Leaving.RESTART])
-            await self._linger(Going.DAEMON if leaving is Leaving.RESTART else Going.NODE)
+        if leaving is not Leaving.RESTART:
+            await self._wait_until(lambda: is_free() or not self._runs_guests, LEAVE_S[leaving])
+        await self._wait_until(lambda: is_free() or not self._can_be_frozen(), departure.FREEZE_WAIT_S)
+        self._is_ending = True
+        await self._wait_until(self._is_waiver_settled, LEAVE_S[Leaving.RESTART])
+        await self._linger(Going.DAEMON if leaving is Leaving.RESTART else Going.NODE)
         if not self._guard.armed:
             return
         if self._guard.is_resetting or not self._released:
@@ -417,8 +409,7 @@ class Lrm:
         """Returns the nodes whose leaving forces this node to disarm its watchdog. It may be one of them."""
         if self._is_ending:
             return [self._store.node]
-        leavers = self._liveness.endangered_by(self._clock()) if self._liveness is not None else []
-        return leavers if leavers and node_versions(self._store).all_have(ORDERLY_SHUTDOWN) else []
+        return self._liveness.endangered_by(self._clock()) if self._liveness is not None else []
 
     def _waiver_step(self) -> departure.Step | None:
         is_armed = bool(self._guard.armed)
@@ -448,13 +439,6 @@ class Lrm:
         wanted = LateReset(guard.reset_s, reason) if (reason := guard.late_reason) else None
         if self._late_reset.needs_update(wanted, may_shorten=bool(guard.armed) or self._released):
             self._run_in_background("reset time", lambda: self._late_reset.update(wanted))
-
-    def _watchdog_report(self) -> WatchdogReport:
-        guard, report = self._guard, self._guard.report()
-        waits = not guard.armed and guard.late_reason and guard.reset_s > self._late_reset.acknowledged_s
-        if waits and (obstacle := self._late_reset.obstacle()):
-            return replace(report, problem=f"{guard.late_reason} {obstacle}")
-        return report
 
     def _choose_times(self, liveness: Liveness) -> None:
         """Choose between the usual and the short timeouts for the lease and the watchdog.
@@ -493,7 +477,7 @@ class Lrm:
             and self._guard.disk.has_succeeded
         )
         until = liveness.lease.until if ready and liveness is not None else 0.0
-        watchdog = self._watchdog_report()
+        watchdog = self._guard.report()
         reason = "" if ready else self._refusal(watchdog)
         has_waiver = self._waiver.acknowledged and not self._guard.armed
         grant = Grant(

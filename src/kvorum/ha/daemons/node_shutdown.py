@@ -18,7 +18,6 @@ import time
 from collections.abc import AsyncIterator
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import ORDERLY_SHUTDOWN
 from kvorum.guests import WORKERS, walk
 from kvorum.guests.registry import owners
 from kvorum.ha import closing
@@ -34,7 +33,6 @@ from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.store import Delete, Store, Write
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 
 LONG_TASKS = frozenset(
@@ -173,7 +171,7 @@ class NodeShutdown:
             return
         with contextlib.suppress(KvorumError):
             if not exists:
-                if self._has_resources() and node_versions(store).all_have(ORDERLY_SHUTDOWN):
+                if self._has_resources():
                     record = Write.of(path, json.dumps({"since": int(time.time())}))
                     await store.transact([record], who="root@pam")
             elif not self._is_being_recovered():

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.guests.config.document import Document
 from kvorum.guests.fit import Verdict
 from kvorum.guests.registry import config_path, fenced_record
 from kvorum.ha.model import Event, vmid_of
 from kvorum.ha.round import Lock, Takeover
-from kvorum.ha.status_file import FILE
-from kvorum.store import Expect, File, Operation, Rename, Store, Write
-from kvorum.store.node_versions import node_versions
+from kvorum.store import File, Operation, Rename, Write
 
 
 def operations(file: File, takeover: Takeover, verdict: Verdict) -> list[Operation]:
@@ -41,20 +38,3 @@ def losses(takeover: Takeover, verdict: Verdict) -> list[Event]:
 def permit(takeover: Takeover) -> Operation:
     """Returns the store operation that lets the guest pass its fenced node's locks on a file server."""
     return fenced_record(vmid_of(takeover.sid), takeover.source, takeover.target)
-
-
-async def add_missing_permit(store: Store, vmid: int, written: dict[int, int]) -> None:
-    """Write the ``permit`` for a guest of this node that an HA manager of Kvorum 0.2 has taken over.
-
-    Such a manager writes no permit. But only a takeover changes a guest's configuration and the manager's
-    status in one transaction, which gives both the same version. Raises ``KvorumError``.
-
-    ``written`` keeps that version for each guest, so that a takeover does not excuse a later lock.
-    """
-    file = store.read(config_path(store.node, vmid))
-    if file is None or written.get(vmid) == file.version or node_versions(store).all_have(FILE_SERVER_LOCKS):
-        return
-    if any(revision.version == file.version for revision in await store.history(FILE)):
-        unchanged = [Expect.as_read(file.path, file)]
-        await store.transact([fenced_record(vmid, "", store.node)], unchanged, who="root@pam")
-        written[vmid] = file.version

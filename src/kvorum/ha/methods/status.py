@@ -12,7 +12,6 @@ from pydantic import Field
 
 from kvorum.cluster.current import present_shape
 from kvorum.core import property_string
-from kvorum.core.features import ORDERLY_SHUTDOWN
 from kvorum.guests import owners
 from kvorum.ha import closing, config, status_file
 from kvorum.ha.admission import Cause
@@ -31,7 +30,6 @@ from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.freshness import NO_RUNS
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 from kvorum.store.options import cluster_option
 
 _IN_STATUS = (Kind.IMMOVABLE, Kind.NEGLECTED, Kind.MAJORITY)
@@ -162,9 +160,6 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     }
     remarks = prospects.remarks(situation, targets)
 
-    # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
-    gives_notice = situation.lrms if node_versions(ctx.store).all_have(ORDERLY_SHUTDOWN) else frozenset()
-
     def fates(guests: tuple[Consequence, ...]) -> list[GuestFate]:
         return [_fate(guest, prospects, remarks.get(sid_of(guest.vmid), [])) for guest in guests]
 
@@ -178,7 +173,8 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
             online=ctx.store.membership.is_online(loss.node),
             stopped=fates(loss.stopped),
             resets=[NodeReset(node=reset.node, guests=list(reset.guests)) for reset in loss.resets],
-            shutdown_resets=bool(loss.resets) and loss.node not in gives_notice,
+            # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
+            shutdown_resets=bool(loss.resets) and loss.node not in situation.lrms,
         )
         for loss in losses
     ]
