@@ -9,6 +9,8 @@ from three_nodes import ThreeNodes
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
+from kvorum.replication.jobs.freshness import Freshness
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -41,6 +43,13 @@ def record(cluster: ThreeNodes, job: str = "100-0") -> Replica:
     replica = cluster["n2"].service(Receiver).replicas.read(job)
     assert replica is not None
     return replica
+
+
+def state(cluster: ThreeNodes) -> Freshness:
+    """Returns what n3 knows about the replica on n2."""
+    found = FreshnessReader(cluster["n3"].store).on_node("100-0", "n2")
+    assert found is not None
+    return found
 
 
 async def image(cluster: ThreeNodes) -> Path:

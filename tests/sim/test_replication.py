@@ -20,7 +20,8 @@ import pytest
 
 from kvorum.core import durable
 from kvorum.replication.transfer.replica import Point, Replica, Send, send_mode
-from kvorum.replication.transfer.replicas import Disk, Replicas, Volumes
+from kvorum.replication.transfer.replicas import Disk, Replicas
+from kvorum.replication.transfer.volumes import Volumes
 
 SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if os.environ.get("KVORUM_SOAK") else "40"))
 STEPS = 40
@@ -79,7 +80,11 @@ class FakeVolumes(Volumes):
         assert (volume, name) not in self.kept
         self.kept[volume, name] = list(self.blocks[volume])
 
+    async def can_roll_back(self, volume: str, name: str) -> bool:
+        return True
+
     async def roll_back(self, volume: str, name: str) -> None:
+        self.step()
         self.blocks[volume] = list(self.kept[volume, name])
 
     async def delete_snapshot(self, volume: str, name: str) -> None:
@@ -162,7 +167,9 @@ class Walk:
         try:
             disks = {k: Disk(key=k, size=len(blocks), storage="local") for k, blocks in guest.disks.items()}
             record = Replica(job="100-0", vmid=100, guest=guest.identity, source="n1")
-            replica, fresh = await self.replicas.begin(record, disks)
+            await self.replicas.check("100-0")
+            _, fresh = await self.replicas.begin(record, disks)
+            replica = await self.replicas.reset("100-0", self.replicas.unknown("100-0"))
             base = replica.newest.id if replica.newest else ""
             self.number += 1
             id = f"{self.number:016x}"
@@ -183,10 +190,17 @@ class Walk:
             await self.replicas.clean_up("100-0")
         except PowerLost:
             self.replicas = Replicas(self.volumes, self.folder)
+            self.spoil_volume()
             return False
         finally:
             self.steps_left = -1
         return True
+
+    def spoil_volume(self) -> None:
+        """Sometimes changes a block of a volume while the target is off."""
+        if self.volumes.blocks and self.random.random() < 0.3:
+            blocks = self.random.choice(list(self.volumes.blocks.values()))
+            blocks[self.random.randrange(len(blocks))] = -1
 
     def send(
         self, replica: Replica, key: str, blocks: list[int], mode: Send, dirty: dict[str, set[int]]

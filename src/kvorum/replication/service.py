@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.guests.disk_ids import follow_hand_edits
@@ -15,6 +16,9 @@ from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Store
+
+FIRST_CHECK_S = 5.0
+"""How long the first announcement of this node's replicas waits for the check of their volumes."""
 
 
 @asynccontextmanager
@@ -29,10 +33,19 @@ async def running(
     last_states: LastStates,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
+    checked = asyncio.Event()
+
+    async def announce() -> None:
+        with suppress(TimeoutError):  # a node may have come back with older volumes
+            async with asyncio.timeout(FIRST_CHECK_S):
+                await checked.wait()
+        await failovers.run()
+
     loops = [
         keep_running("boot tests", tests.run),
         keep_running("replication", runner.run_forever),
-        keep_running("failovers", failovers.run),
+        keep_running("failovers", announce),
+        keep_running("restore points", lambda: receiver.watch_points(checked)),
         keep_running("replica volumes", receiver.watch_volumes),
         keep_running("disk ids", lambda: follow_hand_edits(store)),
         keep_running("copies", inventory.run),

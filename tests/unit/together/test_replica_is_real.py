@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
-from replica_bytes import content, pattern, record, start, write
+import subprocess
+
+import depth
+import pytest
+from replica_bytes import content, image, pattern, record, start, state, write
+from snapshot_histories import add_kinds
 from three_nodes import ThreeNodes, until
 
+from kvorum.core.ids import VolumeId
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import Storages
+
+SLOW_KINDS = ("thin", "tank") if depth.SOAK else ()
 
 
 async def test_a_restore_of_the_wrong_backup_leaves_all_restore_points(three_nodes: ThreeNodes) -> None:
@@ -32,3 +41,70 @@ async def test_a_restore_of_the_wrong_backup_leaves_all_restore_points(three_nod
     assert kept[-1] == pattern(1, 2)
     assert pattern(1) in kept
     await until(lambda: "100-900" in str(cluster["n1"].service(Runner).status("100-0").get("kvorum-trouble")))
+
+
+async def two_runs(cluster: ThreeNodes, storage: str = "local", points: int = 1) -> bytes:
+    """Replicate the bytes 1 and then 2, and write 3. Returns the replica's image after the first run."""
+    cluster.patch.setattr("kvorum.replication.jobs.following.QUIET_S", 3600)  # only the test starts runs
+    if storage != "local":
+        await add_kinds(cluster)
+    await start(cluster, storage)
+    await write(cluster, 1, 0)
+    await cluster.replicate(100, "n2")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"points": points})
+    saved = (await image(cluster)).read_bytes()
+    await write(cluster, 2, 1)
+    await cluster.run_replication(100)
+    await write(cluster, 3, 2)
+    return saved
+
+
+@pytest.mark.parametrize("is_image", [True, False])
+async def test_a_target_that_returns_with_another_file_is_mended(
+    three_nodes: ThreeNodes, is_image: bool
+) -> None:
+    cluster, saved = three_nodes, await two_runs(three_nodes)
+    path = await image(cluster)
+    current = path.read_bytes()
+    for data in (saved if is_image else b"x" * len(saved), current, saved if is_image else b"x" * len(saved)):
+        path.write_bytes(data)
+        await cluster["n2"].restart_daemon()
+        await until(lambda data=data: state(cluster).usable == (data is current))
+
+    log = (await cluster.run_replication(100)).log
+    assert await content(cluster) == pattern(1, 2, 3)
+    assert "lost 1 of its restore points" in log and state(cluster).usable
+    assert ("sending 2.0 of 8.0 MiB (differences)" if is_image else "(whole)") in log
+    assert len(cluster["n2"].images()) == 1
+
+
+@pytest.mark.parametrize("storage", ["fast", *SLOW_KINDS])
+async def test_a_storage_that_has_gone_back_in_time_is_noticed(three_nodes: ThreeNodes, storage: str) -> None:
+    cluster = three_nodes
+    await two_runs(cluster, storage, points=2)
+    await image(cluster)
+    first, second = record(cluster).points
+    volume = VolumeId.parse(first.disks["scsi0"])
+    kind = cluster["n2"].service(Storages).of(volume)
+    await kind.delete_snapshot(volume, second.snapshot)
+    await kind.rollback(volume, first.snapshot)
+    await cluster["n2"].restart_daemon()
+    await until(lambda: state(cluster).at == first.at)
+
+    assert "(differences)" in (await cluster.run_replication(100)).log
+    assert [await content(cluster, each) for each in record(cluster).points] == [pattern(1), pattern(1, 2, 3)]
+
+
+@pytest.mark.parametrize("storage", ["local", "fast", *SLOW_KINDS])
+async def test_other_data_beside_intact_snapshots_gets_into_no_restore_point(
+    three_nodes: ThreeNodes, storage: str
+) -> None:
+    cluster = three_nodes
+    await two_runs(cluster, storage)
+    format = "qcow2" if storage == "local" else "raw"
+    command = ["qemu-io", "-f", format, "-c", "write -P 9 1M 4M", await image(cluster)]
+    subprocess.run(command, check=True, capture_output=True)
+    await cluster["n2"].restart_daemon()
+
+    assert "sending 1.0 of 8.0 MiB (changes)" in (await cluster.run_replication(100)).log
+    assert await content(cluster) == pattern(1, 2, 3)

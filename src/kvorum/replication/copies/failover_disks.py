@@ -92,6 +92,11 @@ class Failovers:
         wake = self._receiver.replicas.changed
         watcher = asyncio.create_task(self._watch(wake), name="failovers")
         next_publish = 0.0
+        for key in announcement.KEYS:  # an earlier daemon may have announced what this node no longer has
+            self._last_published[key] = (
+                0.0,
+                self._store.published(key).get(self._store.node, announcement.EMPTY),
+            )
         try:
             while True:
                 wake.clear()

@@ -110,6 +110,8 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's snapshots that were taken here after the newest restore point."""
     detoured: tuple[str, ...] = ()
     """The disks whose volumes may differ from the newest restore point outside the dirty bitmap."""
+    before_loss: tuple[Point, ...] = ()
+    """The restore points before some were missed on the volumes. They may come back until the next run."""
 
     @property
     def at(self) -> float:
@@ -174,7 +176,7 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     regular = [each for each in points if not each.extra]
     newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
-    return msgspec.structs.replace(replica, points=retained, recent=(), detoured=())
+    return msgspec.structs.replace(replica, points=retained, recent=(), detoured=(), before_loss=())
 
 
 def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
@@ -193,6 +195,39 @@ def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
     )
 
 
+def with_found(replica: Replica, found: Mapping[str, Collection[str]]) -> Replica:
+    """Returns the record that promises only what the volumes have. ``found`` has their snapshots.
+
+    A volume without the snapshot of its newest restore point has gone back in time, or has other data. The
+    next run measures and compares it, and sends the guest's later snapshots again.
+    """
+    recorded = replica.before_loss or replica.points
+    points = []
+    for point in recorded:
+        disks = {k: v for k, v in point.disks.items() if v not in found or point.snapshot in found[v]}
+        points += [msgspec.structs.replace(point, disks=disks)] if disks else []
+    if tuple(points) == replica.points:
+        return replica
+    after, volumes = replica, dict(replica.volumes)
+    for key, (volume, _) in replica.volumes.items():
+        own = [point for point in recorded if volume in point.disks.values()]
+        if volume not in found or not own or own[-1].snapshot in found[volume]:
+            continue
+        since = max((point.at for point in own if point.snapshot in found[volume]), default=0.0)
+        labels = {
+            name: label if name in found[volume] and float(label.partition("/")[0] or 0) <= since else ""
+            for name, label in replica.snapshots.get(volume, {}).items()
+        }
+        after, volumes[key] = detoured(with_labels(after, volume, labels), key), (volume, 0)
+    before_loss = () if tuple(points) == recorded else recorded
+    return msgspec.structs.replace(after, points=tuple(points), volumes=volumes, before_loss=before_loss)
+
+
+def detoured(replica: Replica, key: str) -> Replica:
+    """Returns the record that makes the next run compare the whole disk ``key``."""
+    return msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key})))
+
+
 def with_labels(replica: Replica, volume: str, labels: Labels) -> Replica:
     """Returns the record in which a volume has just these snapshots of the guest."""
     snapshots = {name: each for name, each in {**replica.snapshots, volume: labels}.items() if each}
@@ -201,15 +236,16 @@ def with_labels(replica: Replica, volume: str, labels: Labels) -> Replica:
 
 def renamed(replica: Replica, name: Callable[[str], str]) -> Replica:
     """Returns the record in which ``name`` has replaced the id of each volume."""
-    points = (
-        msgspec.structs.replace(point, disks={key: name(volume) for key, volume in point.disks.items()})
-        for point in replica.points
-    )
+
+    def moved(point: Point) -> Point:
+        return msgspec.structs.replace(point, disks={key: name(each) for key, each in point.disks.items()})
+
     return msgspec.structs.replace(
         replica,
         volumes={key: (name(volume), size) for key, (volume, size) in replica.volumes.items()},
         all_volumes=tuple(map(name, replica.all_volumes)),
-        points=tuple(points),
+        points=tuple(map(moved, replica.points)),
+        before_loss=tuple(map(moved, replica.before_loss)),
         snapshots={name(volume): labels for volume, labels in replica.snapshots.items()},
         kept=tuple(map(name, replica.kept)),
     )

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import itertools
 import secrets
-from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -25,7 +24,8 @@ from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer import replica as core
 from kvorum.replication.transfer.replica import Labels, Point, Replica
-from kvorum.storage import names
+from kvorum.replication.transfer.volumes import OpenVolumes, Volumes
+from kvorum.storage import NotADiskImage, names
 from kvorum.storage.model import Stamp
 
 KEPT = "kept"
@@ -42,87 +42,6 @@ class DisksElsewhere(ReplicationError):
     """A guest's configuration has come to this node without its disks."""
 
 
-class Volumes(ABC):
-    """The storage operations that replicas need. A volume's name is its volume id."""
-
-    @abstractmethod
-    async def make(
-        self,
-        vmid: int,
-        storage: str,
-        suffix: str,
-        size_bytes: int,
-        reserve: Callable[[str], None],
-        format: str = "",
-    ) -> str:
-        """Create an empty volume and return its name, which ends with ``suffix``.
-
-        Without a ``format``, the volume gets one that has snapshots.
-        ``reserve`` is called with the name before the volume is created, and may block.
-        """
-
-    @abstractmethod
-    async def exists(self, volume: str) -> bool:
-        """Returns whether a volume exists. Raises ``KvorumError`` if its storage can't tell."""
-
-    @abstractmethod
-    async def size(self, volume: str) -> int:
-        """Returns a volume's size in bytes."""
-
-    @abstractmethod
-    def rolls_back_freely(self, volume: str) -> bool:
-        """Returns whether a volume can return to a snapshot although it has newer ones."""
-
-    @abstractmethod
-    async def grow(self, volume: str, size_bytes: int) -> None:
-        """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
-
-    @abstractmethod
-    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
-        """Rename a volume, and return its new name, which ends with ``suffix``.
-
-        ``reserve`` is called with the new name before the volume is renamed, and may block.
-        """
-
-    @abstractmethod
-    async def free(self, volume: str, job: str) -> None:
-        """Remove a volume of a job's replica, if it exists and nothing else claims it."""
-
-    @abstractmethod
-    async def snapshots(self, volume: str) -> frozenset[str]:
-        """Returns the names of a volume's snapshots."""
-
-    @abstractmethod
-    async def snapshot(self, volume: str, name: str) -> None:
-        """Make a snapshot of a volume."""
-
-    @abstractmethod
-    async def roll_back(self, volume: str, name: str) -> None:
-        """Roll a volume back to a snapshot."""
-
-    @abstractmethod
-    async def delete_snapshot(self, volume: str, name: str) -> None:
-        """Delete a snapshot."""
-
-
-class OpenVolumes(ABC):
-    """Takes and deletes snapshots of volumes that another process has open for writing.
-
-    That process does the work, because it alone is allowed to change the snapshots.
-    """
-
-    keys: frozenset[str]
-    """The keys of the disks that are open."""
-
-    @abstractmethod
-    async def snapshot(self, keys: Collection[str], name: str) -> None:
-        """Make a snapshot of these disks."""
-
-    @abstractmethod
-    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        """Delete the snapshot ``name`` of each disk in ``keys``."""
-
-
 class Disk(msgspec.Struct, frozen=True, kw_only=True):
     """A disk that the source sends."""
 
@@ -133,6 +52,8 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     id: str = ""
     """The disk's id (``guests.disk_ids``). It is empty while a node knows no ids."""
     stamp: Stamp | None = None
+    compares: bool = False
+    """Whether the source has no dirty bitmap for the disk, so that it relies on nothing in the volume."""
 
 
 class Snapshots(msgspec.Struct, frozen=True, kw_only=True):
@@ -202,6 +123,8 @@ class Replicas:
         """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
         self._readers: Counter[tuple[str, str]] = Counter()
         """Maps (job id, restore point id) to the number of operations that are reading the restore point."""
+        self._known = set[str]()
+        """The volumes that this daemon has had at their newest restore point, and has not missed since."""
         self._warnings = defaultdict[str, list[str]](list)
         self._cache: dict[str, Replica] = {}
         """A cache of the records that this object has written, because a run needs its record many times."""
@@ -244,10 +167,59 @@ class Replicas:
         gone = {volume for volume in volumes if not await self._volumes.exists(volume)}
         if await self.current(job) != replica:
             return set()  # a volume may have been renamed meanwhile
+        self._known -= gone
         if gone != self._vanished.get(job, set()):
             self._vanished[job] = gone
             self.changed.set()
         return gone
+
+    async def check(self, job: str) -> bool:
+        """Take the restore points that the volumes lack out of the record. Returns whether it has changed.
+
+        A run in progress can't be completed after a change. Raises ``KvorumError``.
+        """
+        if (replica := await self.current(job)) is None:
+            return False
+        recorded, gone = replica.before_loss or replica.points, await self.find_vanished(job)
+        volumes = list({volume for point in recorded for volume in point.disks.values()} - gone)
+        found = dict(zip(volumes, await asyncio.gather(*map(self._volumes.snapshots, volumes)), strict=True))
+        if (after := core.with_found(replica, found)) == replica:
+            return False
+        self._receiving.pop(job, None)
+        self._tidied.discard(job)
+        self._known.difference_update(volumes)
+        await self._write(after)
+        return True
+
+    def unknown(self, job: str) -> list[str]:
+        """Returns the disks of a begun run that get only changes, although their volumes may have changed.
+
+        While this daemon was not running, anything may have replaced a volume and left its snapshots.
+        """
+        replica = self._cache[job]
+        return [
+            key
+            for key, disk in self._receiving[job].items()
+            if replica.volumes[key][0] not in self._known
+            and core.send_mode(replica, key, fresh=False, incremental=not disk.compares) is core.Send.CHANGES
+        ]
+
+    async def reset(self, job: str, keys: Iterable[str]) -> Replica:
+        """Return the closed volumes of some disks to the newest restore point, and return the record.
+
+        If a newer snapshot forbids that, the disk is compared instead. Raises ``KvorumError``.
+        """
+        replica = self._cache[job]
+        for key in keys:
+            (volume, size), point = replica.volumes[key], replica.points[-1]
+            await self._write(core.detoured(replica, key))
+            if await self._volumes.can_roll_back(volume, point.snapshot):
+                await self._volumes.roll_back(volume, point.snapshot)
+                await self._volumes.grow(volume, size)
+                await self._write(replica)
+                self._known.add(volume)
+            replica = self._cache[job]
+        return replica
 
     async def is_ready(
         self, blank: Replica, disks: Mapping[str, Disk], snapshots: Snapshots = NO_SNAPSHOTS
@@ -261,7 +233,7 @@ class Replicas:
         stored = await self.current(blank.job)
         if stored is None or blank.job not in self._tidied or not _is_same_guest(stored, blank):
             return False
-        if stored.abandoned or await self.find_vanished(blank.job):
+        if stored.abandoned or stored.before_loss or await self.find_vanished(blank.job):
             return False
         if (
             stored.detoured
@@ -284,16 +256,8 @@ class Replicas:
         """
         job, sizes = blank.job, _sizes(disks)
         stored = await self._own_record(blank)
-        replica = stored or blank
-        if gone := await self.find_vanished(job):
-            replica = core.without_volumes(replica, gone)
-            await self._write(replica)
-            self._tidied.discard(job)
-        measured = {
-            key: (volume, size or await self._volumes.size(volume))  # see ``forget_sizes``
-            for key, (volume, size) in replica.volumes.items()
-        }
-        after = carried.pruned(msgspec.structs.replace(replica, volumes=measured), snapshots.wanted, disks)
+        replica = blank if stored is None else await self._without_lost(stored)
+        after = carried.pruned(replica, snapshots.wanted, disks)
         if after != replica:
             await self._write(replica := after)
             self._tidied.discard(job)
@@ -334,8 +298,30 @@ class Replicas:
         replica = msgspec.structs.replace(replica, volumes=volumes)
         if replica != stored:
             await self._write(replica)  # the record must be on disk before the volumes get any data
-        self._receiving[job], self._wanted[job] = disks, snapshots.wanted
+        self._receiving[job], self._wanted[job], self._cache[job] = disks, snapshots.wanted, replica
         return replica, fresh
+
+    async def _without_lost(self, replica: Replica) -> Replica:
+        """Give up the volumes and restore points that are gone. Returns the record with measured volumes."""
+        job, before, measured = replica.job, replica, {}
+        gone = set(await self.find_vanished(job))
+        for key, (volume, size) in replica.volumes.items():
+            try:
+                if volume not in gone:  # for the size 0, see ``forget_sizes``
+                    measured[key] = (volume, size or await self._volumes.size(volume))
+            except NotADiskImage:
+                gone.add(volume)
+        if lost := [point for point in replica.before_loss if point not in replica.points]:
+            self._warnings[job].append(
+                f"the replica has lost {len(lost)} of its restore points, because the target's storage had "
+                "older or other data; this run mends the replica, but check that storage"
+            )
+        replica = msgspec.structs.replace(replica, volumes=measured, before_loss=())
+        replica = core.without_volumes(replica, gone) if gone else replica
+        if replica != before:
+            await self._write(replica)
+            self._tidied.discard(job)
+        return replica
 
     async def _own_record(self, blank: Replica) -> Replica | None:
         """Returns the record on which a run may build. Any other replica of the job is set aside."""
@@ -386,7 +372,7 @@ class Replicas:
             await save(msgspec.structs.replace(replica, kept=(*replica.kept, made)))
         volume = replica.kept[-1] if key == KEPT else replica.volumes[key][0]
         if change.detour and key != KEPT:
-            await save(msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key}))))
+            await save(core.detoured(replica, key))
         labels = replica.snapshots.get(volume, {})
         if change.take:
             begun = core.with_labels(replica, volume, {**labels, **dict.fromkeys(change.labels, "")})
@@ -456,6 +442,7 @@ class Replicas:
             await open_volumes.snapshot(opened, name)
         await _await_all(self._volumes.snapshot(volumes[key], name) for key in volumes.keys() - opened)
         await self._write(after)
+        self._known.update(volumes.values())
         self._receiving.pop(job, None)
         self._expired[job] = tuple(old for old in replica.points if old not in after.points)
         return after
@@ -597,7 +584,8 @@ class Replicas:
                     if volume in keeping and name in await self._volumes.snapshots(volume):
                         await self._volumes.delete_snapshot(volume, name)
             # Empty the record first, so that no run can build on a half-removed replica.
-            await self._write(msgspec.structs.replace(replica, points=(), volumes={}, snapshots={}, kept=()))
+            empty = msgspec.structs.replace(replica, points=(), before_loss=(), volumes={}, snapshots={})
+            await self._write(msgspec.structs.replace(empty, kept=()))
             for volume in replica.all_volumes:
                 if volume not in keeping:
                     await self._volumes.free(volume, job)

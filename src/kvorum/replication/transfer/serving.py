@@ -15,7 +15,7 @@ from kvorum.guests.errors import QmpError
 from kvorum.guests.migration import secret
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.qmp import Monitor
-from kvorum.replication.transfer.replicas import OpenVolumes
+from kvorum.replication.transfer.volumes import OpenVolumes
 
 SNAPSHOT_S = 110.0
 RECEIVE_BYTES = 4 << 20

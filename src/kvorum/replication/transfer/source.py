@@ -187,7 +187,10 @@ class Sender:
             assert volume is not None
             id = "" if ids is None else disk_ids.of(ids, str(volume)).id or secrets.token_hex(12)
             stamp = await stamp_of(self._storages.of(volume), volume)
-            requested.append(Disk(key=key, size=size, storage=volume.storage, id=id, stamp=stamp))
+            compares = not point.disks[key].incremental
+            requested.append(
+                Disk(key=key, size=size, storage=volume.storage, id=id, stamp=stamp, compares=compares)
+            )
         node = self._manager.store.node
         request = Request(
             job=job.id,

@@ -20,8 +20,9 @@ from kvorum.guests.claims import guests_naming
 from kvorum.guests.migration import differences
 from kvorum.guests.rate import RateLimiter
 from kvorum.replication.transfer.replica import PREFIX, Replica
-from kvorum.replication.transfer.replicas import ReplicationError, Volumes
+from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.serving import serve_locally
+from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import NotADiskImage, NoVolume, Source, StorageError, StorageKind, Storages
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
 from kvorum.store import Store
@@ -123,6 +124,13 @@ class StorageVolumes(Volumes):
 
     async def snapshot(self, volume: str, name: str) -> None:
         await self._storage_of(volume).snapshot(VolumeId.parse(volume), name)
+
+    async def can_roll_back(self, volume: str, name: str) -> bool:
+        try:
+            await self._storage_of(volume).check_rollback(VolumeId.parse(volume), name)
+        except StorageError:
+            return False
+        return True
 
     async def roll_back(self, volume: str, name: str) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)

@@ -54,6 +54,8 @@ BUSY_CHECKS = 600
 """Limits how long a run waits for another operation to release the guest. Checks are 0.1 s apart."""
 WATCH_S = 10.0
 """How often the target checks that the volumes of its replicas still exist."""
+CHECK_S = 3600.0
+"""How often the target lists the snapshots of its replicas between runs. Each list may take a process."""
 DIGEST_BYTES = 16
 """Source and target compare disk blocks by their SHA-256 digests, shortened to this many bytes."""
 
@@ -167,18 +169,47 @@ class Receiver:
                 await self._stop_serving(request.job)
                 await self.replicas.set_aside(request.job)
             await self._before_run(request)
-            disks = {disk.key: disk for disk in request.disks}
             blank = Replica(
                 job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
                 source=request.source, identity=self.identity(request.vmid),
             )  # fmt: skip
-            if not await self.replicas.is_ready(blank, disks, request.snapshots):
-                await self._stop_serving(request.job)
-            self._opened.discard(request.job)
-            self._runs[request.job] = request.run
-            replica, fresh = await self.replicas.begin(blank, disks, request.snapshots)
-            warnings = self.replicas.take_warnings(request.job)
-            return Ready(replica=replica, fresh=tuple(sorted(fresh)), warnings=warnings)
+            return await self._prepare(blank, request)
+
+    async def _prepare(self, blank: Replica, request: Request) -> Ready:
+        """Give each disk a volume on which the run can build."""
+        job, disks = request.job, {disk.key: disk for disk in request.disks}
+        has_changed = await self.replicas.check(job)
+        if has_changed or not await self.replicas.is_ready(blank, disks, request.snapshots):
+            await self._stop_serving(job)
+        self._opened.discard(job)
+        self._runs[job] = request.run
+        replica, fresh = await self.replicas.begin(blank, disks, request.snapshots)
+        if unknown := self.replicas.unknown(job):
+            await self._stop_serving(job)
+            replica = await self.replicas.reset(job, unknown)
+        return Ready(replica=replica, fresh=tuple(sorted(fresh)), warnings=self.replicas.take_warnings(job))
+
+    async def watch_points(self, checked: asyncio.Event) -> None:
+        """Check that the volumes still have their restore points, at once and then every ``CHECK_S``.
+
+        ``checked`` is set after the first round. Runs until it is cancelled.
+        """
+        waiting: dict[str, float] = {}
+        while True:
+            for job in [replica.job for replica in await asyncio.to_thread(self.replicas.all)]:
+                if time.monotonic() < waiting.get(job, 0.0):
+                    continue
+                with contextlib.suppress(KvorumError, TimeoutError):
+                    async with asyncio.timeout(WATCH_S), self._lock(job):
+                        replica = await self._replica(job)
+                        if not replica.lent and await self.replicas.check(job):
+                            await self._stop_serving(job)
+                        if not (
+                            (await self._replica(job)).before_loss or await self.replicas.find_vanished(job)
+                        ):
+                            waiting[job] = time.monotonic() + CHECK_S
+            checked.set()
+            await asyncio.sleep(WATCH_S)
 
     def _check_not_removed(self, id: str) -> None:
         """Refuse a run that began before its job was deleted. Nobody would remove its new replica."""

@@ -1,0 +1,91 @@
+"""Declares the storage operations that replicas need. ``storages`` and ``serving`` implement them."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection
+
+
+class Volumes(ABC):
+    """The storage operations that replicas need. A volume's name is its volume id."""
+
+    @abstractmethod
+    async def make(
+        self,
+        vmid: int,
+        storage: str,
+        suffix: str,
+        size_bytes: int,
+        reserve: Callable[[str], None],
+        format: str = "",
+    ) -> str:
+        """Create an empty volume and return its name, which ends with ``suffix``.
+
+        Without a ``format``, the volume gets one that has snapshots.
+        ``reserve`` is called with the name before the volume is created, and may block.
+        """
+
+    @abstractmethod
+    async def exists(self, volume: str) -> bool:
+        """Returns whether a volume exists. Raises ``KvorumError`` if its storage can't tell."""
+
+    @abstractmethod
+    async def size(self, volume: str) -> int:
+        """Returns a volume's size in bytes."""
+
+    @abstractmethod
+    def rolls_back_freely(self, volume: str) -> bool:
+        """Returns whether a volume can return to a snapshot although it has newer ones."""
+
+    @abstractmethod
+    async def grow(self, volume: str, size_bytes: int) -> None:
+        """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
+
+    @abstractmethod
+    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
+        """Rename a volume, and return its new name, which ends with ``suffix``.
+
+        ``reserve`` is called with the new name before the volume is renamed, and may block.
+        """
+
+    @abstractmethod
+    async def free(self, volume: str, job: str) -> None:
+        """Remove a volume of a job's replica, if it exists and nothing else claims it."""
+
+    @abstractmethod
+    async def snapshots(self, volume: str) -> frozenset[str]:
+        """Returns the names of a volume's snapshots."""
+
+    @abstractmethod
+    async def snapshot(self, volume: str, name: str) -> None:
+        """Make a snapshot of a volume."""
+
+    @abstractmethod
+    async def can_roll_back(self, volume: str, name: str) -> bool:
+        """Returns whether a volume can return to a snapshot without a copy, and keep its other snapshots."""
+
+    @abstractmethod
+    async def roll_back(self, volume: str, name: str) -> None:
+        """Roll a volume back to a snapshot."""
+
+    @abstractmethod
+    async def delete_snapshot(self, volume: str, name: str) -> None:
+        """Delete a snapshot."""
+
+
+class OpenVolumes(ABC):
+    """Takes and deletes snapshots of volumes that another process has open for writing.
+
+    That process does the work, because it alone is allowed to change the snapshots.
+    """
+
+    keys: frozenset[str]
+    """The keys of the disks that are open."""
+
+    @abstractmethod
+    async def snapshot(self, keys: Collection[str], name: str) -> None:
+        """Make a snapshot of these disks."""
+
+    @abstractmethod
+    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
+        """Delete the snapshot ``name`` of each disk in ``keys``."""
