@@ -152,7 +152,7 @@ async def test_blocks_that_the_reader_has_released_are_overwritten_without_a_cop
 
     def copied() -> list[int]:
         """Returns how many MiB of old content are kept for each disk."""
-        files = point_guest.points._active[100].scratch
+        files = point_guest.points._active[100, running.REPLICATION].scratch
         return [os.fstat(file.fileno()).st_blocks * 512 // MIB for file in files]
 
     await point_guest.node.manager.start(100)
@@ -179,7 +179,7 @@ async def test_a_stopped_guests_disks_are_read_in_the_same_way(point_guest: Poin
             assert await point_guest.read(disk, 3) == 1
             assert await asyncio.to_thread(extents, disk) == [(0, 4)]
             assert not disk.incremental
-    assert not point_guest.node.manager.starter.files.path(100, "nbd").exists()
+    assert not point_guest.node.manager.starter.files.path(100, "nbd0").exists()
 
 
 async def test_the_changes_since_a_point_are_reported(point_guest: PointGuest) -> None:
@@ -245,7 +245,10 @@ async def test_a_trim_copies_nothing_and_frees_space_again_after_the_point(
     async with point_guest.points.take(100, "backup", point_guest.log) as point:
         for key in KEYS:
             await point_guest.request("discard 0 8M", key)
-        assert [os.fstat(file.fileno()).st_blocks for file in point_guest.points._active[100].scratch] == [
+        assert [
+            os.fstat(file.fileno()).st_blocks
+            for file in point_guest.points._active[100, running.REPLICATION].scratch
+        ] == [
             0,
             0,
         ]
@@ -391,13 +394,67 @@ async def test_an_operation_that_needs_the_disks_ends_the_point(
                 assert point.ended.is_set()
 
 
-async def test_no_other_reader_comes_between_a_backups_lock_and_its_point(point_guest: PointGuest) -> None:
-    await point_guest.node.manager.registry.edit(100, {"lock": "backup"}, who="root@pam")
-    with pytest.raises(GuestLocked, match=r"locked \(backup\)"):
-        async with point_guest.points.take(100, "replication to n2", point_guest.log):
-            pass
-    async with point_guest.points.take(100, "backup", point_guest.log, origin=Origin.BACKUP) as point:
-        assert await point_guest.read(point.disks["scsi0"]) == 1
+async def test_a_backup_and_a_replication_each_read_their_own_point(point_guest: PointGuest) -> None:
+    """The two readers begin and end in every order, and the guest writes after each step."""
+    await point_guest.node.manager.start(100)
+    backup, replication, byte = Origin.BACKUP, Origin.REPLICATION, 1
+    readers: dict[Origin, tuple[contextlib.AsyncExitStack, PointInTime, int]] = {}
+    for origin in (
+        backup,
+        *[replication] * 3,
+        backup,
+        backup,
+        replication,
+        replication,
+        *[backup] * 3,
+        replication,
+    ):
+        if origin in readers:
+            await readers.pop(origin)[0].aclose()
+        else:
+            stack = contextlib.AsyncExitStack()
+            taking = point_guest.points.take(
+                100, "a test", point_guest.log, origin=origin, tracker=origin.name
+            )
+            readers[origin] = stack, await stack.enter_async_context(taking), byte
+        await point_guest.write(byte := byte + 1)
+        for _, point, then in readers.values():
+            for disk in point.disks.values():
+                assert [await point_guest.read(disk, at) for at in (0, 1)] == [then, 1]
+    assert not readers
+    await point_guest.assert_nothing_left()
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        assert [await point_guest.read(disk) for disk in point.disks.values()] == [byte, byte]
+
+
+@pytest.mark.parametrize("state", ["stopped", "read-only"])
+async def test_two_readers_share_disks_that_nobody_writes(point_guest: PointGuest, state: str) -> None:
+    if state == "read-only":
+        await point_guest.setup(",ro=1")
+        await point_guest.node.manager.start(100)
+    async with contextlib.AsyncExitStack() as stack:
+        async with point_guest.points.take(100, "backup", point_guest.log, origin=Origin.BACKUP) as first:
+            second = await stack.enter_async_context(point_guest.points.take(100, "copy", point_guest.log))
+            assert await point_guest.read(first.disks["scsi0"]) == 1
+        assert await point_guest.read(second.disks["scsi0"]) == 1
+    if state == "read-only":
+        await point_guest.assert_nothing_left()
+
+
+@pytest.mark.parametrize(
+    "origins", [(Origin.BACKUP, Origin.REPLICATION), (Origin.REPLICATION, Origin.BACKUP)]
+)
+async def test_a_killed_daemon_leaves_nothing_of_two_points(
+    point_guest: PointGuest, origins: tuple[Origin, ...]
+) -> None:
+    await point_guest.node.manager.start(100)
+    async with contextlib.AsyncExitStack() as stack:
+        for origin in origins:
+            await stack.enter_async_context(
+                point_guest.points.take(100, "copy", point_guest.log, origin=origin)
+            )
+        await point_guest.new_points().remove_stale_nodes(point_guest.node.manager.require_running(100))
+        await point_guest.assert_nothing_left()
 
 
 async def test_a_guest_that_ends_or_starts_ends_the_point(point_guest: PointGuest) -> None:
@@ -429,7 +486,10 @@ async def test_firmware_tpm_and_disks_on_every_bus_are_read(point_guest: PointGu
     await point_guest.node.manager.start(100)
     guest = point_guest.node.manager.require_running(100)
     for _ in range(2):
-        async with point_guest.points.take(100, "backup", point_guest.log, tracker="t") as point:
+        async with contextlib.AsyncExitStack() as stack:
+            async with point_guest.points.take(100, "backup", point_guest.log, origin=Origin.BACKUP):
+                taking = point_guest.points.take(100, "replication", point_guest.log, tracker="t")
+                point = await stack.enter_async_context(taking)
             assert set(point.disks) == set(keys)
             for disk in point.disks.values():
                 with await asyncio.to_thread(disk.open) as source:

@@ -84,19 +84,15 @@ class GuestBackups:
             await hook.run("pre-stop", *hook_args)
             started_at = time.monotonic()
             stopped = running and options.mode == "stop"
-            if stopped:
-                log.line("stopping virtual guest")
-                await hold.set_needs_start(True)
-                shutdown = Operation(
-                    Kind.SHUTDOWN, vmid, Origin.BACKUP, skiplock=True, timeout=options.stopwait_s
-                )
-                await self._manager.shutdown(shutdown, log.line)
-            log.line(f"creating vzdump archive '{target.name}'")
-            await hook.run("pre-restart", *hook_args)
-            if stopped:
-                await self._manager.start(
-                    vmid, origin=Origin.BACKUP, skiplock=True, paused=True, log_line=log.line
-                )
+            async with self._points.restarting(vmid) if stopped else contextlib.nullcontext():
+                if stopped:
+                    await self._shut_down(vmid, hold, options, log)
+                log.line(f"creating vzdump archive '{target.name}'")
+                await hook.run("pre-restart", *hook_args)
+                if stopped:
+                    await self._manager.start(
+                        vmid, origin=Origin.BACKUP, skiplock=True, paused=True, log_line=log.line
+                    )
             async with self._points.take(
                 vmid,
                 "backup",
@@ -201,6 +197,12 @@ class GuestBackups:
         except KvorumError as error:
             log.warning("a backup may slow down guests: %s", error)
 
+    async def _shut_down(self, vmid: int, hold: Hold, options: BackupOptions, log: InfoLog) -> None:
+        log.line("stopping virtual guest")
+        await hold.set_needs_start(True)
+        shutdown = Operation(Kind.SHUTDOWN, vmid, Origin.BACKUP, skiplock=True, timeout=options.stopwait_s)
+        await self._manager.shutdown(shutdown, log.line)
+
     async def _resume_guest(self, vmid: int, hold: Hold) -> None:
         await self._manager.resume(vmid, origin=Origin.BACKUP, skiplock=True)
         await hold.set_needs_start(False)
@@ -219,7 +221,7 @@ class GuestBackups:
             PackedDisk(
                 device=devices[key],
                 socket=str(disk.socket),
-                export=key,
+                export=disk.export,
                 bitmap=disk.bitmap,
                 by_blocks=disk.by_blocks,
             )

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError, NoQuorum
 from kvorum.guests.errors import GuestLocked
-from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation
+from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.interface import TaskLog, Work
 
@@ -165,7 +165,7 @@ class Gate:
             self._check_all(operation)
             if operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE):
                 self._uses[operation.vmid] += 1
-                await self._end_reader(operation)
+                await self._end_readers(operation)
             for participant in self._participants():
                 await participant.prepare(operation)
             yield
@@ -248,19 +248,25 @@ class Gate:
                 f"VM {vmid}: another operation is already reading its disks ({job.operation.purpose})"
             ).because(ErrorCode.GUEST_BUSY, vmid=vmid)
 
-    async def _end_reader(self, operation: Operation) -> None:
-        """End the job that reads the guest's disks, unless it may read them for another long job."""
+    async def _end_readers(self, operation: Operation) -> None:
+        """End the jobs that read the guest's disks, except those that read them for another long job."""
         jobs = [job for job in self._jobs.get(operation.vmid, ()) if job.operation is not operation]
-        jobs = [job for job in jobs if job.operation.kind is not Kind.MIGRATE]  # it needs no reader
-        if len(jobs) != 1 or (reader := jobs[0]).give_way is None:
+        kinds = {job.operation.kind for job in jobs}
+        spared = {Origin.BACKUP} if Kind.BACKUP in kinds else set()
+        spared |= {Origin.REPLICATION} if operation.kind is Kind.BACKUP else set()  # it only reads, too
+        readers = [job for job in jobs if job.give_way is not None and job.operation.origin not in spared]
+        if not readers or Kind.ROLLBACK_TO_POINT in kinds:
             return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(READER_GRACE_S if operation.kind.rules.disks is Disks.USE else 0):
-                await reader.ended.wait()
-        if not reader.ended.is_set():
-            await reader.give_way(
-                f"reading its disks was cancelled, because another operation needs them ({operation.purpose})"
-            )
+                for reader in readers:
+                    await reader.ended.wait()
+        reason = (
+            f"reading its disks was cancelled, because another operation needs them ({operation.purpose})"
+        )
+        for reader in readers:
+            if reader.give_way is not None and not reader.ended.is_set():
+                await reader.give_way(reason)
         self._check_all(operation)  # time has passed
 
 

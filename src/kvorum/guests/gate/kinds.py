@@ -115,7 +115,7 @@ class Kind(Enum):
         (Origin.BACKUP, Origin.REPLICATION),
         Disks.READ,
         needs_quorum=False,
-        passes_lock=lambda lock: lock != BACKUP_LOCK,
+        passes_lock=_any_lock,
     )
     ROLLBACK_TO_POINT = Rules("rollback to a restore point", passes_lock=lambda lock: lock == "rollback")
     TAKE_OVER = Rules("take over from replica", (Origin.USER, *_DAEMON), passes_lock=_any_lock)
@@ -151,6 +151,7 @@ BESIDE: Mapping[Kind, frozenset[Kind]] = {
 """The long jobs, which go on without the mutex, each with the kinds that may run beside it.
 
 The guest's lock applies as well. So during a backup, a user's stop still needs ``skiplock``.
+A backup's reader and a replication's reader also run side by side.
 """
 
 
@@ -193,4 +194,5 @@ class Operation:
     def may_run_beside(self, job: Operation) -> bool:
         """Returns whether this operation may run while the long job ``job`` goes on."""
         restarts_for_backup = self.kind is Kind.START and self.origin is job.origin is Origin.BACKUP
-        return self is job or restarts_for_backup or self.kind in BESIDE[job.kind]
+        is_other_reader = self.kind is job.kind is Kind.READ_DISKS and self.origin is not job.origin
+        return self is job or restarts_for_backup or is_other_reader or self.kind in BESIDE[job.kind]

@@ -24,12 +24,13 @@ whole disk must be read.
 to a scratch file on this node. If the scratch file runs out of space or a copy takes 25 s, the point in time
 becomes invalid: reading raises ``GuestError``, and the guest continues. The point also becomes invalid if
 another operation needs the guest's disks (a snapshot, a migration, a resize) and the reader does not finish
-within 5 seconds. During a backup, such operations are refused instead.
+within 5 seconds. During a backup, such operations are refused instead. A backup and a replication can read
+side by side, each its own point.
 
 The disks of a stopped guest are read in the same way. If the guest is started, the point becomes invalid.
 """
 
 from kvorum.guests.nbd import Extent, NbdClient, NbdError
-from kvorum.guests.point_in_time.points import PointDisk, PointInTime, PointsInTime
+from kvorum.guests.point_in_time.points import Interrupted, PointDisk, PointInTime, PointsInTime
 
-__all__ = ["Extent", "NbdClient", "NbdError", "PointDisk", "PointInTime", "PointsInTime"]
+__all__ = ["Extent", "Interrupted", "NbdClient", "NbdError", "PointDisk", "PointInTime", "PointsInTime"]

@@ -9,6 +9,7 @@ import os
 import secrets
 import socket
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -34,7 +35,10 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 _USER = "a backup or a replication"
+_RESTART = "a backup restarts it"
 SOCKET = "nbd"
+"""The socket of a running guest's QEMU. For a stopped guest, each reader has a socket of its own."""
+_STOPPED_SOCKETS = {running.REPLICATION: "nbd0", running.BACKUP: "nbd1"}
 QEMU_EXIT_WAIT_S = 0.5
 DiskFilter = Callable[[str, Disk], bool]
 WATCH_S = 1.0
@@ -48,16 +52,27 @@ If the file system is smaller than 20 GiB, only 5 % of it must stay free (``MIN_
 """
 
 
+class Interrupted(GuestLocked):
+    """A replication's point in time has made way for a moment. The reader should take another one at once."""
+
+
 @dataclass(frozen=True, slots=True)
 class PointDisk:
     """One disk of a point in time."""
 
     key: str
     socket: Path
-    """The NBD server's socket, which only root can use. The field ``key`` holds the name of the export."""
+    """The NBD server's socket, which only root can use."""
     record: str = ""
     by_blocks: bool = False
     """If true, readers must request one block at a time (see ``running.mixes_blocks``)."""
+    suffix: str = ""
+    """Tells the export from that of the other reader."""
+
+    @property
+    def export(self) -> str:
+        """The name of the disk on the NBD server."""
+        return self.key + self.suffix
 
     @property
     def incremental(self) -> bool:
@@ -80,7 +95,7 @@ class PointDisk:
         allocated data instead of only the changes.
         """
         context = self.bitmap if self.record and recorded else ALLOCATION
-        return NbdClient(self.socket, self.key, context, by_blocks=self.by_blocks)
+        return NbdClient(self.socket, self.export, context, by_blocks=self.by_blocks)
 
 
 @dataclass(slots=True)
@@ -124,13 +139,17 @@ class PointInTime:
 class _ActivePoint:
     """A ``PointInTime`` that is in use, and the resources that must be released afterwards."""
 
-    def __init__(self, point: PointInTime, guest: RunningGuest | None) -> None:
+    def __init__(self, point: PointInTime, guest: RunningGuest | None, layer: running.Layer) -> None:
         self.point = point
         self.guest = guest
+        self.layer = layer
+        self.socket = SOCKET if guest is not None else _STOPPED_SOCKETS[layer]
+        self.has_begun = asyncio.Event()
         self.cleanup = contextlib.AsyncExitStack()
         self.scratch: list[IO[bytes]] = []
         self.began = time.monotonic()
-        self.gave_way = False
+        self.error = GuestError
+        """The class of the error with which the reader learns that the point was lost."""
         self._closing = asyncio.Lock()
 
     async def close(self, reason: str = "") -> None:
@@ -148,13 +167,20 @@ class _ActivePoint:
 
 
 class PointsInTime(Participant):
-    """Provides frozen views of the disks of this node's guests (``PointInTime``), at most one per guest."""
+    """Provides frozen views of the disks of this node's guests (``PointInTime``).
+
+    A guest can have two at once: one for a backup, and one for a replication.
+    """
 
     def __init__(self, manager: GuestManager, storages: Storages, scratch: Path) -> None:
         self._manager = manager
         self._storages = storages
         self._scratch = scratch
-        self._active: dict[int, _ActivePoint] = {}
+        self._active: dict[tuple[int, running.Layer], _ActivePoint] = {}
+        self._changing = defaultdict[int, asyncio.Lock](asyncio.Lock)
+        """Held while the block nodes of a guest's points are added or removed."""
+        self._restarts: dict[int, asyncio.Event] = {}
+        """The guests that a backup is restarting. The event is set afterwards."""
         self._with_stale_nodes: set[int] = set()
         """The ids of guests whose QEMU still has block nodes left over from a ``PointInTime``."""
 
@@ -195,27 +221,47 @@ class PointsInTime(Participant):
         guest's writes from now on. To read only what has changed, pass the same name next time, with this
         point's ``id`` as ``base``.
 
-        Raises ``GuestLocked`` while another reader uses the disks or a backup has locked the guest, and when
+        Raises ``GuestLocked`` while another reader of the same ``origin`` uses the disks, and when
         the point has given way to another operation. Raises ``GuestError`` if the point can't be taken or
         becomes invalid. Other exceptions from the block pass through.
         """
-        # A backup reads under its own lock.
-        operation = Operation(Kind.READ_DISKS, vmid, origin, purpose, skiplock=origin is Origin.BACKUP)
+        if origin is Origin.REPLICATION and (restart := self._restarts.get(vmid)) is not None:
+            task_log.line(f"waiting until the backup has restarted VM {vmid}")
+            await restart.wait()
+        operation = Operation(Kind.READ_DISKS, vmid, origin, purpose)
         active = await self._begin(operation, task_log, wanted, tracker, base)
         point = active.point
         watcher = asyncio.create_task(self._watch(active), name=f"point in time of VM {vmid}")
         try:
             yield point
         except NbdError as error:
-            if not point.lost_reason and error.path != str(self._manager.starter.files.path(vmid, SOCKET)):
+            if not point.lost_reason and error.path != str(self._path(active)):
                 raise  # the error comes from another NBD server, such as the one that receives the copy
             reason = await self._failure_reason(active, error)
-            raise (GuestLocked if active.gave_way else GuestError)(f"VM {vmid}: {reason}") from error
+            raise active.error(f"VM {vmid}: {reason}") from error
         finally:
             watcher.cancel()
             await asyncio.shield(self._close(active))
         if point.lost_reason:
-            raise (GuestLocked if active.gave_way else GuestError)(f"VM {vmid}: {point.lost_reason}")
+            raise active.error(f"VM {vmid}: {point.lost_reason}")
+
+    async def interrupt(self, vmid: int, reason: str) -> None:
+        """End the point that a replication reads, if there is one. Its reader gets ``Interrupted``."""
+        if (active := self._active.get((vmid, running.REPLICATION))) is not None:
+            await active.has_begun.wait()
+            active.error = Interrupted
+            await self._close(active, reason)
+
+    @contextlib.asynccontextmanager
+    async def restarting(self, vmid: int) -> AsyncIterator[None]:
+        """Keep replication from a guest's disks while a backup shuts the guest down and starts it again."""
+        ended = self._restarts[vmid] = asyncio.Event()
+        try:
+            await self.interrupt(vmid, _RESTART)
+            yield
+        finally:
+            del self._restarts[vmid]
+            ended.set()
 
     async def forget(self, vmid: int, tracker: str) -> None:
         """Remove the dirty bitmaps that ``take`` has started under the name ``tracker``.
@@ -247,41 +293,45 @@ class PointsInTime(Participant):
             guest = self._manager.running(vmid)
             if guest is not None and guest.record.incoming:
                 raise GuestLocked(f"VM {vmid} is being migrated to this node")
+            layer = running.BACKUP if operation.origin is Origin.BACKUP else running.REPLICATION
+            if layer == running.REPLICATION and vmid in self._restarts:
+                raise Interrupted(f"VM {vmid}: {_RESTART}")
             point = PointInTime(vmid, purpose, secrets.token_hex(8), time.time(), config)
-            active = self._active[vmid] = _ActivePoint(point, guest)
+            active = self._active[vmid, layer] = _ActivePoint(point, guest, layer)
             active.cleanup.enter_context(gate.job(operation, lambda reason: self._give_way(active, reason)))
             try:
-                server = self._listen(active)
                 if guest is None:
-                    await self._begin_stopped(active, disks, server)
+                    await self._begin_stopped(active, disks)
                 else:
-                    await self._begin_running(active, guest, disks, server, task_log, tracker, base)
+                    async with self._changing[vmid]:
+                        await self._begin_running(active, guest, disks, task_log, tracker, base)
             except BaseException:
                 await asyncio.shield(self._close(active))
                 raise
+            finally:
+                active.has_begun.set()
             return active
+
+    def _path(self, active: _ActivePoint) -> Path:
+        return self._manager.starter.files.path(active.point.vmid, active.socket)
 
     def _listen(self, active: _ActivePoint) -> socket.socket:
         files, vmid = self._manager.starter.files, active.point.vmid
         try:
             files.prepare()
-            server = files.listen(vmid, [SOCKET])[SOCKET]
+            return files.listen(vmid, [active.socket])[active.socket]
         except OSError as error:
             raise GuestError(f"VM {vmid}: its disks can't be served: {error}") from error
-        active.cleanup.callback(files.path(vmid, SOCKET).unlink, missing_ok=True)
-        active.cleanup.callback(server.close)
-        return server
 
-    async def _begin_stopped(
-        self, active: _ActivePoint, disks: Mapping[str, Disk], server: socket.socket
-    ) -> None:
+    async def _begin_stopped(self, active: _ActivePoint, disks: Mapping[str, Disk]) -> None:
+        server, path = active.cleanup.enter_context(self._listen(active)), self._path(active)
+        active.cleanup.callback(path.unlink, missing_ok=True)
         nodes = {}
         for key, disk in disks.items():
             assert disk.volume is not None
             reading = self._storages.volumes.reading(disk.volume, _USER)
             nodes[key] = storage_daemon.node(await active.cleanup.enter_async_context(reading))
         await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes))
-        path = self._manager.starter.files.path(active.point.vmid, SOCKET)
         active.point.disks.update({key: PointDisk(key, path) for key in disks})
 
     async def _begin_running(
@@ -289,12 +339,17 @@ class PointsInTime(Participant):
         active: _ActivePoint,
         guest: RunningGuest,
         disks: Mapping[str, Disk],
-        server: socket.socket,
         task_log: TaskLog,
         tracker: str,
         base: str,
     ) -> None:
         point, keys = active.point, [key for key in disks if key != "tpmstate0"]
+        other = self._active.get((point.vmid, active.layer.other))
+        exported = []
+        if other is not None and other.point.ended.is_set():  # its clean-up may still wait for its turn
+            await running.end(guest, [other.layer], self._path(active))
+        elif other is not None and other.guest is guest:
+            exported = list(other.point.disks.values())
         base_bitmaps: dict[str, str] = {}
         if tracker:
             base_bitmap = f"{tracker}.{base}" if base else ""
@@ -309,19 +364,23 @@ class PointsInTime(Participant):
         active.cleanup.push_async_callback(self._end, guest)
         async with Quiesce(self._manager, guest, task_log) as quiesce:
             await running.begin(
-                guest, keys, self._scratch, active.scratch, quiesce,
+                guest, active.layer, keys, self._scratch, active.scratch, quiesce,
                 f"{tracker}.{point.id}" if tracker else "",
                 tpm_state,
             )  # fmt: skip
             point.at = time.time()
-        await running.export(guest, server.fileno(), list(disks), base_bitmaps)
-        server.close()  # now only QEMU has the socket open, so readers get an error once QEMU has ended
-        path = self._manager.starter.files.path(point.vmid, SOCKET)
-        by_blocks = running.mixes_blocks(guest)
-        point.disks.update({key: PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks) for key in disks})
+        if disks and not exported:
+            # Afterwards only QEMU has the socket open, so readers get an error once QEMU has ended.
+            with self._listen(active) as server:
+                await running.start_server(guest, server.fileno())
+        suffix = ".2" if exported and not exported[0].suffix else ""
+        await running.export(guest, active.layer, {key: key + suffix for key in disks}, base_bitmaps)
+        path, by_blocks = self._path(active), running.mixes_blocks(guest)
+        for key in disks:
+            point.disks[key] = PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks, suffix)
 
     async def _give_way(self, active: _ActivePoint, reason: str) -> None:
-        active.gave_way = True
+        active.error = GuestLocked
         await self._close(active, reason)
 
     async def _close(self, active: _ActivePoint, reason: str = "") -> None:
@@ -330,33 +389,40 @@ class PointsInTime(Participant):
         finally:
             for file in active.scratch:
                 file.close()
-            if self._active.get(active.point.vmid) is active:
-                del self._active[active.point.vmid]
+            if self._active.get(key := (active.point.vmid, active.layer)) is active:
+                del self._active[key]
+
+    def _open_layers(self, vmid: int) -> set[running.Layer]:
+        """Returns the layers that readers of a running guest are using."""
+        found = (self._active.get((vmid, layer)) for layer in (running.REPLICATION, running.BACKUP))
+        return {each.layer for each in found if each and each.guest and not each.point.ended.is_set()}
 
     async def _end(self, guest: RunningGuest) -> None:
-        """Remove the block nodes that were added to QEMU for a ``PointInTime``.
+        """Remove the block nodes of the points that nobody reads any more from QEMU.
 
         If the removal fails, it is tried again before the next operation on the guest's disks.
         """
-        self._with_stale_nodes.add(guest.vmid)
-        for tries_left in reversed(range(END_TRIES)):
-            try:
-                await running.end(guest, self._manager.starter.files.path(guest.vmid, SOCKET))
-                break
-            except QmpLost:
-                break  # QEMU has ended
-            except KvorumError as error:
-                if not tries_left:
-                    log.error("VM %d: QEMU still keeps a point in time of its disks: %s", guest.vmid, error)
-                    return
-        self._with_stale_nodes.discard(guest.vmid)
+        vmid, path = guest.vmid, self._manager.starter.files.path(guest.vmid, SOCKET)
+        async with self._changing[vmid]:
+            self._with_stale_nodes.add(vmid)
+            unused = {running.REPLICATION, running.BACKUP} - self._open_layers(vmid)
+            for tries_left in reversed(range(END_TRIES)):
+                try:
+                    with contextlib.suppress(QmpLost):  # QEMU has ended
+                        await running.end(guest, sorted(unused), path)
+                    self._with_stale_nodes.discard(vmid)
+                    break
+                except KvorumError as error:
+                    if not tries_left:
+                        log.error("VM %d: QEMU still keeps a point in time of its disks: %s", vmid, error)
+            if not self._open_layers(vmid):
+                path.unlink(missing_ok=True)
 
     async def prepare(self, operation: Operation) -> None:
         """Retry the removal of an earlier point's block nodes, before an operation uses the guest's disks."""
         guest = self._manager.running(operation.vmid)
         needs_disks = operation.kind.rules.disks is not Disks.NOTHING
-        is_stale = operation.vmid in self._with_stale_nodes and operation.vmid not in self._active
-        if needs_disks and is_stale and guest is not None:
+        if needs_disks and operation.vmid in self._with_stale_nodes and guest is not None:
             await self._end(guest)
 
     async def _watch(self, active: _ActivePoint) -> None:

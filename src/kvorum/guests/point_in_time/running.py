@@ -6,6 +6,13 @@ reads overwritten blocks from the scratch file, and all others from the disk. If
 long, the view becomes invalid, but the guest's write succeeds. The filter's option ``break-snapshot`` selects
 this behaviour.
 
+A backup and a replication each have their own set of nodes, a ``Layer``. The later one lies on the earlier::
+
+    device → filter → link → filter → disk
+
+QEMU can't change a filter's child, but it can change that of the ``raw`` node ``link``. So the lower layer
+can end first. Both layers share QEMU's only NBD server.
+
 The scratch file has no name, so it vanishes when QEMU closes it. The names of these block nodes and their
 exports all begin with ``point-``, so that a restarted pvedaemon can find and remove them.
 """
@@ -20,7 +27,7 @@ import tempfile
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 from kvorum.core import durable
 from kvorum.guests.errors import GuestError, QmpRefused
@@ -30,7 +37,6 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.snapshots.quiesce import Quiesce
 
-SCRATCH, FILTER, VIEW = "point-scratch-", "point-filter-", "point-view-"
 COPY_DEADLINE_S = 25
 """How long a guest's write may wait while QEMU copies the data that the write will overwrite.
 
@@ -49,8 +55,27 @@ Command = tuple[str, Mapping[str, object] | None]
 _DEVICES = {"efidisk0": "/machine/system.flash1"}
 
 
+class Layer(NamedTuple):
+    """The names of one reader's block nodes. A disk's key follows each of these prefixes."""
+
+    scratch: str
+    link: str
+    filter: str
+    view: str
+
+    @property
+    def other(self) -> Layer:
+        """The layer of the other reader."""
+        return BACKUP if self == REPLICATION else REPLICATION
+
+
+REPLICATION = Layer("point-scratch-", "point-link-", "point-filter-", "point-view-")
+BACKUP = Layer("point-b-scratch-", "point-b-link-", "point-b-filter-", "point-b-view-")
+
+
 async def begin(
     guest: RunningGuest,
+    layer: Layer,
     keys: Sequence[str],
     scratch: Path,
     files: list[IO[bytes]],
@@ -72,27 +97,31 @@ async def begin(
     If this raises ``GuestError``, the caller must call ``end``.
     """
     monitor = guest.monitor
-    disks = await block_nodes.inserted(monitor, keys)
+    stacked = _keys_of(await _used_nodes(monitor), layer.other.filter) & {*keys}
+    disks = dict(await block_nodes.inserted(monitor, [key for key in keys if key not in stacked]))
+    existing = await block_nodes.query_nodes(monitor) if stacked else {}
+    disks |= {key: existing[_disk_node(existing, key)] for key in stacked}
     nodes = {key: str(disk["node-name"]) for key, disk in disks.items()}
     for key, disk in disks.items():
-        size = int(disk["image"]["virtual-size"])
-        await _add_file(files, _scratch_file, scratch, size)
+        await _add_file(files, _scratch_file, scratch, int(disk["image"]["virtual-size"]))
         filter_node = {
             "driver": "copy-before-write",
-            "node-name": FILTER + key,
-            "file": nodes[key],
-            "target": SCRATCH + key,
+            "node-name": layer.filter + key,
+            "file": layer.link + key if key in stacked else nodes[key],
+            "target": layer.scratch + key,
             # Drop the guest's trims, which a disk may always do. Otherwise QEMU would first copy each trimmed
             # range, and one fstrim covers all free space of a file system.
             "discard": "ignore",
             "on-cbw-error": "break-snapshot",
             "cbw-timeout": _copy_timeout_s(guest),
         }
-        await _open(monitor, key, files[-1].fileno(), SCRATCH, ("blockdev-add", filter_node))
-    written = await block_nodes.with_device(monitor, keys) if "efidisk0" in keys else keys
+        added = [_link(layer, key, layer.other.filter + key)] if key in stacked else []
+        additions: list[Command] = [("blockdev-add", node) for node in (*added, filter_node)]
+        await _open(monitor, key, files[-1].fileno(), layer.scratch, *additions)
+    written = {*await block_nodes.with_device(monitor, keys), *stacked} if "efidisk0" in keys else keys
     await quiesce.freeze()
     commands: list[Command] = [("stop", None)] if quiesce.was_running else []
-    commands += [("qom-set", _set_drive_arguments(key, FILTER + key)) for key in written]
+    commands += [("qom-set", _set_drive_arguments(key, layer.filter + key)) for key in written]
     if bitmap_name:
         bitmap = {"name": bitmap_name, "granularity": GRANULARITY_BYTES}
         actions = [{"type": "block-dirty-bitmap-add", "data": {"node": nodes[key], **bitmap}} for key in keys]
@@ -102,34 +131,38 @@ async def begin(
     await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
     if tpm is not None:
         await _add_file(files, _copy, tpm, scratch)
-        await _open(monitor, "tpmstate0", files[-1].fileno(), VIEW)
+        await _open(monitor, "tpmstate0", files[-1].fileno(), layer.view)
 
 
-async def export(guest: RunningGuest, server: int, keys: Sequence[str], bitmaps: Mapping[str, str]) -> None:
-    """Serve the disks' point-in-time views over NBD, on the listening socket ``server``.
-
-    ``bitmaps`` maps a disk's key to the name of a dirty bitmap that is exported with the disk. Does nothing
-    if ``keys`` is empty. Raises ``GuestError``.
-    """
-    if not keys:
-        return
-    monitor = guest.monitor
-    await monitor.send_fd(server, "getfd", {"fdname": "point-server"})
+async def start_server(guest: RunningGuest, server: int) -> None:
+    """Have QEMU serve NBD on the listening socket ``server``. Raises ``GuestError``."""
+    await guest.monitor.send_fd(server, "getfd", {"fdname": "point-server"})
     address = {"type": "fd", "data": {"str": "point-server"}}
-    commands: list[Command] = [("nbd-server-start", {"addr": address, "max-connections": 0})]
-    nodes = await block_nodes.query_nodes(monitor) if bitmaps else {}
-    for key in keys:
-        view = VIEW + key
+    await guest.monitor.execute("nbd-server-start", {"addr": address, "max-connections": 0})
+
+
+async def export(
+    guest: RunningGuest, layer: Layer, names: Mapping[str, str], bitmaps: Mapping[str, str]
+) -> None:
+    """Export the disks' point-in-time views on the NBD server. Raises ``GuestError``.
+
+    ``names`` maps each disk's key to the name of its export, and ``bitmaps`` maps it to the name of a dirty
+    bitmap that is exported with the disk.
+    """
+    commands: list[Command] = []
+    nodes = await block_nodes.query_nodes(guest.monitor) if bitmaps else {}
+    for key, name in names.items():
+        view = layer.view + key
         if key != "tpmstate0":
-            node = {"driver": "snapshot-access", "node-name": view, "file": FILTER + key, "discard": "unmap"}
-            commands.append(("blockdev-add", node))
-        arguments: dict[str, object] = {"type": "nbd", "id": view, "node-name": view, "name": key}
+            node = {"driver": "snapshot-access", "node-name": view, "file": layer.filter + key}
+            commands.append(("blockdev-add", {**node, "discard": "unmap"}))
+        arguments: dict[str, object] = {"type": "nbd", "id": view, "node-name": view, "name": name}
         # The view itself rejects writes. The export is writable only because ``NbdClient.forget`` needs trim.
         arguments["writable"] = key != "tpmstate0"
         if key in bitmaps:
             arguments["bitmaps"] = [{"node": _disk_node(nodes, key), "name": bitmaps[key]}]
         commands.append(("block-export-add", arguments))
-    await _execute(monitor, commands)
+    await _execute(guest.monitor, commands)
 
 
 def mixes_blocks(guest: RunningGuest) -> bool:
@@ -157,44 +190,81 @@ def _is_older_than(guest: RunningGuest, major: int) -> bool:
     return not version.isdigit() or int(version) < major
 
 
-async def end(guest: RunningGuest, server: Path) -> None:
-    """Remove the block nodes and NBD exports that ``begin`` and ``export`` have added to a guest's QEMU.
+async def end(guest: RunningGuest, layers: Collection[Layer], server: Path) -> None:
+    """Remove the block nodes and NBD exports that ``begin`` and ``export`` have added for these layers.
 
     This also works if the daemon has restarted since then, and it is safe to call more than once. Any dirty
     bitmaps that ``begin`` has added are kept. ``server`` is the path of the NBD socket. Raises
     ``GuestError``.
     """
-    monitor = guest.monitor
-    nodes = await block_nodes.query_nodes(monitor)
-    if not any(name.startswith((SCRATCH, FILTER, VIEW)) for name in nodes):
-        return
-    if _is_older_than(guest, 10):
-        await _disconnect_readers(monitor, server, [name for name in nodes if name.startswith(VIEW)])
-    with contextlib.suppress(QmpRefused):
-        await monitor.execute("nbd-server-stop")  # this ends the exports, and waits for them
-    devices = await monitor.execute("query-block")
-    used = [str(device.get("inserted", {}).get("node-name", "")) for device in devices]
-    keys = [name.removeprefix(FILTER) for name in used if name.startswith(FILTER)]
-    commands = _delete_commands(nodes, VIEW)
-    commands += [("qom-set", _set_drive_arguments(key, _disk_node(nodes, key))) for key in keys]
-    await _execute(monitor, [*commands, *_delete_commands(nodes, FILTER), *_delete_commands(nodes, SCRATCH)])
+    nodes = await block_nodes.query_nodes(guest.monitor)
+    for layer in layers:
+        if any(name.startswith(layer) for name in nodes):
+            await _end_exports(guest, layer, nodes, server)
+            await _remove_nodes(guest.monitor, layer, nodes)
+            nodes = {name: node for name, node in nodes.items() if not name.startswith(layer)}
 
 
-async def _disconnect_readers(monitor: Monitor, server: Path, exports: Sequence[str]) -> None:
-    """Refuse new NBD clients, delete the exports, and wait until all clients are gone.
-
-    QEMU 7.2 and its guest hang forever if ``nbd-server-stop`` finds a client that is still in its handshake.
-    QEMU 10 doesn't have this bug. Raises ``GuestError`` if a client stays connected.
-    """
-    await durable.in_thread(server.unlink, missing_ok=True)
-    for name in exports:
-        with contextlib.suppress(QmpRefused):  # the view has no export yet, or no longer
-            await monitor.execute("block-export-del", {"id": name, "mode": "hard"})
+async def _end_exports(guest: RunningGuest, layer: Layer, nodes: Collection[str], server: Path) -> None:
+    monitor, exports = guest.monitor, [name for name in nodes if name.startswith(layer.view)]
     deadline = time.monotonic() + DISCONNECT_TIMEOUT_S
-    while await asyncio.to_thread(_has_clients, server):
+
+    async def pause() -> None:
         if time.monotonic() > deadline:
             raise GuestError(f"a reader is still connected to '{server}'")
         await asyncio.sleep(_DISCONNECT_POLL_S)
+
+    if _keys_of(nodes, layer.other.view):  # the other reader needs the server
+        await _delete_exports(monitor, exports)
+        while any(each["id"] in exports for each in await monitor.execute("query-block-exports")):
+            await pause()
+        return
+    if _is_older_than(guest, 10):
+        # QEMU 7.2 and its guest hang forever if ``nbd-server-stop`` finds a client that is still in its
+        # handshake. QEMU 10 doesn't have this bug. So refuse new clients, and wait until all are gone.
+        await durable.in_thread(server.unlink, missing_ok=True)
+        await _delete_exports(monitor, exports)
+        while await asyncio.to_thread(_has_clients, server):
+            await pause()
+    with contextlib.suppress(QmpRefused):
+        await monitor.execute("nbd-server-stop")  # this ends the exports, and waits for them
+
+
+async def _delete_exports(monitor: Monitor, exports: Sequence[str]) -> None:
+    for name in exports:
+        with contextlib.suppress(QmpRefused):  # the view has no export yet, or no longer
+            await monitor.execute("block-export-del", {"id": name, "mode": "hard"})
+
+
+async def _remove_nodes(monitor: Monitor, layer: Layer, nodes: Collection[str]) -> None:
+    """Take a layer out from between the devices and their disks, and delete its nodes."""
+    on_top, commands = _keys_of(await _used_nodes(monitor), layer.filter), _delete_commands(nodes, layer.view)
+    for key in sorted(_keys_of(nodes, layer.filter)):
+        if key in on_top:
+            lower = layer.other.filter + key
+            is_stacked = layer.link + key in nodes and lower in nodes
+            below = lower if is_stacked else _disk_node(nodes, key)
+            commands.append(("qom-set", _set_drive_arguments(key, below)))
+        elif layer.other.link + key in nodes:
+            link = _link(layer.other, key, _disk_node(nodes, key))
+            commands.append(("blockdev-reopen", {"options": [link]}))
+    for prefix in (layer.filter, layer.link, layer.scratch):
+        commands += _delete_commands(nodes, prefix)
+    await _execute(monitor, commands)
+
+
+def _link(layer: Layer, key: str, below: str) -> dict[str, object]:
+    return {"driver": "raw", "node-name": layer.link + key, "file": below}
+
+
+async def _used_nodes(monitor: Monitor) -> list[str]:
+    """Returns the names of the block nodes that the guest's devices use."""
+    devices = await monitor.execute("query-block")
+    return [str(device.get("inserted", {}).get("node-name", "")) for device in devices]
+
+
+def _keys_of(nodes: Collection[str], prefix: str) -> set[str]:
+    return {name.removeprefix(prefix) for name in nodes if name.startswith(prefix)}
 
 
 def _has_clients(server: Path) -> bool:
@@ -244,7 +314,7 @@ async def _execute(monitor: Monitor, commands: Sequence[Command]) -> None:
         raise error
 
 
-def _delete_commands(nodes: Mapping[str, object], prefix: str) -> list[Command]:
+def _delete_commands(nodes: Collection[str], prefix: str) -> list[Command]:
     return [("blockdev-del", {"node-name": name}) for name in nodes if name.startswith(prefix)]
 
 

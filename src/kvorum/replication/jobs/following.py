@@ -15,6 +15,8 @@ from typing import NamedTuple
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.gate import BACKUP_LOCK, Kind
+from kvorum.guests.point_in_time import Interrupted
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
@@ -114,7 +116,11 @@ class Follower:
         checked = self._checked.pop(job.id, None)
         if checked and traces and checked.traces.times != traces.times and self._has_everything(job):
             await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
-        sent = await self._sender.run(job, log, extra=extra)
+        try:
+            sent = await self._sender.run(job, log, extra=extra)
+        except Interrupted as error:
+            log.line(f"{error}, so the run begins again")
+            return await self.run(job, log, forced=forced, extra=extra)
         marked = False
         if look.stopped is not None and self._manager.running(job.vmid) is None:
             marked = await self._marks.set(job.vmid, job.id, sent.at, look.stopped)
@@ -142,7 +148,8 @@ class Follower:
             self._was_usable[job.id] = True
         elif is_reachable and self._was_usable.get(job.id):
             is_new = True  # a disk was replaced under its old name, or the job was deleted and created again
-        if not is_new or self._manager.gate.busy(job.vmid) is not None:
+        busy = self._manager.gate.busy(job.vmid)
+        if not is_new or (busy is not None and busy.kind is not Kind.BACKUP):
             self._changed.pop(job.id, None)
             return False
         current = look, self._manager.gate.use_count(job.vmid)
@@ -168,7 +175,9 @@ class Follower:
     def _look(self, vmid: int) -> _Look:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)
         # A lock stands for an operation that goes on without the mutex, or that was interrupted.
-        is_idle = config.lock in (None, "", SUSPENDED) and not (busy is not None and may_write(busy))
+        is_idle = config.lock in (None, "", SUSPENDED, BACKUP_LOCK) and not (
+            busy is not None and may_write(busy)
+        )
         is_stopped = is_idle and self._manager.running(vmid) is None
         disks = self._disks.of(vmid, config), self._marks.rewinds[vmid]
         return _Look(disks, self._marks.writes[vmid] if is_stopped else None)

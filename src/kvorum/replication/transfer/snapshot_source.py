@@ -257,7 +257,7 @@ class SnapshotSender:
             if known is None and changes is not None:
                 known = [(each.offset, each.length) for each in changes]
             new, old = (
-                Export(disk.socket, key, disk.by_blocks),
+                Export(disk.socket, disk.export, disk.by_blocks),
                 Export(socket, "old") if "old" in states else None,
             )
             work, progress = await stack.enter_async_context(
