@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import itertools
 import subprocess
+import threading
 
 import depth
 import pytest
-from replica_bytes import content, image, pattern, record, start, state, write
+from replica_bytes import MIB, content, image, pattern, record, start, state, write
 from snapshot_histories import add_kinds
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.ids import VolumeId
+from kvorum.guests.nbd import NbdError
+from kvorum.guests.rate import RateLimiter
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -108,3 +112,38 @@ async def test_other_data_beside_intact_snapshots_gets_into_no_restore_point(
 
     assert "sending 1.0 of 8.0 MiB (changes)" in (await cluster.run_replication(100)).log
     assert await content(cluster) == pattern(1, 2, 3)
+
+
+@pytest.mark.parametrize(
+    "fault", ["n2 crashes", *(("n1 crashes", "n1 restarts", "n2 restarts") * depth.SOAK)]
+)
+async def test_an_interrupted_first_copy_sends_only_the_rest(three_nodes: ThreeNodes, fault: str) -> None:
+    cluster, pieces, is_half, may_end = three_nodes, itertools.count(), threading.Event(), threading.Event()
+
+    def wait(limiter: RateLimiter, size: int) -> None:
+        if next(pieces) == 4:
+            is_half.set()
+            may_end.wait()
+            raise NbdError("the copy was interrupted")
+
+    cluster.patch.setattr("kvorum.replication.transfer.ranges.THREADS", 1)
+    cluster.patch.setattr("kvorum.replication.transfer.ranges.FLUSH_S", 0.0)
+    cluster.patch.setattr(RateLimiter, "wait", wait)
+    await start(cluster)
+    await write(cluster, 1, 0, 7)
+    job = {"id": "100-0", "type": "local", "target": "n2", "schedule": "2099-1-1"}
+    await cluster.call("POST", "/cluster/replication", job)
+    try:
+        await until(is_half.is_set)
+        await write(cluster, 2, 0)
+        node = cluster[fault.split()[0]]
+        if "crashes" in fault:
+            await node.kill()
+            await node.boot()
+        else:
+            await node.restart_daemon()
+    finally:
+        may_end.set()
+    await until(lambda: state(cluster).usable)
+    assert await content(cluster) == pattern(2, 1, 1, 1, 1, 1, 1)
+    assert record(cluster).points[0].sent_bytes == 4 * MIB

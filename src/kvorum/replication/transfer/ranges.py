@@ -7,6 +7,7 @@ the thread waits for the other server. This overlap keeps the copy fast even whe
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -22,6 +23,8 @@ MAX_THREADS = 8
 """The maximum number of threads for all disks of a guest."""
 WRITES = 8
 """The maximum number of write requests that each thread has in flight."""
+FLUSH_S = 10.0
+"""How often a long copy is flushed. After a crash of the target, the next run finds all data up to then."""
 
 
 async def copy(
@@ -81,7 +84,7 @@ def _copy(
 
     The count omits pieces that contain only zeroes. This call blocks.
     """
-    total = 0
+    total, flushed_at = 0, time.monotonic()
     with disk.open() as source, NbdClient(target, disk.key, max_writes=WRITES) as destination:
         for offset, data in source.read_ahead(pieces):
             if data == bytes(len(data)):
@@ -91,6 +94,9 @@ def _copy(
             limiter.wait(len(data))
             destination.write_behind(offset, data)
             total += len(data)
+            if time.monotonic() - flushed_at >= FLUSH_S:
+                destination.flush()
+                flushed_at = time.monotonic()
         if flush:
             destination.flush()
         else:

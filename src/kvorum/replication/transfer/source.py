@@ -359,5 +359,5 @@ def _find_trims(disk: PointDisk, changes: Sequence[Extent]) -> list[bool]:
 
 
 def _digests(disk: PointDisk, offset: int, length: int) -> bytes:
-    with disk.open() as source:
+    with disk.open(recorded=False) as source:
         return digests(source, offset, length)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import functools
 import hashlib
 import logging
 import time
@@ -584,9 +585,30 @@ class Receiver:
 
 
 def digests(source: NbdClient, offset: int, length: int) -> bytes:
-    """Returns the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks."""
-    hashes = []
-    for position in range(offset, min(offset + length, source.size), BLOCK_BYTES):
-        block = source.read(position, min(BLOCK_BYTES, source.size - position))
-        hashes.append(hashlib.sha256(block).digest()[:DIGEST_BYTES])
+    """Returns the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks.
+
+    Holes are not read, so ``source`` must report allocation, not a dirty bitmap.
+    """
+    end, hashes = min(offset + length, source.size), []
+    data = {
+        block
+        for extent in source.extents(offset, end)
+        if extent.data
+        for block in range(
+            (extent.offset - offset) // BLOCK_BYTES,
+            -((offset - extent.offset - extent.length) // BLOCK_BYTES),
+        )
+    }
+    for block, position in enumerate(range(offset, end, BLOCK_BYTES)):
+        size = min(BLOCK_BYTES, source.size - position)
+        hashes.append(_digest(source.read(position, size)) if block in data else _digest_of_hole(size))
     return b"".join(hashes)
+
+
+def _digest(block: bytes) -> bytes:
+    return hashlib.sha256(block).digest()[:DIGEST_BYTES]
+
+
+@functools.lru_cache(maxsize=8)
+def _digest_of_hole(size: int) -> bytes:
+    return _digest(bytes(size))
