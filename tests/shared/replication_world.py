@@ -51,7 +51,11 @@ class DirectPeers(Peers):
             return replica.newest.id if replica and replica.newest else ""
         if action == "complete":
             values["keep_point"] = values.pop("beside")
-        method = self.receiver.serve_point if action == "show" else getattr(self.receiver, action)
+        method = (
+            self.receiver.serve_point
+            if action == "show"
+            else getattr(self.receiver, action.replace("-", "_"))
+        )
         return as_json(await method(job, **values))
 
 

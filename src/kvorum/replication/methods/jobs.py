@@ -11,6 +11,7 @@ from pydantic import Field
 from kvorum.core import sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, check_node
+from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path, disk_ids, owners
 from kvorum.interface import (
     Boolean,
@@ -29,6 +30,7 @@ from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.config import FILE, GUARDS, changed, jobs, without
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.requirements import check_storage
+from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
 from kvorum.storage import Storages
 from kvorum.store import Store, edit_file, edit_files
@@ -180,7 +182,8 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     if source == p.target:
         raise ParameterError({"target": f"VM {vmid} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
-    _check_disks(ctx, vmid, source, p.target)
+    sizes = _check_disks(ctx, vmid, source, p.target)
+    ctx.warnings.extend(await forecast(store, ctx.service(Storages), vmid, source, p.target, sizes))
     settings = {"target": p.target, "source": source, **_settings(p)}
 
     def add(text: str) -> str:
@@ -324,10 +327,10 @@ def _check_right(ctx: Context, vmid: int) -> None:
     ctx.require(f"/vms/{vmid}", "VM.Replicate")
 
 
-def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> None:
+def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> dict[VolumeId, int]:
     """Check that the guest has disks to replicate, and that the target can store them all.
 
-    Raises ``KvorumError``.
+    Returns the size of each volume. Raises ``KvorumError``.
     """
     file, storages = ctx.store.read(config_path(source, vmid)), ctx.service(Storages)
     disks = replicated(GuestConfig.parse(vmid, file.text if file else ""), storages)
@@ -339,6 +342,7 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> None:
     for key, disk in disks.items():
         assert disk.volume is not None
         check_storage(storages, f"VM {vmid}: {key}", disk.volume.storage, target)
+    return {disk.volume: disk.size_bytes or 0 for disk in disks.values() if disk.volume is not None}
 
 
 async def _edit_job(ctx: Context, id: str, change: Callable[[str], str], digest: str | None = None) -> None:

@@ -139,6 +139,19 @@ async def open_volumes(ctx: Context, p: ReplicaPath) -> dict[str, object]:
     return answer
 
 
+@method("POST", f"{_PATH}/space", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def free_space(ctx: Context, p: ReplicaPath) -> dict[str, object]:
+    """Get the free space of the storages that hold a replica."""
+    answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).space(p.id))
+    return answer
+
+
+@method("POST", f"{_PATH}/give-up", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def give_up(ctx: Context, p: ReplicaPath) -> None:
+    """End a run that does not fit on the node, and free the space of what it has written."""
+    await ctx.service(Receiver).give_up(p.id)
+
+
 @method("POST", f"{_PATH}/complete", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def complete(ctx: Context, p: CompleteParameters) -> None:
     """Create a restore point from the data that the job's source has sent."""

@@ -110,6 +110,8 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's snapshots that were taken here after the newest restore point."""
     detoured: tuple[str, ...] = ()
     """The disks whose volumes may differ from the newest restore point outside the dirty bitmap."""
+    unfinished: tuple[str, ...] = ()
+    """The volumes that runs have made since the newest restore point. They have no data of their own."""
     before_loss: tuple[Point, ...] = ()
     """The restore points before some were missed on the volumes. They may come back until the next run."""
 
@@ -176,7 +178,9 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     regular = [each for each in points if not each.extra]
     newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
-    return msgspec.structs.replace(replica, points=retained, recent=(), detoured=(), before_loss=())
+    return msgspec.structs.replace(
+        replica, points=retained, recent=(), detoured=(), unfinished=(), before_loss=()
+    )
 
 
 def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:

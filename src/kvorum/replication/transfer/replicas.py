@@ -221,6 +221,24 @@ class Replicas:
             replica = self._cache[job]
         return replica
 
+    async def give_up(self, job: str) -> None:
+        """End a run, and free the space of what runs have written since the newest restore point.
+
+        The volumes must be closed. Raises ``KvorumError``.
+        """
+        if (replica := await self.current(job)) is None or self._receiving.pop(job, None) is None:
+            return
+        volumes = {key: entry for key, entry in replica.volumes.items() if entry[0] not in replica.unfinished}
+        kept = tuple(filter(replica.snapshots.get, replica.kept))
+        replica = msgspec.structs.replace(replica, volumes=volumes, kept=kept, unfinished=())
+        # The record may be on the full storage, so the volumes go first. A run replaces vanished ones.
+        for volume in core.unneeded(replica):
+            await self._volumes.free(volume, job)
+        await self._write(replica)
+        await self._tidy(replica)
+        disks = replica.newest.disks if replica.newest else {}
+        await self.reset(job, [key for key, (volume, _) in volumes.items() if disks.get(key) == volume])
+
     async def is_ready(
         self, blank: Replica, disks: Mapping[str, Disk], snapshots: Snapshots = NO_SNAPSHOTS
     ) -> bool:
@@ -295,7 +313,8 @@ class Replicas:
                 ),
                 sizes[key],
             )
-        replica = msgspec.structs.replace(replica, volumes=volumes)
+        unfinished = (*replica.unfinished, *(volumes[key][0] for key in sorted(fresh)))
+        replica = msgspec.structs.replace(replica, volumes=volumes, unfinished=unfinished)
         if replica != stored:
             await self._write(replica)  # the record must be on disk before the volumes get any data
         self._receiving[job], self._wanted[job], self._cache[job] = disks, snapshots.wanted, replica

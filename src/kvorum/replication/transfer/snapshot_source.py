@@ -35,6 +35,7 @@ from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.remote import connect_nbd
 from kvorum.replication.transfer.replica import PREFIX, Labels
 from kvorum.replication.transfer.replicas import KEPT, Change, NewVolume
+from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.serving import Endpoint, serve_locally
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import StorageError, Storages
@@ -70,10 +71,17 @@ class SnapshotSender:
     """Sends the snapshots in one run of a job. Raises ``KvorumError``."""
 
     def __init__(
-        self, link: Link, storages: Storages, job: Job, point: PointInTime, ready: Ready, log: TaskLog
+        self,
+        link: Link,
+        storages: Storages,
+        job: Job,
+        point: PointInTime,
+        ready: Ready,
+        room: Room,
+        log: TaskLog,
     ) -> None:
         self._link, self._storages, self._job, self._point, self._log = link, storages, job, point, log
-        self._limiter = RateLimiter(job.rate_bytes_s)
+        self._room, self._limiter = room, RateLimiter(job.rate_bytes_s)
         self._sizes: dict[tuple[VolumeId, str], int | None] = {}
         self.ready = ready
         """The target's latest answer to the beginning of the run."""
@@ -204,6 +212,8 @@ class SnapshotSender:
             new = NewVolume(storage=plan.volume.storage, format=format, size=size)
             first = msgspec.structs.replace(first, create=new)
         await self._change(first)
+        if carried.is_memory(plan.labels):
+            await self._room.check_volume(plan.volume.storage, plan.steps[0].size)
         for step in plan.steps:
             base = (start if step.base == START else step.base) if step.rolls_back else ""
             prepare = Change(run=self._point.id, key=plan.key, roll_back=base, size=step.size)

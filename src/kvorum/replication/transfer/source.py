@@ -36,6 +36,7 @@ from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.remote import Connections
 from kvorum.replication.transfer.replica import Send, send_mode
 from kvorum.replication.transfer.replicas import Disk, ReplicationError, Snapshots
+from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.serving import Endpoint
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
@@ -140,34 +141,44 @@ class Sender:
         store, sizes = self._manager.store, await asyncio.to_thread(_sizes, point.disks.values())
         wanted = carried.wanted(point.config, read_shared_storages(store), point.disks)
         snapshots = Snapshots(wanted=wanted, are_sent=True)
-
-        async def changes(ready: Ready, key: str) -> list[Extent] | None:
-            is_recorded = _mode(ready, point.disks[key], base) is Send.CHANGES
-            return (
-                await asyncio.to_thread(_data_extents, point.disks[key], recorded=True)
-                if is_recorded
-                else None
-            )
-
         begin = partial(self._begin, job, point, ids, snapshots)
-        ready, total, done = await begin(sizes), 0, set[str]()
+        ready = await begin(sizes)
         for warning in ready.warnings:
             log.warn(warning)
-        if wanted:
-            history = SnapshotSender(self, self._storages, job, point, ready, log)
-            done = await point.run(history.send(wanted, sizes, begin, changes))
-            ready, total = history.ready, history.sent_bytes
-        extents = {key: list[Extent]() for key in done}
-        for key in (key for key in point.disks if key not in done):
+        room = Room(job, ready, partial(self.call, job))
+
+        async def send() -> int:
+            history, done = SnapshotSender(self, self._storages, job, point, ready, room, log), set[str]()
+            if wanted:
+                whole = partial(asyncio.to_thread, _data_extents, recorded=False)
+                await room.check(point.disks, {key: await whole(point.disks[key]) for key in ready.fresh})
+                done = await point.run(history.send(wanted, sizes, begin, partial(_changes, point, base)))
+            if history.sent_bytes:
+                await room.refresh()
+            rest = {key: size for key, size in sizes.items() if key not in done}
+            extents = await self._plan(job, point, history.ready, base, rest, log)
+            await room.check(point.disks, extents)
+            return history.sent_bytes + await self._send(job, point, extents, history.ready.fresh)
+
+        return await room.guard(send())
+
+    async def _plan(
+        self, job: Job, point: PointInTime, ready: Ready, base: str, sizes: Mapping[str, int], log: TaskLog
+    ) -> dict[str, list[Extent]]:
+        """Returns the ranges that must be sent of each disk. Disks that are not in ``sizes`` have none."""
+        extents = {key: list[Extent]() for key in point.disks}
+        for key, size in sizes.items():
             disk, volume = point.disks[key], point.config.disks[key].volume
             assert volume is not None
             if (mode := _mode(ready, disk, base)) is Send.WHOLE:
                 extents[key] = await asyncio.to_thread(_data_extents, disk, recorded=False)
             else:
-                extents[key] = await self.extents(job, disk, sizes[key], volume, await changes(ready, key))
-            size = sum(extent.length for extent in extents[key])
-            log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
-        return total + await self._send(job, point, extents, ready.fresh)
+                extents[key] = await self.extents(
+                    job, disk, size, volume, await _changes(point, base, ready, key)
+                )
+            sending = sum(extent.length for extent in extents[key])
+            log.line(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})")
+        return extents
 
     async def newest(self, job: Job) -> str:
         """Returns the id of the target's newest restore point, or "" if there is none."""
@@ -281,6 +292,13 @@ def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
     newest = ready.replica.newest
     incremental = disk.incremental and newest is not None and newest.id == base
     return send_mode(ready.replica, disk.key, fresh=disk.key in ready.fresh, incremental=incremental)
+
+
+async def _changes(point: PointInTime, base: str, ready: Ready, key: str) -> list[Extent] | None:
+    """Returns a disk's dirty ranges, or ``None`` if the replica may need others too."""
+    if _mode(ready, point.disks[key], base) is not Send.CHANGES:
+        return None
+    return await asyncio.to_thread(_data_extents, point.disks[key], recorded=True)
 
 
 def bitmap_prefix(id: str) -> str:

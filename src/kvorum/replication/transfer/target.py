@@ -38,6 +38,7 @@ from kvorum.replication.transfer.replicas import (
 )
 from kvorum.replication.transfer.serving import Endpoint, Served, serve, serve_for_writing, serve_locally
 from kvorum.storage import Source, Storages, identities
+from kvorum.storage.model import StorageStatus
 from kvorum.storage.renames import Renames
 from kvorum.store import Store
 from kvorum.store.node_versions import check_peers
@@ -83,6 +84,8 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
     fresh: tuple[str, ...]
     """The keys of the disks whose volumes on the target are new and empty."""
     warnings: tuple[str, ...] = ()
+    space: Mapping[str, StorageStatus] = {}
+    """The result of ``Receiver.space``. It is empty if the target has neither ``space`` nor ``give_up``."""
 
 
 class Lent(msgspec.Struct, frozen=True, kw_only=True):
@@ -188,7 +191,23 @@ class Receiver:
         if unknown := self.replicas.unknown(job):
             await self._stop_serving(job)
             replica = await self.replicas.reset(job, unknown)
-        return Ready(replica=replica, fresh=tuple(sorted(fresh)), warnings=self.replicas.take_warnings(job))
+        warnings, space = self.replicas.take_warnings(job), await self.space(job)
+        return Ready(replica=replica, fresh=tuple(sorted(fresh)), warnings=warnings, space=space)
+
+    async def space(self, job: str) -> dict[str, StorageStatus]:
+        """Returns the free space of each storage that has a volume of a replica, and that answers."""
+        replica, config = await self.replicas.current(job), self._storages.config()
+        names = {VolumeId.parse(volume).storage for volume in replica.all_volumes} if replica else set()
+        states = await asyncio.gather(
+            *(self._storages.state(each) for each in config.entries if each.id in names)
+        )
+        return {state.entry.id: state.status for state in states if state.status and not state.error}
+
+    async def give_up(self, job: str) -> None:
+        """End a run that does not fit, and free the space of what it has written. Raises ``KvorumError``."""
+        async with self.exclusive(job):
+            await self._replica(job)
+            await self.replicas.give_up(job)
 
     async def watch_points(self, checked: asyncio.Event) -> None:
         """Check that the volumes still have their restore points, at once and then every ``CHECK_S``.

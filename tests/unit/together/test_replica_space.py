@@ -1,0 +1,121 @@
+"""Tests that replication leaves a reserve on the target's storage."""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from replica_bytes import MIB, content, image, pattern, start, write
+from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
+
+from kvorum.guests.rate import RateLimiter
+from kvorum.interface import Identity
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage.model import StorageStatus
+from kvorum.storage.statistics import read_records
+
+JOB = {"id": "100-0", "type": "local", "target": "n2", "schedule": "2099-1-1"}
+
+
+class Target:
+    """Gives the storage ``local`` of n2 a size of 100 MiB, of which ``room`` is left to disk images."""
+
+    def __init__(self, cluster: ThreeNodes, room_mib: int) -> None:
+        self.room, self._root, real = room_mib * MIB, cluster["n2"].root, StorageStatus.of
+
+        def status(directory: Path) -> StorageStatus:
+            if not directory.is_relative_to(self._root):
+                return real(directory)
+            avail = max(0, self.room - self.used())
+            return StorageStatus(total=100 * MIB, used=100 * MIB - avail, avail=avail)
+
+        cluster.patch.setattr(StorageStatus, "of", status)
+        cluster.patch.setattr("kvorum.replication.jobs.schedule.FIRST_RETRY_S", 3600)
+
+    def used(self) -> int:
+        return sum(path.stat().st_blocks * 512 for path in self._root.glob("state/vz/images/*/*"))
+
+
+async def test_a_run_that_does_not_fit_sends_nothing(three_nodes: ThreeNodes) -> None:
+    cluster, target, warnings = three_nodes, Target(three_nodes, room_mib=8), list[str]()
+    await start(cluster, size_mib=32)
+    await write(cluster, 1, 0, 4)
+    await until(lambda: read_records(cluster["n1"].store)["n2"][0].maxdisk == 100 * MIB)
+    await cluster["n1"].answer(
+        Identity("root@pam"), "POST", "/cluster/replication", JOB, DEADLINE_S, warnings
+    )
+    assert "will not fit: storage 'local' on node 'n2' has 8.0 MiB free, but 4." in "".join(warnings)
+    with pytest.raises(TaskFailed, match=r"storage 'local' on node 'n2' has 7\.\d MiB free, but 4.0 MiB are"):
+        await cluster.run_replication(100)
+    assert cluster["n2"].images() == []
+
+    target.room = 12 * MIB
+    await cluster.run_replication(100)
+    await write(cluster, 2, 0, 8)
+    with pytest.raises(TaskFailed, match=r"8.0 MiB are needed, and 5.0 MiB must stay free"):
+        await cluster.run_replication(100)
+    assert await content(cluster) == pattern(1, 1, 1, 1, size_mib=32)
+
+    await write(cluster, 0, 1, 31)
+    await cluster.run_replication(100)  # zeroes need no space
+    assert await content(cluster) == pattern(2, size_mib=32)
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+async def test_a_storage_that_fills_during_a_run_gets_its_space_back(
+    three_nodes: ThreeNodes, is_first: bool
+) -> None:
+    cluster, target, may_send = three_nodes, Target(three_nodes, room_mib=50), threading.Event()
+    cluster.patch.setattr("kvorum.replication.transfer.room.WATCH_S", 0.1)
+    await start(cluster)
+    if not is_first:
+        await write(cluster, 1, 0)
+        await cluster.replicate(100, "n2")
+        await image(cluster)
+    await write(cluster, 2, 0, 8)
+    before = target.used()
+
+    def wait(limiter: RateLimiter, size: int) -> None:
+        if target.used() > before + 2 * MIB:
+            target.room = 0  # something else has filled the storage
+            may_send.wait()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("kvorum.replication.transfer.ranges.FLUSH_S", 0.0)
+        patch.setattr(RateLimiter, "wait", wait)
+        if is_first:
+            await cluster.call("POST", "/cluster/replication", JOB)
+        try:
+            with pytest.raises(TaskFailed, match=r"storage 'local' on node 'n2' has 0\.0 MiB free"):
+                await cluster.run_replication(100)
+        finally:
+            may_send.set()
+    await until(lambda: target.used() < before + MIB)
+    target.room = 50 * MIB
+    await cluster.run_replication(100)
+    assert await content(cluster) == pattern(*[2] * 8)
+
+
+async def test_a_target_of_version_0_3_is_asked_for_nothing_new(three_nodes: ThreeNodes) -> None:
+    cluster, receiver = three_nodes, three_nodes["n2"].service(Receiver)
+    begin, asked = receiver.begin, list[str]()
+
+    async def old_begin(request: Any) -> Any:
+        ready = msgspec.structs.replace(await begin(request), space={})
+        asked.clear()
+        return ready
+
+    async def space(job: str) -> dict[str, object]:
+        asked.append(job)
+        return {}
+
+    cluster.patch.setattr("kvorum.replication.transfer.room.WATCH_S", 0.0)
+    cluster.patch.setattr(receiver, "begin", old_begin)
+    cluster.patch.setattr(receiver, "space", space)
+    await start(cluster)
+    await write(cluster, 1, 0)
+    await cluster.replicate(100, "n2")
+    assert await content(cluster) == pattern(1) and not asked
