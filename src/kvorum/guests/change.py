@@ -96,7 +96,8 @@ class Changes:
         An invalid request raises ``ParameterError`` and changes nothing. A failed hotplug raises
         ``ParameterError`` too. The error then names the failed settings, and their changes stay pending.
         """
-        async with self._manager.gate.hold(Operation(Kind.CONFIGURE, vmid, Origin.USER, skiplock=skiplock)):
+        change = Operation(Kind.CONFIGURE, vmid, Origin.USER, skiplock=skiplock, changes=options.changes)
+        async with self._manager.gate.hold(change):
             self._registry.check_digest(vmid, digest or None)
             config = self._registry.config(vmid)
             options.check()

@@ -147,6 +147,7 @@ from kvorum.replication.copies.jobless import JoblessReplicas
 from kvorum.replication.copies.last_state import FailoverClaims, LastStateClaims, LastStates
 from kvorum.replication.copies.recovery import Takeovers
 from kvorum.replication.jobs.boot_tests import BootTests
+from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
@@ -290,7 +291,15 @@ def build(
     guests: _Guests = _guests(
         base,
         machine,
-        lambda: [closing, ha, services.get(GuestAgent), marks, requirements, replication.takeovers],
+        lambda: [
+            closing,
+            ha,
+            services.get(GuestAgent),
+            marks,
+            requirements,
+            replication.takeovers,
+            services.get(Borrowers),
+        ],
     )
     notifications = _notifications(base, machine)
     replication: _Replication = _replication(base, guests, marks, ha, notifications)
@@ -502,7 +511,8 @@ def _replication(
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
     arrived = partial(clean_up_arrived, manager, storages, receiver, inventory)
     reader = add(FreshnessReader, FreshnessReader(store))
-    follower = Follower(manager, storages, sender, marks, reader)
+    borrowers = add(Borrowers, Borrowers(manager, storages, points, marks))
+    follower = Follower(manager, storages, sender, marks, reader, borrowers)
     runner = add(Runner, Runner(store, follower, receiver, points, arrived, notify))
     copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run))
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)

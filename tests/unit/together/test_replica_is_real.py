@@ -147,3 +147,32 @@ async def test_an_interrupted_first_copy_sends_only_the_rest(three_nodes: ThreeN
     await until(lambda: state(cluster).usable)
     assert await content(cluster) == pattern(2, 1, 1, 1, 1, 1, 1)
     assert record(cluster).points[0].sent_bytes == 4 * MIB
+
+
+@pytest.mark.parametrize("by", ["hot-plug", "start"])
+async def test_a_volume_that_another_vm_writes_is_not_up_to_date(three_nodes: ThreeNodes, by: str) -> None:
+    cluster, other = three_nodes, "/nodes/n1/qemu/320"
+    await cluster.create(100, scsi0=f"local:{8 / 1024},format=qcow2")
+    await cluster.create(320)
+    attach = {"scsi0": cluster.config(100).disks["scsi0"].file}
+    await (
+        cluster.call("PUT", f"{other}/config", attach)
+        if by == "start"
+        else cluster.run("POST", f"{other}/status/start")
+    )
+    await cluster.replicate(100, "n2")
+    assert state(cluster).has_everything
+
+    await (
+        cluster.run("POST", f"{other}/status/start")
+        if by == "start"
+        else cluster.call("PUT", f"{other}/config", attach)
+    )
+    assert state(cluster).state == "behind"
+    await write(cluster, 5, 0, vmid=320)
+    await until(lambda: "VM 320 is running and can write to 'local:100/" in state(cluster).text())
+    assert await content(cluster) == pattern() and state(cluster).state == "behind"
+
+    await cluster.run("POST", f"{other}/status/stop")
+    await until(lambda: state(cluster).has_everything)
+    assert await content(cluster) == pattern(5)

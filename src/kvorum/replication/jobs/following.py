@@ -19,6 +19,7 @@ from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.point_in_time import Interrupted
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
+from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.jobs.freshness import Unusable
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -45,7 +46,7 @@ class _Look(NamedTuple):
     """What decides whether a guest needs a run."""
 
     disks: object
-    """Changes with the guest's replicated disks, their sizes and their snapshots, and with a rollback."""
+    """Changes with the guest's replicated disks, their sizes, snapshots and borrowers, and with a rollback."""
     stopped: int | None
     """The guest's entry in ``Marks.writes`` if nothing can write to its disks now, or else ``None``."""
 
@@ -70,10 +71,16 @@ class Follower:
     """Tells the runner which jobs need a run, and runs them."""
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, sender: Sender, marks: Marks, reader: FreshnessReader
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        sender: Sender,
+        marks: Marks,
+        reader: FreshnessReader,
+        borrowers: Borrowers,
     ) -> None:
         self._manager, self._storages, self._sender = manager, storages, sender
-        self._marks, self._reader = marks, reader
+        self._marks, self._reader, self._borrowers = marks, reader, borrowers
         self._disks: MemoEach[int, GuestConfig, object] = MemoEach(self._disks_of)
         self._seen: dict[str, _Look] = {}
         """How each job's guest looked when the job last began a run, or was last made due."""
@@ -92,12 +99,14 @@ class Follower:
             for id in known.keys() - jobs.keys():
                 del known[id]
         self._disks.keep_only({job.vmid for job in jobs.values()})
-        due = []
+        due, borrowed = [], self._borrowers.running() if jobs else {}
         for job in jobs.values():
             with contextlib.suppress(KvorumError):  # the job's next run reports the error
-                if self._manager.running(job.vmid) is not None:
+                if self._manager.running(job.vmid) is not None or job.vmid in borrowed:
                     await self._marks.revoke(job.vmid)  # only a QEMU that bypassed the gate leaves one
-                if self._has_changed(job, is_reachable=job.target in reachable):
+                if self._has_changed(
+                    job, self._look(job.vmid, borrowed), is_reachable=job.target in reachable
+                ):
                     due.append(job.id)
         return due
 
@@ -107,7 +116,7 @@ class Follower:
         Unless the run is ``forced``, a replica that has everything is left as it is. ``extra`` is passed to
         ``Sender.run``.
         """
-        look = self._seen[job.id] = self._look(job.vmid)
+        look = self._seen[job.id] = self._look(job.vmid, self._borrowers.running())
         self._was_usable[job.id] = False
         traces = await self._traces(job.vmid) if look.stopped is not None else None
         if not forced and self._is_idle(job, traces):
@@ -141,8 +150,8 @@ class Follower:
             await asyncio.sleep(0.05)
         return True
 
-    def _has_changed(self, job: Job, *, is_reachable: bool) -> bool:
-        look, seen, now = self._look(job.vmid), self._seen.get(job.id), time.monotonic()
+    def _has_changed(self, job: Job, look: _Look, *, is_reachable: bool) -> bool:
+        seen, now = self._seen.get(job.id), time.monotonic()
         is_new = seen is not None and (look.disks != seen.disks or look.stopped not in (None, seen.stopped))
         if self._is_usable(job):
             self._was_usable[job.id] = True
@@ -172,14 +181,14 @@ class Follower:
             return False
         return self._has_everything(job)
 
-    def _look(self, vmid: int) -> _Look:
+    def _look(self, vmid: int, borrowed: Collection[int]) -> _Look:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)
         # A lock stands for an operation that goes on without the mutex, or that was interrupted.
         is_idle = config.lock in (None, "", SUSPENDED, BACKUP_LOCK) and not (
             busy is not None and may_write(busy)
         )
-        is_stopped = is_idle and self._manager.running(vmid) is None
-        disks = self._disks.of(vmid, config), self._marks.rewinds[vmid]
+        is_stopped = is_idle and self._manager.running(vmid) is None and vmid not in borrowed
+        disks = self._disks.of(vmid, config), self._marks.rewinds[vmid], vmid in borrowed
         return _Look(disks, self._marks.writes[vmid] if is_stopped else None)
 
     def _disks_of(self, vmid: int, config: GuestConfig) -> object:

@@ -75,6 +75,13 @@ class Marks(Participant):
             self._in_doubt.discard(vmid)
             return True
 
+    async def withdraw(self, vmid: int) -> None:
+        """Withdraw a guest's mark before another guest may write to its disks. Raises ``KvorumError``."""
+        self.writes[vmid] += 1
+        async with self._locks[vmid]:
+            if vmid in self._in_doubt or self._standing(vmid) is not None:
+                await self._withdraw(vmid, time.time())
+
     async def revoke(self, vmid: int) -> None:
         """Withdraw a mark that should not stand, without vouching for any time. Raises ``KvorumError``."""
         if self._standing(vmid) is not None:

@@ -1,0 +1,89 @@
+"""Watches the *borrowers* of a guest's replicated volumes: other guests that have one attached for writing.
+
+A borrower's writes bypass the owner's dirty bitmaps and points in time. So while a borrower runs, the owner
+has no mark, and its runs fail. A copy made meanwhile would mix the volume's states.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestLocked, GuestManager
+from kvorum.guests.config import Disk
+from kvorum.guests.config.drives import is_disk_key, is_foreign
+from kvorum.guests.config.references import volume_references
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.point_in_time import PointsInTime
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.marks import Marks, may_write
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.source import bitmap_prefix, replicated
+from kvorum.storage import Storages, names
+
+
+class Borrowers(Participant):
+    """Keeps the replicas of this node's guests true while other guests write to their volumes."""
+
+    def __init__(self, manager: GuestManager, storages: Storages, points: PointsInTime, marks: Marks) -> None:
+        self._manager, self._storages, self._points, self._marks = manager, storages, points, marks
+        self._operations: dict[int, tuple[Operation, frozenset[int]]] = {}
+        """Each borrower's latest operation, such as its start, with the owners that it concerns."""
+
+    def running(self) -> dict[int, str]:
+        """Returns a clause for each owner that has a running borrower."""
+        found = {}
+        for guest in self._manager.all_running():
+            disks = [*guest.config.disks.values()]
+            with contextlib.suppress(KvorumError):
+                disks += self._manager.registry.config(guest.vmid).disks.values()
+            for owner, volume in self._borrowed(guest.vmid, disks).items():
+                found[owner] = f"VM {guest.vmid} is running and can write to '{volume}'"
+        return found
+
+    async def prepare(self, operation: Operation) -> None:
+        """Refuse the run of an owner, or end what vouches for its replicas. Raises ``KvorumError``."""
+        if operation.kind is Kind.READ_DISKS and operation.origin is Origin.REPLICATION:
+            self._check_no_writer(operation.vmid)
+        elif may_write(operation) and (owners := self._borrowed(operation.vmid, self._drives(operation))):
+            self._operations[operation.vmid] = operation, frozenset(owners)
+            for owner, volume in owners.items():
+                await self._marks.withdraw(owner)
+                await self._points.interrupt(owner, f"VM {operation.vmid} needs '{volume}'")
+                for job in (job for job in jobs(self._manager.store).values() if job.vmid == owner):
+                    await self._points.forget(owner, bitmap_prefix(job.id))
+
+    def _check_no_writer(self, owner: int) -> None:
+        if clause := self.running().get(owner):
+            raise ReplicationError(
+                f"{clause}, and replication can't follow the writes of another VM; the job runs again when "
+                "that VM has stopped or detached the volume"
+            )
+        for vmid, (operation, owners) in self._operations.items():
+            if owner in owners and self._manager.gate.busy(vmid) is operation:
+                raise GuestLocked(f"VM {vmid} has a volume of VM {owner}, and is busy ({operation.purpose})")
+
+    def _drives(self, operation: Operation) -> list[Disk]:
+        """Returns the drives that a guest may have after an operation."""
+        disks = []
+        with contextlib.suppress(KvorumError):  # the guest is new, or the operation fails too
+            disks += [ref.disk for ref in volume_references(self._manager.registry.config(operation.vmid))]
+        for key, text in operation.changes.items():
+            with contextlib.suppress(ValueError, KvorumError):
+                disks += [Disk.parse(text)] if is_disk_key(key) else []
+        return disks
+
+    def _borrowed(self, vmid: int, disks: Iterable[Disk]) -> dict[int, VolumeId]:
+        """Returns those volumes of other guests that are writable and replicated, by owner."""
+        found = {}
+        for disk in disks:
+            if disk.volume is None or not is_foreign(vmid, disk) or disk.flag("ro"):
+                continue
+            with contextlib.suppress(KvorumError):  # the owner is on another node, or does not exist
+                if (owner := names.owner(disk.volume)) is not None:
+                    own = replicated(self._manager.registry.config(owner), self._storages).values()
+                    if any(each.volume == disk.volume for each in own):
+                        found[owner] = disk.volume
+        return found
