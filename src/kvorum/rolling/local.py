@@ -24,7 +24,7 @@ from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
 SERVICES = ("corosync", "corosync-qdevice", "pve-cluster", "pvedaemon", "pveproxy", "pve-guests", *HA)
-INTERRUPTIBLE = frozenset({"vncproxy", "vncshell", "termproxy", "spiceproxy", "replicate"})
+INTERRUPTIBLE = frozenset({"vncproxy", "vncshell", "termproxy", "spiceproxy", "replicate", "replicaverify"})
 """The types of tasks that an update does not wait for. A console may be open for days."""
 
 

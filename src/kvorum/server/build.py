@@ -512,7 +512,7 @@ def _replication(
     arrived = partial(clean_up_arrived, manager, storages, receiver, inventory)
     reader = add(FreshnessReader, FreshnessReader(store))
     borrowers = add(Borrowers, Borrowers(manager, storages, points, marks))
-    follower = Follower(manager, storages, sender, marks, reader, borrowers)
+    follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers))
     runner = add(Runner, Runner(store, follower, receiver, points, arrived, notify))
     copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run))
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)

@@ -1476,6 +1476,7 @@ export interface Answers {
   "GET /kvorum/nodes/{}/replication/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/replication/{}/rollback": { data: string };
   "POST /kvorum/nodes/{}/replication/{}/run": { data: string };
+  "POST /kvorum/nodes/{}/replication/{}/verify": { data: string };
   "POST /kvorum/nodes/{}/rescan": { data: string };
   "POST /kvorum/nodes/{}/restore-test": { data: string };
   "DELETE /kvorum/nodes/{}/root-mail": { data: null };

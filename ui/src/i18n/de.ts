@@ -498,6 +498,7 @@ export const de: Dictionary = {
       bulkmigrate: "Mehrere VMs migrieren",
       download: "Herunterladen",
       replicate: "Replikationsjob {id} ausführen",
+      replicaverify: "Replikat von Job {id} prüfen",
       noderename: "Knoten in {id} umbenennen",
       qmcleanup: "VM {id} aufräumen",
       qmimport: "In VM {id} importieren",

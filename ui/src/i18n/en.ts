@@ -481,6 +481,7 @@ export const en = {
       bulkmigrate: "Migrate several VMs",
       download: "Download",
       replicate: "Run replication job",
+      replicaverify: "Verify the replica of job",
       noderename: "Rename the node to",
       qmcleanup: "Clean up VM",
       qmimport: "Import into VM",

@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestConfig, GuestLocked, GuestManager
 from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.point_in_time import Interrupted
 from kvorum.guests.registry import SUSPENDED
@@ -26,6 +26,7 @@ from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks, may_write
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.source import Sender, Sent, replicated
+from kvorum.replication.transfer.verification import Verification
 from kvorum.storage import Storages
 
 QUIET_S = 0.9
@@ -46,7 +47,7 @@ class _Look(NamedTuple):
     """What decides whether a guest needs a run."""
 
     disks: object
-    """Changes with the guest's replicated disks, their sizes, snapshots and borrowers, and with a rollback."""
+    """Changes with the guest's replicated disks, their sizes, snapshots and borrowers, and a rollback."""
     stopped: int | None
     """The guest's entry in ``Marks.writes`` if nothing can write to its disks now, or else ``None``."""
 
@@ -89,6 +90,17 @@ class Follower:
         self._was_usable: dict[str, bool] = {}
         """Whether each job's replica has been usable since the job last began a run, or was last made due."""
         self._checked: dict[str, _Checked] = {}
+        self._verifications: dict[str, Verification] = {}
+
+    @contextlib.contextmanager
+    def verifying(self, job: str, verification: Verification) -> Iterator[None]:
+        """Let a job's requested runs work on a verification. Raises ``KvorumError`` if it has another."""
+        if self._verifications.setdefault(job, verification) is not verification:
+            raise KvorumError(f"the replica of job {job} is already being verified; see that task's log")
+        try:
+            yield
+        finally:
+            self._verifications.pop(job).is_stopped = True
 
     async def due(self, jobs: Mapping[str, Job], reachable: Collection[str]) -> list[str]:
         """Returns the jobs that need a run outside their schedule. Each change is reported once.
@@ -122,14 +134,20 @@ class Follower:
         if not forced and self._is_idle(job, traces):
             log.line(f"VM {job.vmid} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
+        if verification := self._verifications.get(job.id) if forced else None:
+            verification.is_unchanged = self._is_idle(job, traces)
         checked = self._checked.pop(job.id, None)
         if checked and traces and checked.traces.times != traces.times and self._has_everything(job):
             await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
         try:
-            sent = await self._sender.run(job, log, extra=extra)
+            sent = await self._sender.run(job, log, extra=extra, verification=verification)
         except Interrupted as error:
             log.line(f"{error}, so the run begins again")
             return await self.run(job, log, forced=forced, extra=extra)
+        except GuestLocked:
+            if verification:
+                verification.gave_way = True
+            raise
         marked = False
         if look.stopped is not None and self._manager.running(job.vmid) is None:
             marked = await self._marks.set(job.vmid, job.id, sent.at, look.stopped)

@@ -35,11 +35,12 @@ from kvorum.replication.transfer.contents import identity, read_shared_storages,
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.remote import Connections
 from kvorum.replication.transfer.replica import Send, send_mode
-from kvorum.replication.transfer.replicas import Disk, ReplicationError, Snapshots
+from kvorum.replication.transfer.replicas import Change, Disk, ReplicationError, Snapshots
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.serving import Endpoint
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
+from kvorum.replication.transfer.verification import Verification
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
 from kvorum.store.node_versions import check_peers
@@ -86,11 +87,20 @@ class Sender:
         """Close the connections to the targets."""
         await self._connections.close()
 
-    async def run(self, job: Job, log: TaskLog, *, keep_point: str = "", extra: bool = False) -> Sent:
+    async def run(
+        self,
+        job: Job,
+        log: TaskLog,
+        *,
+        keep_point: str = "",
+        extra: bool = False,
+        verification: Verification | None = None,
+    ) -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
         A rollback passes ``keep_point``, the restore point that must survive this run. Any other run raises
-        ``GuestLocked`` while the guest is locked for a rollback. ``extra`` is as in ``Point``.
+        ``GuestLocked`` while the guest is locked for a rollback. ``extra`` is as in ``Point``. The point of a
+        ``verification`` is extra, unless it replaces a damaged one.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """
@@ -120,7 +130,9 @@ class Sender:
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
             ) as point:  # fmt: skip
-                total = await self._transfer(job, point, ids, base, log)
+                total = await self._transfer(job, point, ids, base, log, verification)
+                if verification is not None:
+                    extra = not verification.has_findings
                 text = point.config.document.render()
                 keep = {"extra": True} if extra else {"beside": keep_point}
                 complete = self.call(
@@ -135,7 +147,13 @@ class Sender:
         return Sent(point.at, total, point.id)
 
     async def _transfer(
-        self, job: Job, point: PointInTime, ids: disk_ids.Ids | None, base: str, log: TaskLog
+        self,
+        job: Job,
+        point: PointInTime,
+        ids: disk_ids.Ids | None,
+        base: str,
+        log: TaskLog,
+        verification: Verification | None,
     ) -> int:
         """Send the missing snapshots, and then the point's content. Returns the number of bytes."""
         store, sizes = self._manager.store, await asyncio.to_thread(_sizes, point.disks.values())
@@ -145,6 +163,8 @@ class Sender:
         ready = await begin(sizes)
         for warning in ready.warnings:
             log.warn(warning)
+        if verification is not None:
+            verification.begin_run(sizes)
         room = Room(job, ready, partial(self.call, job))
 
         async def send() -> int:
@@ -156,26 +176,42 @@ class Sender:
             if history.sent_bytes:
                 await room.refresh()
             rest = {key: size for key, size in sizes.items() if key not in done}
-            extents = await self._plan(job, point, history.ready, base, rest, log)
+            extents = await self._plan(job, point, history.ready, base, rest, log, verification)
             await room.check(point.disks, extents)
             return history.sent_bytes + await self._send(job, point, extents, history.ready.fresh)
 
         return await room.guard(send())
 
     async def _plan(
-        self, job: Job, point: PointInTime, ready: Ready, base: str, sizes: Mapping[str, int], log: TaskLog
+        self,
+        job: Job,
+        point: PointInTime,
+        ready: Ready,
+        base: str,
+        sizes: Mapping[str, int],
+        log: TaskLog,
+        verification: Verification | None,
     ) -> dict[str, list[Extent]]:
         """Returns the ranges that must be sent of each disk. Disks that are not in ``sizes`` have none."""
         extents = {key: list[Extent]() for key in point.disks}
         for key, size in sizes.items():
             disk, volume = point.disks[key], point.config.disks[key].volume
             assert volume is not None
-            if (mode := _mode(ready, disk, base)) is Send.WHOLE:
+            mode, changes = _mode(ready, disk, base), await _changes(point, base, ready, key)
+            if mode is Send.WHOLE:
                 extents[key] = await asyncio.to_thread(_data_extents, disk, recorded=False)
+                if verification is not None:
+                    verification.replaced(key)
+            elif verification is None:
+                extents[key] = await self.extents(job, disk, size, volume, changes)
             else:
-                extents[key] = await self.extents(
-                    job, disk, size, volume, await _changes(point, base, ready, key)
+                # If this run is interrupted, the next one must compare the disk to find the damage again.
+                detour = msgspec.json.encode(Change(run=point.id, key=key, detour=True)).decode()
+                remember = partial(self.call, job, "change", change=detour)
+                found = await verification.compare(
+                    key, changes, partial(self.differences, job, disk), remember
                 )
+                extents[key] = sorted([*found, *await self.extents(job, disk, size, volume, changes or ())])
             sending = sum(extent.length for extent in extents[key])
             log.line(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})")
         return extents
