@@ -170,8 +170,7 @@ class Sender:
         async def send() -> int:
             history, done = SnapshotSender(self, self._storages, job, point, ready, room, log), set[str]()
             if wanted:
-                whole = partial(asyncio.to_thread, _data_extents, recorded=False)
-                await room.check(point.disks, {key: await whole(point.disks[key]) for key in ready.fresh})
+                await room.check(point.disks, {key: await _all_data(point.disks[key]) for key in ready.fresh})
                 done = await point.run(history.send(wanted, sizes, begin, partial(_changes, point, base)))
             if history.sent_bytes:
                 await room.refresh()
@@ -199,7 +198,7 @@ class Sender:
             assert volume is not None
             mode, changes = _mode(ready, disk, base), await _changes(point, base, ready, key)
             if mode is Send.WHOLE:
-                extents[key] = await asyncio.to_thread(_data_extents, disk, recorded=False)
+                extents[key] = await _all_data(disk)
                 if verification is not None:
                     verification.replaced(key)
             elif verification is None:
@@ -328,6 +327,10 @@ def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
     newest = ready.replica.newest
     incremental = disk.incremental and newest is not None and newest.id == base
     return send_mode(ready.replica, disk.key, fresh=disk.key in ready.fresh, incremental=incremental)
+
+
+async def _all_data(disk: PointDisk) -> list[Extent]:
+    return await asyncio.to_thread(_data_extents, disk, recorded=False)
 
 
 async def _changes(point: PointInTime, base: str, ready: Ready, key: str) -> list[Extent] | None:
