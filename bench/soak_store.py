@@ -25,16 +25,20 @@ SHAPES = (
     {"size": 4, "qdevice": True, "steps": 600},
     {"size": 2, "steps": 700},
     {"size": 3, "steps": 700},
+    {"adoptions": True},
 )
 FAILURES_SHOWN = 20
 
 
 def walk(seed: int) -> tuple[int, Counter[str], str]:
     """Runs one seed. Returns the seed, its event counts, and its error message or an empty string."""
+    import store_adoptions
     import store_world
 
+    shape = SHAPES[seed % len(SHAPES)]
     try:
-        return seed, store_world.run(seed, **SHAPES[seed % len(SHAPES)]).counts, ""
+        world = store_adoptions.run(seed) if "adoptions" in shape else store_world.run(seed, **shape)
+        return seed, world.counts, ""
     except Exception as error:
         return seed, Counter(), f"{type(error).__name__}: {error}"
 

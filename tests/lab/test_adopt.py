@@ -17,7 +17,7 @@ from kvorum.cluster.methods.adoption import Adopt
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, NoParameters, Services
-from kvorum.store import StoreClient
+from kvorum.store import StoreClient, set_aside
 from kvorum.store.daemon import running_store
 from kvorum.store.protocol import Ballot
 from kvorum.store.replica_driver import ReplicaDriver
@@ -86,6 +86,8 @@ async def test_a_node_that_starts_alone_becomes_writable_after_adopt(
             await until(n1, True, {1})  # n1 stays writable: it has the third vote
             async with StoreClient(tmp_path / "n1" / "run" / "store.sock") as client:
                 await client.write("only-n1-knows", b"1")
+        async with store(1) as n1:  # each restart adds a view
+            await until(n1, True, {1})
 
         async with store(2) as n2, StoreClient(tmp_path / "n2" / "run" / "store.sock") as client:
             await until(n2, False, {2})
@@ -103,8 +105,13 @@ async def test_a_node_that_starts_alone_becomes_writable_after_adopt(
             with pytest.raises(Conflict, match="nothing to adopt"):
                 await adoption.waiting_for(context, NoParameters())
 
-            async with store(1) as n1:  # n1 was not lost after all: both must end in the same state
+            async with store(1) as n1:  # n1 was not lost after all: it must take n2's files
                 await until(n1, True, {1, 2})
                 await until(n2, True, {1, 2})
                 await client.write("together", b"1")
                 assert n1.root == n2.root
+                assert n1.tree.read("f") and not n1.tree.read("only-n1-knows")
+                await n1.settle()
+                (folder,) = set_aside.saved(n1.database)
+                assert (folder / "files/only-n1-knows").read_bytes() == b"1"
+                assert not set_aside.saved(n2.database)

@@ -150,11 +150,16 @@ class Clients:
         if answer.outcome is Outcome.DONE:
             for other in self.leases:
                 conflicting = other.name == lease.name and other.owner != lease.owner
-                assert not (conflicting and min(other.until, lease.until) > self.world.now), (
+                overlapping = conflicting and min(other.until, lease.until) > self.world.now
+                assert not overlapping or self.may_overlap(other, lease), (
                     f"{other.owner} and {lease.owner} both hold {lease.name} at {self.world.now}: "
                     f"{other}, {lease}"
                 )
             self.leases.append(lease)
+
+    def may_overlap(self, one: HeldLease, other: HeldLease) -> bool:
+        """Returns whether two owners may hold a lease at once. Only an adoption can cause that."""
+        return False
 
 
 class Checks:

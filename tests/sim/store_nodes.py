@@ -63,8 +63,12 @@ class Disk:
 
     def __init__(self) -> None:
         self.stored = Stored(tree=Tree())
+        self.set_aside: set[str] = set()
+        """The paths of the files that were kept when an adoption replaced them."""
 
     def write(self, record: Record) -> None:
+        if record.set_aside is True:
+            self.set_aside |= {file.path for file in record.before if file is not None}
         apply_record(self.stored, record)
 
     def read(self) -> Stored:

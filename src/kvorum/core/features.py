@@ -73,6 +73,7 @@ NEW_CERTIFICATES = Feature("new-certificates", "An EFI disk with the certificate
 BACKUP_SERVER = Feature("backup-server", "A storage on a Proxmox Backup Server", "0.3")
 PASSTHROUGH = Feature("passthrough", "A PCI device, a mapping or a shared directory", "0.3")
 CLUSTER_UPDATES = Feature("cluster-updates", "An update of the whole cluster", "0.3")
+SET_ASIDE_FILES = Feature("set-aside-files", "Keeping the files that an adoption replaces", "0.4")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -102,6 +103,7 @@ FEATURES: tuple[Feature, ...] = (
     PASSTHROUGH,
     CLUSTER_UPDATES,
     METRIC_SERVERS,
+    SET_ASIDE_FILES,
 )
 """The features that were added after 0.1.0.
 

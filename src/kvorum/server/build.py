@@ -43,6 +43,7 @@ from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.cluster import service as cluster_service
+from kvorum.cluster import set_aside_files
 from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.config_sync import CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on
@@ -279,6 +280,7 @@ def build(
     storages = services.add(Storages, Storages(store, paths, _claimants(store, paths.state)))
     services.add(ClusterFiles, CLUSTER_FILES)
     services.checks.add("files", partial(edited_files.find_problems, add_file_checks(services, store)))
+    services.checks.add("set-aside", partial(set_aside_files.find_problems, store.node, paths.database))
     base = _Base(store, paths, services, tasks, cluster_log, peers, storages)
 
     services.add(Renames, Renames(storages, paths.state / "renames", partial(_record_rename, services)))

@@ -283,8 +283,9 @@ class Store(ABC):
     async def adopt(self) -> None:
         """Declare the missing members lost and continue with this partition's history (``pvecm adopt``).
 
-        This returns before the store is writable; watch ``Membership.quorate`` for that. Raises ``NoQuorum``
-        if pve-cluster is not running.
+        Does nothing unless ``Membership.adoptable`` is true. Returns before the store is writable; watch
+        ``Membership.quorate`` for that. The adoption holds once a transaction has succeeded after it. Raises
+        ``NoQuorum`` if pve-cluster is not running.
         """
 
     @abstractmethod

@@ -24,6 +24,7 @@ from kvorum.store.disk.disk import Disk
 from kvorum.store.group.group import Group
 from kvorum.store.names import check_operations
 from kvorum.store.protocol import (
+    Adopt,
     Answer,
     Ballot,
     BallotChanged,
@@ -102,7 +103,6 @@ class ReplicaDriver:
         self.started = time.time()
         origin = f"{node}/{secrets.token_hex(8)}"
         self._replica = Replica(nodeid, node, origin, stored, ballot, wire=Wire(kvorum.__version__))
-        self._ballot = ballot
         self._group = group
         self._disk = Disk(database, self._on_disk_synced, self._on_disk_failed, self._on_disk_refused)
         self._loop = asyncio.get_running_loop()
@@ -161,7 +161,6 @@ class ReplicaDriver:
 
     def set_ballot(self, ballot: Ballot) -> None:
         """Set the votes that this node knows of."""
-        self._ballot = ballot
         self.feed(BallotChanged(ballot))
 
     def adopt(self) -> None:
@@ -172,7 +171,7 @@ class ReplicaDriver:
         log.warning(
             "an administrator allowed this partition to continue without the missing nodes (pvecm adopt)"
         )
-        self.feed(BallotChanged(replace(self._ballot, adopt=True)))
+        self.feed(Adopt())
 
     def listen_at(self, address: str) -> None:
         """Receive datagrams at ``address``, the address of this node's first link in corosync.conf.

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
+from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from stand_ins import Everything, Lines
 
+from kvorum.cluster import set_aside_files
 from kvorum.cluster.methods import adoption
 from kvorum.cluster.methods.adoption import Adopt
-from kvorum.core.errors import Conflict, DeadlineExceeded, ParameterError
+from kvorum.core.errors import Conflict, DeadlineExceeded, OutcomeUnknown, ParameterError
+from kvorum.core.features import Advertised, own_advertised, render_version_file
 from kvorum.interface import Context, Identity, NoParameters, RootOnly, Services, declared
-from kvorum.store import Member, Membership
+from kvorum.store import Change, File, Member, Membership, set_aside
 from kvorum.store.memory import MemoryStore
 
 N1, N2 = Member("n1", 1, "10.0.0.1", online=False), Member("n2", 2, "10.0.0.2", online=True)
@@ -69,6 +74,69 @@ async def test_a_node_that_stays_read_only_fails_the_task(monkeypatch: pytest.Mo
     work = await adoption.adopt(ctx, Adopt(yes=True))
     with pytest.raises(DeadlineExceeded, match=r"still read-only after .*waiting for n1"):
         await asyncio.wait_for(work.run(Lines()), 5)
+
+
+async def adopted(ctx: Context) -> list[str]:
+    work, log = await adoption.adopt(ctx, Adopt(yes=True)), Lines()
+    await asyncio.wait_for(work.run(log), 5)
+    return log.lines
+
+
+@pytest.mark.parametrize(
+    ("missing", "note"),
+    [
+        (own_advertised("0.4.0"), ""),
+        (
+            Advertised("0.3.0", ()),
+            "note: n1 last had Kvorum 0.3.0. If it comes back with a version before 0.4",
+        ),
+        (None, "note: this node never got the cluster's configuration"),
+    ],
+)
+async def test_adopt_says_what_a_returning_node_will_not_do(missing: Advertised | None, note: str) -> None:
+    ctx = context(replace(WAITING, quorate=True))
+    if missing is not None:
+        await ctx.store.write("corosync.conf", "")
+        await ctx.store.write("nodes/n1/version.json", render_version_file(missing))
+    ctx.store.set_membership(WAITING)
+    assert [line[: len(note)] for line in (await adopted(ctx))[3:]] == ([note] if note else [])
+
+
+async def test_adopt_fails_if_the_missing_node_returns_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    ctx = context(WAITING)
+
+    async def too_late() -> None:
+        ctx.store.set_membership(Membership("home", (replace(N1, online=True), N2), True, 2))
+
+    monkeypatch.setattr(ctx.store, "adopt", too_late)
+    with pytest.raises(Conflict, match="n1 came back while the command ran"):
+        await adopted(ctx)
+
+
+async def test_adopt_fails_unless_the_adoption_is_on_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    ctx = context(WAITING)
+
+    async def unconfirmed(*_: object, **__: object) -> int:
+        raise OutcomeUnknown("not confirmed")
+
+    monkeypatch.setattr(ctx.store, "transact", unconfirmed)
+    with pytest.raises(OutcomeUnknown, match="may not have reached the disks"):
+        await adopted(ctx)
+
+
+async def test_files_that_were_set_aside_are_a_problem_until_their_folder_is_gone(tmp_path: Path) -> None:
+    database, folder = tmp_path / "config.db", tmp_path / set_aside.folder_name(0, 1)
+    assert await set_aside_files.find_problems("n2", database) == []
+    paths = ("a", "priv/name-of-a-secret", "priv/b", "priv/c", "nodes/n2/qemu-server/300.conf")
+    changes = [Change(2, "user.cfg", File("user.cfg", b"new", 2, 0)), *(Change(2, p, None) for p in paths)]
+    set_aside.save(folder, changes, [File(change.path, b"old", 1, 0) for change in changes])
+    (problem,) = await set_aside_files.find_problems("n2", database)
+    assert problem.message.endswith(
+        "(removed: nodes/n2/qemu-server/300.conf, a, priv/…, priv/… (+1); changed: user.cfg; added: -)."
+    )
+    assert f"On n2, {folder} has" in problem.remedy
+    shutil.rmtree(folder)
+    assert await set_aside_files.find_problems("n2", database) == []
 
 
 def test_only_root_itself_may_adopt() -> None:

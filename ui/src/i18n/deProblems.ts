@@ -36,6 +36,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} kann nichts ändern und keine VMs starten: {reason}.|„pvecm status“ auf {node} zeigt, welche Knoten fehlen.",
     "store-down":
       "pve-cluster antwortet auf {node} nicht. Diese Liste kann veraltet sein.|Prüfen Sie „systemctl status pve-cluster“ auf {node}, und starten Sie den Dienst neu.",
+    "files-set-aside":
+      "Knoten {node} ist nach „pvecm adopt“ zurückgekommen, und die Konfiguration des Clusters hat seine eigene ersetzt (entfernt: {removed}; geändert: {changed}; hinzugefügt: {added}).|Auf {node} liegen in {folder} seine eigenen Dateien und die vollständige Liste. Kopieren Sie nach /etc/pve, was Sie noch brauchen. Löschen oder verschieben Sie dann den Ordner, damit dieser Eintrag verschwindet.",
     "mapping-unusable":
       "Das Mapping {mapping} funktioniert auf Knoten {node} nicht: {reason}.|Prüfen Sie das Gerät und den Eintrag unter Einstellungen → Mappings. Details: {remedy}.",
     "device-unavailable":

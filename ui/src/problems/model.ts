@@ -139,6 +139,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(spice|tpm)-/, { guest: "hardware", node: "shell" }],
   [/^device-/, { guest: "hardware", node: "devices" }],
   [/^mapping-/, { datacenter: "mappings" }],
+  [/^files-set-aside$/, { node: "shell" }],
   [/^update-/, { node: "updates" }],
   [/^disk-/, { node: "disks" }],
   [/^mail-|^notification-/, { datacenter: "notifications" }],

@@ -2,6 +2,7 @@
 
 Even with a majority, the store stays read-only as long as a missing node may have changes that the online
 nodes lack. The command accepts the loss of those changes, and continues with this node's configuration.
+A node that comes back after all sets its own files aside (``store.set_aside``).
 """
 
 from __future__ import annotations
@@ -11,7 +12,9 @@ import logging
 
 from pydantic import Field
 
-from kvorum.core.errors import Conflict, DeadlineExceeded, ParameterError
+from kvorum.cluster.create_join import CONFIGURATION
+from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
+from kvorum.core.features import SET_ASIDE_FILES
 from kvorum.interface import (
     Boolean,
     Command,
@@ -23,7 +26,8 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.store import Membership
+from kvorum.store import Membership, Store
+from kvorum.store.node_versions import node_versions
 
 _WAIT_S = 30.0
 _log = logging.getLogger(__name__)
@@ -41,7 +45,7 @@ class Adopt(Parameters):
                 "method": "GET /kvorum/cluster/adopt",
                 "given": [],
                 "show": "This node is {value}.\n"
-                "If it continues without them, their newer changes are lost, even if they come back later.",
+                "If it continues without them, their newer changes are given up, even if they come back.",
                 "ask": "Continue without them (yes/no)? ",
                 "accepted": "1",
             }
@@ -64,10 +68,11 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
     """Stop waiting for offline nodes, and make /etc/pve writable again. Even with a majority online, the
-    cluster waits for nodes that may have newer changes. This call gives up those changes. They stay lost even
-    if the offline nodes come back.
+    cluster waits for nodes that may have newer changes. This call gives up those changes. If the offline
+    nodes come back, they get the cluster's configuration, and set their own files aside.
     """
     reason, who, store = _read_only_reason(ctx.store.membership), ctx.identity.name, ctx.store
+    online = store.membership.online
     if not p.yes:
         raise ParameterError(
             {"yes": (f"this node is {reason}; to give these changes up, run the command again with --yes")}
@@ -80,23 +85,59 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
             "configuration of this node"
         )
         _log.warning("%s adopts this node's configuration (pvecm adopt); the node was %s", who, reason)
+        notes = _notes(store)
         await store.adopt()
-        try:
-            async with asyncio.timeout(_WAIT_S):
-                async for membership in store.watch_membership():
-                    if membership.quorate:
-                        break
-        except TimeoutError:
-            raise DeadlineExceeded(
-                f"the node is still read-only after {_WAIT_S:g} s: {store.membership.reason}"
-            ) from None
-        online = ", ".join(store.membership.online)
+        await _wait_until_stored(store, who)
+        if returned := [node for node in store.membership.online if node not in online]:
+            raise Conflict(
+                f"{', '.join(returned)} came back while the command ran, so the cluster may have continued "
+                "with their changes; check the configuration and 'pvenode problems'"
+            )
         log.line(
-            f"the cluster continues with the configuration of {online or store.node}; "
+            f"the cluster continues with the configuration of {', '.join(online) or store.node}; "
             "changes are possible again"
         )
+        for note in notes:
+            log.line(f"note: {note}")  # a warning would end the task with the status WARNINGS
 
     return Work("clusteradopt", "", run)
+
+
+async def _wait_until_stored(store: Store, who: str) -> None:
+    """Wait until the store is writable, and all online nodes have the adoption on disk."""
+    try:
+        async with asyncio.timeout(_WAIT_S):
+            async for membership in store.watch_membership():
+                if membership.quorate:
+                    break
+    except TimeoutError:
+        raise DeadlineExceeded(
+            f"the node is still read-only after {_WAIT_S:g} s: {store.membership.reason}"
+        ) from None
+    try:
+        await store.transact((), who=who)
+    except (NoQuorum, OutcomeUnknown) as error:
+        raise OutcomeUnknown(
+            f"the adoption may not have reached the disks: {error}; if 'pvecm status' shows that this node "
+            "still waits, run the command again"
+        ) from error
+
+
+def _notes(store: Store) -> list[str]:
+    """Returns what the administrator should know about a return of the offline nodes."""
+    if store.read(CONFIGURATION) is None:
+        return [
+            "this node never got the cluster's configuration, so it begins a new one. If the offline nodes "
+            "come back, neither side takes the other's files, and one side stays read-only"
+        ]
+    versions = node_versions(store)
+    return [
+        f"{entry.node} last had Kvorum {entry.advertised.version or 'of an unknown version'}. If it comes "
+        f"back with a version before {SET_ASIDE_FILES.since}, it gets this configuration without setting its "
+        "own files aside; 'pvecm config history' there shows them for up to seven days"
+        for entry in versions.nodes
+        if not entry.online and not versions.has(entry.node, SET_ASIDE_FILES)
+    ]
 
 
 def _read_only_reason(membership: Membership) -> str:

@@ -24,6 +24,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.store import set_aside
 from kvorum.store.api import File
 from kvorum.store.disk import folder, journal
 from kvorum.store.disk.pruning import Pruning
@@ -200,13 +201,14 @@ def apply_record(stored: Stored, record: Record) -> None:
 
 
 class Database:
-    """Writes the database. All methods block, and may raise ``sqlite3.Error``.
+    """Writes the database. All methods block, and may raise ``sqlite3.Error`` or ``OSError``.
 
     When ``commit`` returns, all records stored so far survive a power failure (synchronous=FULL).
     """
 
     def __init__(self, path: Path) -> None:
         """Open a database that ``load`` has already read. Raises ``sqlite3.Error`` and ``OSError``."""
+        self._path = path
         self._connection = _connect(path)
         self._connection.executescript(_SCHEMA)  # on a full disk, ``load`` could not create the tables
         meta = dict(self._connection.execute("SELECT key, value FROM meta"))
@@ -231,6 +233,11 @@ class Database:
         Even without entries, this saves ``self.generation``. That number marks the journal's records from
         this run of the store.
         """
+        for _, record in entries:
+            if record.set_aside is True:
+                # Until the commit, the database has the old files. So a crash here only repeats the step.
+                kept = self._path.with_name(set_aside.folder_name(record.time, record.serial))
+                set_aside.save(kept, record.changes, record.before)
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:

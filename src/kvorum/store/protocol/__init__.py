@@ -26,6 +26,7 @@ The protocol uses four counters:
 
 from kvorum.store.protocol.entries import Stored
 from kvorum.store.protocol.events import (
+    Adopt,
     Answer,
     BallotChanged,
     Cancel,
@@ -69,6 +70,7 @@ from kvorum.store.protocol.wire import Wire
 
 __all__ = [
     "PAUSE_SECONDS",
+    "Adopt",
     "Answer",
     "Ballot",
     "BallotChanged",

@@ -64,6 +64,13 @@ class BallotChanged(msgspec.Struct, frozen=True):
     ballot: Ballot
 
 
+class Adopt(msgspec.Struct, frozen=True):
+    """An administrator has declared the missing nodes lost (``pvecm adopt``).
+
+    The replica ignores this event unless its ``Status`` is ``adoptable``.
+    """
+
+
 class DiskSynced(msgspec.Struct, frozen=True):
     """All records up to the serial number ``serial`` are on disk."""
 
@@ -157,6 +164,7 @@ Event: TypeAlias = (
     | Deliver
     | DatagramReceived
     | BallotChanged
+    | Adopt
     | DiskSynced
     | DiskRefused
     | DiskFailed
@@ -213,6 +221,10 @@ class Record(msgspec.Struct, frozen=True):
     who: str = ""
     node: str = ""
     time: float = 0.0
+    set_aside: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if an adoption replaces the files in ``before``, so that they must be kept. Otherwise the field is
+    unset, and takes no space in the journal.
+    """
 
 
 class Persist(msgspec.Struct, frozen=True):

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+import msgspec
+
 from kvorum.store.protocol import messages, stall
 from kvorum.store.protocol.entries import Applied, Entries
 from kvorum.store.protocol.events import (
@@ -69,6 +71,7 @@ class Outbox:
         origin: tuple[str, Origin] | None = None,
         who: str = "",
         node: str = "",
+        set_aside: bool = False,
     ) -> None:
         """Write one ``Record`` to disk.
 
@@ -90,6 +93,7 @@ class Outbox:
             who=who,
             node=node,
             time=time,
+            set_aside=set_aside or msgspec.UNSET,
         )
         self.effects.append(Persist(record))
 

@@ -16,6 +16,7 @@ from kvorum.store.protocol import messages
 from kvorum.store.protocol.claims import Claims
 from kvorum.store.protocol.entries import Stored
 from kvorum.store.protocol.events import (
+    Adopt,
     Answer,
     BallotChanged,
     Cancel,
@@ -161,7 +162,7 @@ class Replica:
                 self._withdrawal.leave(
                     f"{reason}; this node is read-only until its disk can be written to again"
                 )
-            case Cancel() | RequestOverdue() | PublishLocal() | Claim():
+            case Cancel() | RequestOverdue() | PublishLocal() | Claim() | Adopt():
                 self._on_local_call(event)
 
     # Views
@@ -226,8 +227,10 @@ class Replica:
         else:
             self._requests.add(request)
 
-    def _on_local_call(self, event: Cancel | RequestOverdue | PublishLocal | Claim) -> None:
+    def _on_local_call(self, event: Cancel | RequestOverdue | PublishLocal | Claim | Adopt) -> None:
         match event:
+            case Adopt():
+                self._view_change.adopt()
             case Cancel(request_id):
                 self._outbox.effects += self._requests.cancel(request_id)
             case RequestOverdue():

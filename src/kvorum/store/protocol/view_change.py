@@ -26,7 +26,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from kvorum.store.protocol import messages, views, wire
+from kvorum.store.protocol import epochs, messages, views, wire
 from kvorum.store.protocol.entries import Applied
 from kvorum.store.protocol.events import Changed, Leave, MembersChanged, SetPeers, Status
 from kvorum.store.protocol.member_state import MemberState
@@ -91,6 +91,8 @@ class ViewChange:
         self._ballots: dict[int, Ballot] = {}
         self._kept_quorum = False
         """Whether this node took part in its newest known view, and has had quorum ever since."""
+        self._adoption: View | None = None
+        """The first view of a new epoch, from ``adopt`` until the members have decided on it."""
         self._endpoint = b""
         """This node's datagram address and encryption key, valid until the next membership change."""
         self._now = 0.0
@@ -130,6 +132,7 @@ class ViewChange:
         self.phase = Phase.ALONE
         self._on_interrupted()
         self._kept_quorum = False
+        self._adoption = None
         self._round = ViewChangeRound(self._round.tag, frozenset())
         self._ballots = {}
         self._wire.reset()
@@ -151,6 +154,7 @@ class ViewChange:
             self._state.mark_connected(change.now)
         self._now, self._endpoint = change.now, change.endpoint
         self._ballots = ballots
+        self._adoption = None  # the administrator's decision was about the previous members
         self._wire.reset()
         self._start_round(ViewChangeRound(Tag(ring, tuple(sorted(members)), 0), ids))
 
@@ -165,6 +169,19 @@ class ViewChange:
         view = self._state.view
         self._outbox.persist(self._entries, Applied((), ()), view=view, time=view.time)
 
+    def adopt(self) -> None:
+        """Begin a new epoch without the missing nodes, if this partition waits for them (see ``epochs``)."""
+        verdict = self._round.verdict
+        if verdict is None or not self._outbox.status.adoptable or self._adoption is not None:
+            return
+        self._send_state()  # a second state makes all members start a new attempt (see ``_on_state``)
+        # Nobody writes in this view, but a member may store it if the adoption is interrupted. So the view
+        # lists the missing nodes, which are then still waited for. It also lists the present ones, so that
+        # the missing nodes can't begin the same epoch without them.
+        present = {node: state.name for node, state in self._round.states.items()}
+        number = epochs.first_view_number(verdict.newest.number, self._state.date, self._state.nodeid)
+        self._adoption = replace(self._state.view, number=number, members=verdict.newest.members | present)
+
     def _start_round(self, attempt: ViewChangeRound) -> None:
         self._round = attempt
         self.phase = Phase.GATHERING
@@ -174,11 +191,20 @@ class ViewChange:
         self._send_state()
 
     def _send_state(self) -> None:
-        self._outbox.send(
-            self._state.state_message(
-                self._round.tag, self._kept_quorum, self._ballot, time=self._now, endpoint=self._endpoint
-            )
+        state = self._state.state_message(
+            self._round.tag, self._kept_quorum, self._ballot, time=self._now, endpoint=self._endpoint
         )
+        if self._adoption is not None:
+            # Each member derives the next view number and version from the highest ones in the states. So
+            # members with a release before 0.4 enter the new epoch too.
+            state = replace(
+                state,
+                view=self._adoption,
+                version=max(state.version, epochs.first_version(self._adoption.number)),
+                kept_quorum=False,
+                ballot=replace(state.ballot, adopt=True),
+            )
+        self._outbox.send(state)
 
     def _on_state(self, sender: int, state: messages.State) -> None:
         if state.tag != self._round.tag:
@@ -186,8 +212,8 @@ class ViewChange:
         if sender in self._round.states:
             # The sender has sent two states with the same tag. This happens when a process leaves and rejoins
             # within one ring: the first state belongs to an earlier view change. All members see the second
-            # state before the view change can end, so they all start a new attempt. ``_on_votes`` also sends
-            # a second state, to ask for a new attempt.
+            # state before the view change can end, so they all start a new attempt. ``_on_votes`` and
+            # ``adopt`` also send a second state, to ask for a new attempt.
             self._start_round(self._round.next_attempt())
             return
         self._round.states[sender] = state
@@ -196,6 +222,8 @@ class ViewChange:
             self._on_all_states()
 
     def _on_all_states(self) -> None:
+        if self._round.states[self._state.nodeid].ballot.adopt:
+            self._adoption = None
         foreign = views.foreign_cluster_errors(self._round.states, self._ballots)
         if foreign:
             # Each foreign member leaves the group by itself, which starts a new view change without it.
@@ -222,7 +250,7 @@ class ViewChange:
         elif self._state.view.history != history:
             self._state.view = replace(self._state.view, history=history)
         if self._entries.root == self._round.leader_state.root:
-            self._adopt_leader_history()
+            self._take_leader_history()
         else:
             self._round.begin_fetching()
             self._outbox.send(messages.Index(self._round.tag, self._entries.checksums.entries))
@@ -241,14 +269,17 @@ class ViewChange:
             if next_piece is not None:
                 self._outbox.send(next_piece)
         elif piece.to == self._state.nodeid and attempt.fetched is not None and attempt.fetched.add(piece):
-            self._adopt_leader_history()
+            self._take_leader_history()
 
-    def _adopt_leader_history(self) -> None:
-        """Adopt the leader's history, and write it to disk together with the new view.
+    def _take_leader_history(self) -> None:
+        """Take the leader's history, and write it to disk together with the new view.
 
         If this member's tree differs from the leader's, fetch all differences before calling this method.
         """
         attempt = self._round
+        # Within one epoch, the leader has all acknowledged writes. Another epoch may lack some.
+        own_view, leader_view = self._entries.last_view, attempt.leader_state.last_view
+        outranked = own_view > 0 and epochs.epoch_of(own_view) != epochs.epoch_of(leader_view)
         applied = self._entries.sync_from_leader(attempt.leader_state, attempt.fetched)
         attempt.fetched = None
         if attempt.forming is not None:
@@ -259,7 +290,9 @@ class ViewChange:
             self._state.view, attempt.forming = attempt.forming, None
         who = f"fetched from {attempt.leader_state.name}" if applied.changes else ""
         view, origins = self._state.view, self._entries.origins
-        self._outbox.persist(self._entries, applied, view=view, origins=origins, who=who, time=self._now)
+        self._outbox.persist(
+            self._entries, applied, view=view, origins=origins, who=who, time=self._now, set_aside=outranked
+        )
         attempt.ready_serial = self._outbox.serial
         if applied.changes:
             self._outbox.effects.append(Changed(self._entries.version, applied.changes, self._entries.root))
@@ -296,11 +329,11 @@ class ViewChange:
         entries, leases, leader = self._entries, self._state.leases, self._round.leader_state
         self.phase = Phase.ACTIVE
         self._kept_quorum = True
-        self._ballot = replace(self._ballot, adopt=False)
         entries.version = max(state.version for state in self._round.states.values()) + 1
         entries.last_view = self._state.view.number
         leases.replace_all(leader.leases, leader.lease_count, leader.pause_seconds)
-        if any(ballot.adopt for ballot in self._ballots.values()):
+        new_epoch = epochs.epoch_of(entries.last_view) != epochs.epoch_of(leader.last_view)
+        if new_epoch or any(ballot.adopt for ballot in self._ballots.values()):
             leases.pause_grants()
         self._outbox.persist(entries, Applied((), ()), node=self._state.name, time=self._now)
         self._outbox.effects.append(Changed(entries.version, (), entries.root))
@@ -322,7 +355,7 @@ class ViewChange:
         verdict = self._round.verdict
         if verdict is None:
             return
-        adopt = ballot.adopt and not verdict.writable
+        adopt = ballot.adopt and not verdict.writable  # only releases before 0.4 adopt with ``Votes``
         if votes.exclusive_majority != verdict.count.exclusive_majority or adopt:
             self._start_round(self._round.next_attempt())
         elif verdict.adoptable and votes.majority_of_members:

@@ -22,6 +22,9 @@ any member knows, so there was no such write.
 The leader is the member with the newest history. Histories are compared by the view in which their last entry
 was made, and on a tie by their length (as in Raft, Ongaro 2014, 5.4.1). Each view begins with an empty entry.
 So even a view without writes makes its members' histories newer than those of all earlier views.
+
+An administrator can let a partition write although it meets none of the conditions (``pvecm adopt``). The
+histories may then diverge, and the module ``epochs`` makes the adopted history the newest one.
 """
 
 from __future__ import annotations
