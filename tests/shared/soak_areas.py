@@ -19,6 +19,7 @@ AREAS: dict[str, dict[str, list[str]]] = {
         "votes_ring": [],
     },
     "store": {
+        "adopt_returning": [],
         "file_rules": [
             "every_changing_call_answers_erofs_without_quorum_and_works_with_it_again",
             "a_guests_id_exists_once_in_the_cluster",
