@@ -41,13 +41,17 @@ async def reconcile(cluster: ThreeNodes) -> None:
             await node.service(Runner)._reconcile()
 
 
-async def copies(cluster: ThreeNodes, *expected: tuple[str, str]) -> list[Any]:
-    """Wait until VM 100 has copies of these kinds on these nodes, the newest first. Returns their rows."""
+async def copies(cluster: ThreeNodes, *expected: tuple[str, str], kind: str = "") -> list[Any]:
+    """Wait until VM 100 has copies of these kinds on these nodes, the newest first. Returns their rows.
+
+    With a ``kind``, other copies are left out.
+    """
     found = None
     try:
         async with asyncio.timeout(DEADLINE_S):
             while True:
                 rows = [row for row in await cluster.call("GET", "/kvorum/copies/100") if "copy" in row]
+                rows = [row for row in rows if kind in ("", row["kind"])]
                 if (found := tuple((row["kind"], row["node"]) for row in rows)) == expected:
                     return rows
                 await asyncio.sleep(0.1)

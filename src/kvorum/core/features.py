@@ -74,6 +74,7 @@ BACKUP_SERVER = Feature("backup-server", "A storage on a Proxmox Backup Server",
 PASSTHROUGH = Feature("passthrough", "A PCI device, a mapping or a shared directory", "0.3")
 CLUSTER_UPDATES = Feature("cluster-updates", "An update of the whole cluster", "0.3")
 SET_ASIDE_FILES = Feature("set-aside-files", "Keeping the files that an adoption replaces", "0.4")
+COPY_RECORDS = Feature("copy-records", "A record of a VM's copies", "0.4")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -104,6 +105,7 @@ FEATURES: tuple[Feature, ...] = (
     CLUSTER_UPDATES,
     METRIC_SERVERS,
     SET_ASIDE_FILES,
+    COPY_RECORDS,
 )
 """The features that were added after 0.1.0.
 

@@ -1,11 +1,11 @@
-"""Declares replication.cfg, the records of failovers, and the marks of complete replicas."""
+"""Declares replication.cfg, the records of copies and failovers, and the marks of complete replicas."""
 
 from __future__ import annotations
 
 from functools import partial
 
 from kvorum.core.sections import Section
-from kvorum.replication.copies import failover, off_nodes
+from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.jobs import checks
 from kvorum.replication.jobs import config as jobs
 from kvorum.replication.jobs.freshness_reader import MARKS
@@ -54,6 +54,11 @@ FILES = (
         rename_node=_NODES.rename,
         remove_node=_NODES.remove,
         remove_guest=_remove_guest,
+    ),
+    ClusterFile(
+        f"{primary.FOLDER}/{{vmid}}",
+        rename_node=partial(rename_in_json, fields=("primary", "node", "by")),
+        remove_node=lambda text, node: primary.without_node(text, node.name),
     ),
     ClusterFile(off_nodes.path("{node}")),
     ClusterFile(f"{failover.FOLDER}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),

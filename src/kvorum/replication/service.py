@@ -10,6 +10,7 @@ from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.guests.disk_ids import follow_hand_edits
 from kvorum.replication.copies.failover_disks import Failovers
 from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.runner import Runner
@@ -30,6 +31,7 @@ async def running(
     sender: Sender,
     receiver: Receiver,
     inventory: Inventory,
+    keeper: CopyKeeper,
     last_states: LastStates,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
@@ -48,7 +50,8 @@ async def running(
         keep_running("restore points", lambda: receiver.watch_points(checked)),
         keep_running("replica volumes", receiver.watch_volumes),
         keep_running("disk ids", lambda: follow_hand_edits(store)),
-        keep_running("copies", inventory.run),
+        keep_running("lost nodes", inventory.run),
+        keep_running("copies", keeper.run),
     ]
     try:
         async with cancelled_on_exit(*loops):

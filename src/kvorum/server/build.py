@@ -143,9 +143,13 @@ from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.guard import PrimaryGuard
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.jobless import JoblessReplicas
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import FailoverClaims, LastStateClaims, LastStates
+from kvorum.replication.copies.primary import PrimaryClaims
+from kvorum.replication.copies.promotion import Switch
 from kvorum.replication.copies.recovery import Takeovers
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.borrowers import Borrowers
@@ -155,7 +159,7 @@ from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.jobs.problems import OutdatedReplicas, find_problems
 from kvorum.replication.jobs.requirements import Requirements
 from kvorum.replication.jobs.runner import Runner
-from kvorum.replication.transfer.migration import ReplicaCopies, clean_up_arrived
+from kvorum.replication.transfer.migration import ReplicaCopies
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.source import Sender
@@ -253,7 +257,7 @@ class _Replication:
     runner: Runner
     copies: Copies
     failovers: Failovers
-    takeovers: Takeovers
+    guard: PrimaryGuard
     keepers: Sequence[Keeper]
     finishers: Sequence[Finisher]
     part: Part
@@ -299,7 +303,7 @@ def build(
             services.get(GuestAgent),
             marks,
             requirements,
-            replication.takeovers,
+            replication.guard,
             services.get(Borrowers),
         ],
     )
@@ -383,6 +387,7 @@ def _claimants(store: Store, state: Path) -> list[Claimant]:
         ReplicaClaims(state / "replicas"),
         LastStateClaims(state / "last-states"),
         FailoverClaims(store),
+        PrimaryClaims(store),
         IncomingClaims(state / "incoming"),
         ReassignmentClaims(state / "unfinished"),
         RenameClaims(state / "renames"),
@@ -494,7 +499,7 @@ def _replication(
         base.services.get(Renames),
         folder,
         is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
-        before_run=lambda request: last_states.begin(request),
+        before_run=lambda request: last_states.before_run(request),
         on_renamed=lambda old, new: last_states.record_rename(old, new),
     )
     add(Receiver, receiver)
@@ -504,24 +509,27 @@ def _replication(
     )
     inventory: Inventory = add(Inventory, Inventory(manager, storages, base.peers, receiver, last_states))
     history = base.services.get(FailureHistory)
+    switch = add(Switch, Switch(manager, storages, guests.unfinished, receiver))
+    keeper = add(CopyKeeper, CopyKeeper(manager, receiver, switch, inventory, last_states))
     takeovers = Takeovers(
-        manager, storages, guests.unfinished, receiver, inventory, last_states, ha.max_replica_age,
+        manager, storages, guests.unfinished, receiver, switch, inventory, last_states, ha.max_replica_age,
         on_switched=lambda sentence: history.note_ha(f"HA: {sentence}"),
     )  # fmt: skip
     add(Takeovers, takeovers)
-    failovers = add(Failovers, Failovers(manager, storages, guests.unfinished, receiver, last_states))
+    failovers = add(Failovers, Failovers(manager, storages, switch, receiver, last_states))
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
-    arrived = partial(clean_up_arrived, manager, storages, receiver, inventory)
     reader = add(FreshnessReader, FreshnessReader(store))
     borrowers = add(Borrowers, Borrowers(manager, storages, points, marks))
     follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers))
-    runner = add(Runner, Runner(store, follower, receiver, points, arrived, notify))
-    copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run))
+    runner = add(Runner, Runner(store, follower, points, keeper, notify))
+    copies = add(
+        Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run, keeper.settle)
+    )
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
     part = replication_service.running(
-        store, runner, failovers, tests, sender, receiver, inventory, last_states
+        store, runner, failovers, tests, sender, receiver, inventory, keeper, last_states
     )
     base.services.checks.add(
         "replication", lambda: find_problems(store, reader, runner.is_due, failovers.announcement.left_out)
@@ -529,8 +537,10 @@ def _replication(
     outdated = OutdatedReplicas(store, reader)
     notifications.conditions.add("replica-outdated", outdated.find, outdated.event)
     keepers = [last_states, add(JoblessReplicas, JoblessReplicas(store, receiver, inventory))]
-    finishers = [inventory.finisher, failovers.finisher, rollback.finisher, tests.finisher]
-    return _Replication(runner, copies, failovers, takeovers, keepers, finishers, part)
+    finishers = [keeper.finisher, failovers.finisher, rollback.finisher, tests.finisher]
+    return _Replication(
+        runner, copies, failovers, PrimaryGuard(manager, keeper, takeovers), keepers, finishers, part
+    )
 
 
 def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Package:

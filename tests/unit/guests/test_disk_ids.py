@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+import msgspec
 import pytest
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
 from kvorum.guests import GuestConfig, Registry, disk_ids
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced
-from kvorum.store import Member, Membership
+from kvorum.store import Delete, Member, Membership, edit_files
 from kvorum.store.memory import MemoryStore
 
 DISK, OTHER = "local:100/vm-100-disk-0.raw", "fast:vm-100-disk-0"
@@ -26,11 +26,6 @@ class Guest:
         members = tuple(Member(f"n{id}", id, "127.0.0.1", True) for id in (1, 2))
         self.store = MemoryStore("n1", Membership("test", members, True, 1))
         self.registry = Registry(self.store)
-
-    async def set_versions(self, *, old: str = "") -> None:
-        for node in ("n1", "n2"):
-            advertised = Advertised("0.2.0", ()) if node == old else own_advertised("0.3.0")
-            await self.store.write(version_file_path(node), render_version_file(advertised))
 
     async def copy(self) -> Announced:
         """Returns the restore point that a run would make now."""
@@ -57,12 +52,12 @@ class Guest:
 @pytest.fixture(params=["a copy with ids", "a copy from 0.2.0", "a copy from 0.2.0 and a newer one"])
 async def copied(request: pytest.FixtureRequest) -> tuple[Guest, Announced]:
     guest = Guest()
-    await guest.set_versions(old="n2" if "0.2.0" in request.param else "")
-    await guest.store.write("replication.cfg", "")
     await guest.registry.create(GuestConfig.parse(100, TEXT), "root@pam")
+    await guest.store.write("replication.cfg", "")
     copy = await guest.copy()
-    assert bool(copy.ids) == bool(guest.store.names(disk_ids.FOLDER)) == ("0.2.0" not in request.param)
-    await guest.set_versions()
+    if "0.2.0" in request.param:  # that version has neither the file nor ids in its restore points
+        await guest.store.transact([Delete(disk_ids.path(100))])
+        copy = msgspec.structs.replace(copy, ids={})
     if "newer" in request.param:
         assert (await guest.copy()).ids
     assert guest.counts(copy) and guest.registry.file(100).text == TEXT
@@ -91,7 +86,7 @@ async def test_a_copy_does_not_count_for_other_content_under_the_same_name(
     elif way == "rewritten":
         await guest.become(TEXT, rewritten=(DISK,))
     elif way == "failover":
-        await guest.store.transact(disk_ids.renewed(guest.store, 100))
+        await edit_files(guest.store, lambda edit: disk_ids.write(edit, 100, {}), who="root@pam")
     elif way == "destroyed VM":
         await guest.registry.remove(100, "root@pam")
         await guest.registry.create(GuestConfig.parse(100, TEXT), "root@pam")

@@ -20,9 +20,9 @@ from kvorum.guests.migration.copies import Copy
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.interface import TaskLog
-from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer.migration import ReplicaCopies, clean_up_arrived
+from kvorum.replication.transfer.migration import ReplicaCopies
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 
@@ -35,7 +35,13 @@ class BothWays(Replication):
         source = self.source
         self.at_source = source.services.get(Receiver)
         self.copies = ReplicaCopies(
-            source.manager, source.storages, self.points, self.sender, self.at_source, self.run_job
+            source.manager,
+            source.storages,
+            self.points,
+            self.sender,
+            self.at_source,
+            self.run_job,
+            source.services.get(CopyKeeper).settle,
         )
 
     async def run_job(self, id: str, log: Callable[[str], None]) -> None:
@@ -47,12 +53,10 @@ class BothWays(Replication):
         await Migration(parts, options, self.log).run()
 
     async def run_back(self) -> int:
-        """Reverses the job and runs it from n2 to n1. Returns the number of bytes sent."""
+        """Runs the job from n2 to n1. Returns the number of bytes sent."""
         node = self.world.nodes["n2"]
         sender, node.peers = node.services.get(Sender), DirectPeers(self.at_source)
-        inventory, job = node.services.get(Inventory), jobs(node.store)["100-0"]
-        await clean_up_arrived(node.manager, node.storages, self.receiver, inventory, job)
-        await self.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n1\n\tsource n2\n")
+        await node.services.get(CopyKeeper).settle(100)
         try:
             return (await sender.run(jobs(node.store)["100-0"], self.log)).bytes
         finally:

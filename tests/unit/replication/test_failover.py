@@ -34,6 +34,7 @@ from kvorum.ha.round import Lock, Takeover
 from kvorum.replication.copies import failover
 from kvorum.replication.copies.failover_disks import Failovers
 from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.promotion import Switch
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.announcement import Announcement
@@ -121,7 +122,11 @@ class LostNode:
         self.replication, self.node = replication, replication.world.nodes["n2"]
         node = self.node
         self.failovers = Failovers(
-            node.manager, node.storages, node.unfinished, replication.receiver, node.services.get(LastStates)
+            node.manager,
+            node.storages,
+            node.services.get(Switch),
+            replication.receiver,
+            node.services.get(LastStates),
         )
         self.facts = ReplicaFacts(self.node.store)
 

@@ -26,7 +26,7 @@ SWITCHED = msgspec.structs.replace(BEGUN, settled=True)
 
 
 def situations() -> Iterator[Situation]:
-    flags = [(False, True)] * 6
+    flags = [(False, True)] * 4
     for owner, failures, *values in itertools.product(("", *NODES), (0, ATTEMPTS), *flags):
         yield Situation("", owner, values[0], failures, *values[1:])
 
@@ -48,7 +48,7 @@ def test_a_pending_failover_always_has_a_next_step_and_only_the_chosen_node_uses
 def test_a_record_protects_the_old_disks_until_the_source_has_taken_them_over() -> None:
     for now in situations():
         if Step.FORGET in steps(SWITCHED, now).values():
-            assert not now.source_exists or (now.replicated_back and not now.source_hands_over), now
+            assert not now.source_exists, now
         assert all(node == "n1" for node, step in steps(SWITCHED, now).items() if step is Step.HAND_OVER)
 
 

@@ -95,7 +95,7 @@ TEMPLATES = "notification-templates/default/{name}.hbs"
 NOT_CHECKED = """
 corosync.conf priv/known_hosts priv/authorized_keys ceph.conf
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
-cluster-update.json failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
+cluster-update.json copies/{vmid} failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
 ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key
 removed-nodes.json renamed-nodes.json replicated/{vmid} sessions.json
 """

@@ -13,6 +13,7 @@ from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import config_path
 from kvorum.ha import reports
 from kvorum.replication.copies import clone, failover, off_nodes
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Switch
 from kvorum.replication.jobs.config import FILE, jobs
@@ -121,13 +122,14 @@ async def test_an_older_restore_point_leaves_the_newer_copies_and_the_unreplicat
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
     await three_nodes.run_replication(100)
     await three_nodes.replicate(100, "n3", 1)
+    await three_nodes.call("PUT", "/cluster/replication/100-1", {"disable": 1})
     excluded = three_nodes.config(100).disks["scsi1"].file
     await three_nodes["n1"].kill()
     *_, oldest = await copies(three_nodes, ("replica", "n3"), ("replica", "n2"), ("restore-point", "n2"))
     assert oldest["lacks"] == "scsi1"
     task = await recover(three_nodes, oldest, **OFF)
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n2", 7)
-    assert "job 100-1 is disabled" in task.log and jobs(three_nodes.store)["100-1"].disabled
+    assert "on node 'n3', which is" in task.log and "has newer data, and stays" in task.log
     record = failover.read(three_nodes.store, 100)
     assert record is not None and record.lost_s > 0
     await reconcile(three_nodes)
@@ -246,7 +248,7 @@ async def test_a_stray_volume_with_the_name_of_a_disk_does_not_cost_the_replica_
     stray = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "10M"}  # as a migration may leave
     await three_nodes.call("POST", "/nodes/n2/storage/local/content", stray)
     await mv(three_nodes, "n2")
-    (replica,) = await copies(three_nodes, ("replica", "n2"))
+    replica, _ = await copies(three_nodes, ("replica", "n2"), ("disks", "n2"))
     await recover(three_nodes, replica, **OFF)
     assert three_nodes.read(100) == 7
 
@@ -295,15 +297,12 @@ async def test_the_clean_up_of_an_arrived_replica_leaves_the_snapshots_that_a_sw
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
     await three_nodes.run_replication(100)
     await three_nodes["n1"].kill()
-    job, (replica, _) = (
-        jobs(three_nodes.store)["100-0"],
-        await copies(three_nodes, ("replica", "n2"), ("restore-point", "n2")),
-    )
+    replica, _ = await copies(three_nodes, ("replica", "n2"), ("restore-point", "n2"))
     with monkeypatch.context() as patch:
         patch.setattr(Switch, "release_replica", crash)
         with pytest.raises(KvorumError, match="interrupted"):
             await recover(three_nodes, replica, **OFF)
-        await three_nodes["n2"].service(Runner)._on_arrived(job)  # it has read the job before the commit
+    await three_nodes["n2"].service(CopyKeeper).settle(100)
     earlier = three_nodes.config(100).text("parent")
     await three_nodes.run("POST", f"/nodes/n2/qemu/100/snapshot/{earlier}/rollback")
     assert three_nodes.read(100) == 7

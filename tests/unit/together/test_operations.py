@@ -24,14 +24,15 @@ from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 from kvorum.backup.restore_test import boot
 from kvorum.backup.worker import client
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle import manager as manager_module
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.snapshots import memory, quiesce
 from kvorum.interface import Work
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import jobs
+from kvorum.store import Rename
 from kvorum.tasks import TaskRunner
 
 USER, BULK, HA, HOST = Origin.USER, Origin.BULK, Origin.HA, Origin.HOST
@@ -236,6 +237,33 @@ async def test_the_gate_decides_alike_for_every_kind_and_origin(guest: Guest) ->
             )
     await guest.finish_backup()
     assert guest.is_idle()
+
+
+WITHOUT_THE_PRIMARY = {
+    *(
+        Kind.STOP,
+        Kind.SHUTDOWN,
+        Kind.REBOOT,
+        Kind.RESET,
+        Kind.SUSPEND,
+        Kind.RESUME,
+        Kind.UNFREEZE,
+        Kind.DEPART,
+    ),
+    *(Kind.CONFIGURE, Kind.DESCRIBE_SNAPSHOT, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS, Kind.CLEAN_UP),
+    *(Kind.CREATE, Kind.RESTORE, Kind.DESTROY, Kind.TAKE_OVER),
+}
+
+
+@pytest.mark.parametrize("guest", [Is.REPLICATED], indirect=True, ids=["REPLICATED"])
+async def test_only_the_declared_kinds_run_on_a_node_without_the_primary(guest: Guest) -> None:
+    await guest.cluster.store.transact([Rename(config_path("n1", 100), config_path("n3", 100))])
+    for kind, origin in PAIRS:
+        refusal = pytest.raises(KvorumError, match="without its present disks")
+        with contextlib.nullcontext() if kind in WITHOUT_THE_PRIMARY else refusal:
+            async with guest.manager.gate.hold(Operation(kind, 100, origin, skiplock=True, purge=True)):
+                pass
+    assert primary.node_of(guest.cluster.store, 100) == "n1"
 
 
 @pytest.mark.parametrize("guest", [Is.BACKED_UP], indirect=True, ids=["BACKED_UP"])

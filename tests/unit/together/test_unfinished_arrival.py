@@ -1,29 +1,25 @@
-"""Tests that a guest keeps its newest disks while its replicas and jobs still describe an earlier node."""
+"""Tests that a guest keeps its newest disks while its node still lists them as a replica."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from dataclasses import replace
-from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from guest_copies import OFF, copies, mv, power, reconcile, recover, replicated
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager, config_path, disk_ids
+from kvorum.guests import GuestManager, config_path
 from kvorum.guests.migration.source import Migration
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.promotion import Switch
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.jobs.config import FILE, jobs
-from kvorum.replication.jobs.runner import Runner
-from kvorum.replication.transfer.migration import ReplicaCopies
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
-from kvorum.store import Rename
 
 
 async def migrate(cluster: ThreeNodes, target: str) -> None:
@@ -33,9 +29,9 @@ async def migrate(cluster: ThreeNodes, target: str) -> None:
 
 
 async def lost_after_arrival(cluster: ThreeNodes, node: str, *, with_memory: bool = False) -> None:
-    """VM 100 migrates from n1 with 8, and writes 9. Its new node fails before it has updated the job."""
+    """VM 100 migrates from n1 with 8, and writes 9. Its new node fails before releasing the replica."""
 
-    async def too_late(job: object) -> None:
+    async def too_late(*arguments: object) -> None:
         raise KvorumError("the power fails before the clean-up")
 
     await replicated(cluster)
@@ -47,10 +43,15 @@ async def lost_after_arrival(cluster: ThreeNodes, node: str, *, with_memory: boo
         await cluster.store.write(
             config_path("n1", 100), text.replace("[awake]\n", f"[awake]\nvmstate: {volume}\n")
         )
-    cluster[node].service(Runner)._on_arrived = too_late
+    cluster[node].service(Switch).release_replica = too_late
     await migrate(cluster, node)
     await cluster.write(100, 9)
     await cluster[node].kill()
+
+
+def keep_stale_records(cluster: ThreeNodes) -> None:
+    """No node drops the record of a promoted replica by itself."""
+    cluster.patch.setattr(CopyKeeper, "_keep", AsyncMock())
 
 
 async def last_state_on(cluster: ThreeNodes, node: str) -> int:
@@ -109,7 +110,6 @@ async def test_a_configuration_that_is_moved_back_just_after_an_arrival_starts_f
 async def test_a_configuration_that_is_moved_just_after_an_arrival_gets_its_newest_disks_back(
     three_nodes: ThreeNodes, lost: str, node: str
 ) -> None:
-    three_nodes.patch.setattr("kvorum.replication.transfer.target.WATCH_S", 0.2)
     await lost_after_arrival(three_nodes, lost, with_memory=lost == "n2")
     await mv(three_nodes, node)
     await three_nodes[lost].boot()
@@ -130,14 +130,14 @@ async def test_a_returned_node_does_not_roll_back_the_disks_that_it_still_lists_
     three_nodes: ThreeNodes,
 ) -> None:
     """The old node is off too, so only the disks' ids tell where the newest data is."""
-    three_nodes.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
+    keep_stale_records(three_nodes)
     await lost_after_arrival(three_nodes, "n2")
     await mv(three_nodes, "n3")
     await three_nodes["n2"].boot()
     await three_nodes["n1"].kill()
     with pytest.raises(KvorumError, match="Node 'n2' has the VM's disks, and so its newest data"):
         await power(three_nodes, "start")
-    with pytest.raises(KvorumError, match="node 'n2' has no copy"):
+    with pytest.raises(KvorumError, match="node 'n2' has no restore point"):
         await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
     await recover(three_nodes, {"node": "n2", "copy": "disks"}, **OFF)
     assert three_nodes.read(100) == 9
@@ -154,7 +154,7 @@ async def moved_from_its_disks(cluster: ThreeNodes, way: str) -> tuple[str, str,
 
     Returns that node, the node with the replica, and what the guest wrote last.
     """
-    cluster.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
+    keep_stale_records(cluster)
     if way == "migrated":
         await lost_after_arrival(cluster, "n2")
         home, other, newest = "n2", "n1", 9
@@ -188,9 +188,6 @@ async def test_a_failover_from_a_node_without_the_disks_keeps_them_as_a_last_sta
     three_nodes: ThreeNodes, way: str
 ) -> None:
     home, other, newest = await moved_from_its_disks(three_nodes, way)
-    survey = await three_nodes[other].service(Inventory).survey(100)
-    unanswered = replace(survey, offline={home, "n3"}, holdings={other: survey.holdings[other]})
-    assert unanswered.old_node(unanswered.copies[0]) == home, "for a switch by hand"
     await three_nodes.manage(100, "stopped")
     rule = {
         "rule": "away",
@@ -219,7 +216,7 @@ async def test_a_failover_keeps_the_disks_of_a_node_that_still_runs_the_guest_un
     await mv(three_nodes, "n3")
     await three_nodes["n3"].kill()
     survey = await three_nodes["n2"].service(Inventory).survey(100)
-    assert survey.home == "n1"
+    assert survey.primary == "n1"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Survey, "refusal", lambda *arguments, confirmed: "")
         patch.setattr(GuestManager, "check_not_elsewhere", overlooked)
@@ -236,7 +233,6 @@ async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_
     async def too_late(*arguments: object) -> None:
         raise KvorumError("the power fails before the clean-up")
 
-    three_nodes.patch.setattr("kvorum.replication.transfer.target.WATCH_S", 0.2)
     await replicated(three_nodes)
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
     await three_nodes["n1"].kill()
@@ -259,17 +255,11 @@ async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_
 async def test_no_operation_takes_the_old_disks_of_a_failover_for_the_present_ones(
     three_nodes: ThreeNodes,
 ) -> None:
-    """The second job still has the old node as its source."""
-
-    async def too_late(*arguments: object) -> None:
-        """The node fails before it has updated the job."""
-
     await replicated(three_nodes)
     await three_nodes.replicate(100, "n3", 1)
     (point,) = await three_nodes.call("GET", "/kvorum/replication/100-1/points")
     for number in (0, 1):
         await three_nodes.call("PUT", f"/cluster/replication/100-{number}", {"disable": 1})
-    three_nodes["n2"].service(Runner)._reconcile = too_late
     await three_nodes["n1"].kill()
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
     await three_nodes["n1"].boot()
@@ -287,14 +277,14 @@ async def test_no_operation_takes_the_old_disks_of_a_failover_for_the_present_on
         with pytest.raises(KvorumError, match="without its present disks"):
             await three_nodes.run("POST", path, options)
     assert not three_nodes.config(100).lock
-    assert set(disk_ids.last_nodes(three_nodes.store, 100).values()) == {"n2"}
+    assert primary.node_of(three_nodes.store, 100) == "n2"
 
 
 @pytest.mark.parametrize("way", ["delete", "remove-replica"])
 async def test_the_removal_of_a_replica_spares_the_disks_that_it_still_lists(
     three_nodes: ThreeNodes, way: str
 ) -> None:
-    three_nodes.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
+    keep_stale_records(three_nodes)
     await lost_after_arrival(three_nodes, "n2")
     await mv(three_nodes, "n1")
     removal = "local: 100-0\n\ttarget n2\n\tsource n1\n\tremove_job full\n"
@@ -302,8 +292,8 @@ async def test_the_removal_of_a_replica_spares_the_disks_that_it_still_lists(
     await three_nodes["n2"].boot()
     if way == "remove-replica":
         await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0", {"force": 1})
-    await until(lambda: not jobs(three_nodes.store))
     await mv(three_nodes, "n2")
+    await until(lambda: not jobs(three_nodes.store))
     assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"] and three_nodes.read(100) == 9
 
 
@@ -335,48 +325,12 @@ async def test_a_guest_does_not_switch_to_a_restore_point_inside_its_own_disks(
 ) -> None:
     await lost_after_arrival(three_nodes, "n2")
     await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1})
+    keep_stale_records(three_nodes)
     await three_nodes["n2"].boot()
     (replica,) = three_nodes["n2"].service(Receiver).replicas.all()
-    with pytest.raises(KvorumError, match="pvesr clone 100-0 NEWID"):
+    with pytest.raises(KvorumError, match="has no copy"):
         await recover(three_nodes, {"node": "n2", "copy": replica.newest.id})
     assert three_nodes.read(100) == 9
-
-
-@pytest.mark.parametrize(("method", "options"), [("PUT", {"source": "n3"}), ("DELETE", {"keep": 1})])
-async def test_an_earlier_migration_does_not_count_where_disks_that_were_copied_by_hand_may_start(
-    three_nodes: ThreeNodes, method: str, options: dict[str, object]
-) -> None:
-    await replicated(three_nodes)
-    await migrate(three_nodes, "n2")
-    await until(lambda: jobs(three_nodes.store)["100-0"].source == "n2")
-    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
-    await mv(three_nodes, "n3")
-    volumes = [three_nodes.config(100).disks["scsi0"].file]
-    assert failover.home(three_nodes.store, 100, volumes) == "n2"
-    await three_nodes.call(method, "/cluster/replication/100-0", options)
-    assert failover.home(three_nodes.store, 100, volumes) == ""
-
-
-async def test_disks_keep_their_names_if_their_configuration_returns_while_their_node_looks_at_them(
-    three_nodes: ThreeNodes,
-) -> None:
-    async def never(*arguments: object) -> None:
-        await asyncio.Event().wait()
-
-    three_nodes.patch.setattr(Receiver, "watch_volumes", never)
-    three_nodes.patch.setattr(Runner, "_reconcile", never)
-    await lost_after_arrival(three_nodes, "n2")
-    store, away, back = three_nodes.store, config_path("n3", 100), config_path("n2", 100)
-    await store.transact([Rename(back, away)])
-    await three_nodes["n2"].boot()
-    receiver = three_nodes["n2"].service(Receiver)
-    (replica,) = receiver.replicas.all()
-    async with receiver.exclusive("100-0"):
-        looking = asyncio.create_task(receiver._give_up_if_left(replica))
-        await asyncio.sleep(0)
-        await store.transact([Rename(away, back)])
-    await looking
-    assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"]
 
 
 async def test_the_disks_that_a_migration_has_left_behind_are_used_only_on_request(
@@ -390,23 +344,26 @@ async def test_the_disks_that_a_migration_has_left_behind_are_used_only_on_reque
         await three_nodes.run_replication(100)
     with pytest.raises(KvorumError, match="without its present disks"):
         await migrate(three_nodes, "n3")
-    with pytest.raises(KvorumError, match="pvesr update 100-0 --source n1"):
+    with pytest.raises(KvorumError, match=r"their age is unknown.*pvesr recover 100 disks"):
         await power(three_nodes, "start")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"source": "n1"})
     await power(three_nodes, "start")
     assert three_nodes.runs_on(100) == "n1"
+    await three_nodes["n2"].boot()
+    await three_nodes.run_replication(100)
+    (state,) = await copies(three_nodes, ("last-state", "n2"), kind="last-state")
+    await three_nodes.run(
+        "POST", "/kvorum/nodes/n2/replicas/100-0/clone", {"newid": 900, "point": state["copy"]}
+    )
+    assert three_nodes.read(900) == 9
 
 
 @pytest.mark.parametrize("way", ["failover", "migration"])
 async def test_two_jobs_keep_two_targets_if_a_guest_leaves_just_after_its_arrival(
     three_nodes: ThreeNodes, way: str
 ) -> None:
-    async def too_late() -> None:
-        """Only a run on n2 would update the jobs."""
-
     await replicated(three_nodes)
     await three_nodes.replicate(100, "n3", 1)
-    three_nodes["n2"].service(Runner)._reconcile = too_late
     await three_nodes.call("PUT", "/cluster/replication/100-1", {"disable": int(way == "failover")})
     await migrate(three_nodes, "n2")
     if way == "failover":
@@ -430,20 +387,8 @@ async def test_a_guest_that_migrates_back_at_once_uses_the_replica_of_its_old_di
     three_nodes: ThreeNodes,
 ) -> None:
     await replicated(three_nodes)
-    runner, has_begun = three_nodes["n2"].service(Runner), asyncio.Event()
-    reconcile, renew = runner._reconcile, ReplicaCopies.renew
-
-    async def late() -> None:
-        if has_begun.is_set():
-            await reconcile()
-
-    async def noted(*arguments: Any) -> object:
-        has_begun.set()
-        return await renew(*arguments)
-
-    runner._reconcile = late
+    keep_stale_records(three_nodes)
     await migrate(three_nodes, "n2")
-    three_nodes.patch.setattr(ReplicaCopies, "renew", noted)
     await migrate(three_nodes, "n1")
     assert three_nodes["n1"].images() == ["vm-100-disk-0.qcow2"]
     await copies(three_nodes, ("replica", "n2"))

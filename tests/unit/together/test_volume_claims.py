@@ -27,14 +27,14 @@ from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.status.statistics import read_records
 from kvorum.guests.volumes.unfinished import Note, Unfinished
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import IncompleteVolumes, StorageKind, Storages
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim
 from kvorum.storage.renames import Rename, Renames
-from kvorum.store import Delete
+from kvorum.store import Delete, Write
 from kvorum.store.memory import MemoryStore
 
 SOURCE = Path(kvorum.__file__).parent
@@ -324,6 +324,17 @@ async def failed_over(case: Case) -> AsyncIterator[None]:
     await case.cluster.store.transact([Delete(failover.path(record.vmid)), Delete(guest)])
 
 
+@contextlib.asynccontextmanager
+async def left_by_its_configuration(case: Case) -> AsyncIterator[None]:
+    texts = {
+        config_path("n2", OTHER + 3): f"scsi0: {case.volume}\n",
+        primary.path(OTHER + 3): '{"primary":"n1"}',
+    }
+    await case.cluster.store.transact([Write.of(path, text) for path, text in texts.items()])
+    yield
+    await case.cluster.store.transact([*map(Delete, texts)])
+
+
 CLAIMS: dict[str, dict[str, MakeClaim]] = {
     "configuration": {
         "VM 901 has it as scsi0": configured("scsi0: {volume}\n"),
@@ -342,6 +353,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
         "the last state of scsi0 of VM 900": recorded(lambda case: _last_state(case, OTHER)),
         "the damaged record": recorded(_damaged),
     },
+    "primary": {"it has the newest data of VM 903": left_by_its_configuration},
     "failover": {"VM 902 had it as scsi0 when this node failed": failed_over},
     "migration": {"which is migrating from 'n2'": migrating},
     "reassignment": {"being reassigned to VM 901": reassigned},

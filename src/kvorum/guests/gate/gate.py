@@ -44,6 +44,9 @@ class Participant:
     async def prepare(self, operation: Operation) -> None:
         """Get a guest ready for an operation that has passed all checks and holds the mutex."""
 
+    async def complete(self, operation: Operation) -> None:
+        """Draw the conclusions from an operation that has succeeded, and still holds the mutex."""
+
     async def starts_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the guests among ``vmids`` that the participant starts itself when the host boots."""
         return frozenset()
@@ -169,6 +172,8 @@ class Gate:
             for participant in self._participants():
                 await participant.prepare(operation)
             yield
+            for participant in self._participants():
+                await participant.complete(operation)
 
     @contextlib.asynccontextmanager
     async def lead_up(self, operation: Operation) -> AsyncIterator[None]:

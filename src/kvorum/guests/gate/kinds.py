@@ -64,6 +64,13 @@ class Rules:
     """Returns whether the operation may run although the guest's configuration has this lock."""
     queues: bool = False
     """Whether a request is accepted while another operation has the mutex. Its task then does the checks."""
+    anywhere: bool = False
+    """Whether the kind may use disks on a node that has the guest's configuration, but not its primary."""
+
+    @property
+    def needs_primary(self) -> bool:
+        """Whether the kind is refused on a node that does not have the guest's primary copy."""
+        return self.disks is not Disks.NOTHING and not self.anywhere
 
 
 _USERS = (Origin.USER, Origin.BULK)
@@ -86,18 +93,21 @@ class Kind(Enum):
     HIBERNATE = Rules("suspend to disk", _USERS)
     MIGRATE = Rules("migrate", (*_USERS, Origin.HA))
 
-    CREATE = Rules("create", (Origin.USER, Origin.REPLICATION), passes_lock=_any_lock)
+    CREATE = Rules("create", (Origin.USER, Origin.REPLICATION), passes_lock=_any_lock, anywhere=True)
     """Holds the id of a new guest, which may be a clone."""
     CLONE = Rules("clone")
     """Holds the original of a clone."""
-    RESTORE = Rules("restore", (Origin.USER, Origin.BACKUP), passes_lock=_hibernated)
+    RESTORE = Rules("restore", (Origin.USER, Origin.BACKUP), passes_lock=_hibernated, anywhere=True)
     TEMPLATE = Rules("make it a template")
-    DESTROY = Rules("destroy", (Origin.USER, Origin.BACKUP, Origin.REPLICATION), passes_lock=_hibernated)
+    DESTROY = Rules(
+        "destroy", (Origin.USER, Origin.BACKUP, Origin.REPLICATION), passes_lock=_hibernated, anywhere=True
+    )
 
-    CONFIGURE = Rules("config", queues=True)
+    CONFIGURE = Rules("config", queues=True, anywhere=True)
+    """Changes settings. It needs the primary only for new local drives."""
     CLOUDINIT = Rules("cloudinit")
     UNLOCK = Rules("unlock", disks=Disks.NOTHING, passes_lock=_any_lock)
-    BREAK_DISK_LOCKS = Rules("start", disks=Disks.USE_AT_ONCE, passes_lock=_any_lock)
+    BREAK_DISK_LOCKS = Rules("start", disks=Disks.USE_AT_ONCE, passes_lock=_any_lock, anywhere=True)
     RESIZE = Rules("resize", queues=True)
     MOVE_DISK = Rules("move disk")
     REASSIGN_DISK = Rules("reassign disk")
@@ -118,16 +128,20 @@ class Kind(Enum):
         passes_lock=_any_lock,
     )
     ROLLBACK_TO_POINT = Rules("rollback to a restore point", passes_lock=lambda lock: lock == "rollback")
-    TAKE_OVER = Rules("take over from replica", (Origin.USER, *_DAEMON), passes_lock=_any_lock)
-    """Switches a guest from a lost node's disks to their replica."""
+    TAKE_OVER = Rules("take over from replica", (Origin.USER, *_DAEMON), passes_lock=_any_lock, anywhere=True)
+    """Promotes a copy of the guest's disks on this node."""
 
     CLEAN_UP = Rules(
-        "clean up", (Origin.USER, *_DAEMON, Origin.REPLICATION), needs_quorum=False, passes_lock=_any_lock
+        "clean up",
+        (Origin.USER, *_DAEMON, Origin.REPLICATION),
+        needs_quorum=False,
+        passes_lock=_any_lock,
+        anywhere=True,
     )
     """Finishes or undoes what another operation has left."""
     UNFREEZE = Rules("resume", _DAEMON, Disks.NOTHING, needs_quorum=False, passes_lock=_any_lock)
     """Resumes or thaws a guest that another operation could not."""
-    DEPART = Rules("migrate", _DAEMON, needs_quorum=False, passes_lock=_any_lock)
+    DEPART = Rules("migrate", _DAEMON, needs_quorum=False, passes_lock=_any_lock, anywhere=True)
     """Ends the old QEMU of a guest that has migrated away."""
 
     @property

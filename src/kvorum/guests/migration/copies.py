@@ -11,7 +11,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.disk_ids import Ids
 from kvorum.interface import TaskLog
+from kvorum.store import Edit, File
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +82,23 @@ class Copies(ABC):
 
         The guest must have the lock ``migrate``. If the migration fails, the target takes the names back.
         Raises ``KvorumError``.
+        """
+
+    @abstractmethod
+    async def begin(self, vmid: int, target: str, copy: Copy | None) -> int | None:
+        """Stop all replication runs of a guest that is about to move, and return the epoch for ``promote``.
+
+        Raises ``KvorumError``.
+        """
+
+    @abstractmethod
+    def promote(
+        self, edit: Edit, file: File, moved: GuestConfig, target: str, ids: Ids | None, epoch: int | None
+    ) -> None:
+        """Add a migration's commit to ``edit``. Raises ``KvorumError`` if the guest must stay.
+
+        The commit replaces the configuration ``file`` with ``moved`` on the target, and makes the disks there
+        the guest's primary copy. They get these ``ids``.
         """
 
     @abstractmethod

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping
 
 import msgspec
 
@@ -19,15 +19,14 @@ from kvorum.core.waiting import until_first
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.request import Answer, Change, Request
-from kvorum.guests.registry import config_path, missing_folders
+from kvorum.guests.registry import config_path
 from kvorum.interface import Peers
-from kvorum.store import Expect, Operation, Rename, Store, Write
+from kvorum.store import Edit, Expect, File, Store, Write, edit_files
 
 PREPARE_DEADLINE_S = 60.0
 CHANGE_DEADLINE_S = 3600.0
 """A rollback in Ceph takes as long as the disk is large."""
 ABORT_DEADLINE_S = 30.0
-COMMIT_TIMEOUT_S = 20.0
 SETTLE_PAUSE_S = 1.0
 
 
@@ -95,24 +94,29 @@ class TargetNode:
 
 
 async def move_configuration(
-    store: Store, vmid: int, version: int, target: str, writes: Sequence[Write], *, who: str
+    store: Store, vmid: int, version: int, move: Callable[[Edit, File], None], *, who: str
 ) -> None:
-    """Move a guest's configuration to the target in one transaction.
+    """Commit a migration in one transaction. ``move`` gets the guest's configuration, and makes the changes.
 
-    The transaction fails unless the configuration still has the version number ``version``. ``writes`` has
-    the configuration's new text on the target, and the ids of its disks. Raises ``OutcomeUnknown`` if the
-    transaction may or may not have succeeded.
+    The transaction fails unless the configuration still has the version number ``version``. Raises
+    ``OutcomeUnknown`` if the transaction may or may not have succeeded.
     """
-    source = config_path(store.node, vmid)
-    operations: list[Operation] = [*missing_folders(store, target)]
-    operations += [Rename(source, config_path(target, vmid)), *writes]
-    expect = [Expect(source, version)]
+    path, is_sent = config_path(store.node, vmid), False
+
+    def change(edit: Edit) -> None:
+        nonlocal is_sent
+        is_sent = False
+        if (file := edit.original(path)) is None or file.version != version:
+            raise Conflict(f"another user changed '{path}' in the meantime")
+        move(edit, file)
+        is_sent = True
+
     try:
-        await store.transact(operations, expect, who=who, timeout=COMMIT_TIMEOUT_S)
-    except (NoQuorum, Conflict):
-        raise
+        await edit_files(store, change, who=who)
     except (KvorumError, OSError, TimeoutError) as error:
-        raise OutcomeUnknown(str(error)) from error
+        if is_sent and not isinstance(error, NoQuorum | Conflict):
+            raise OutcomeUnknown(str(error)) from error
+        raise
 
 
 async def settle(manager: GuestManager, vmid: int, version: int, target: str) -> None:

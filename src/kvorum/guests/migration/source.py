@@ -68,7 +68,7 @@ from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
-from kvorum.store import Write
+from kvorum.store import Edit, File, Write
 
 RESUME_DEADLINE_S = 10.0
 _WHILE_PAUSED = frozenset(
@@ -103,6 +103,7 @@ class Migration:
         run_dir = services.manager.starter.files.directory
         self._history = HistorySender(services.storages, self._target, run_dir, log, options.rate_kib_s)
         self._version = 0
+        self._epoch: int | None = None
         self._config_text = ""
         """The guest's configuration right after the step ``LOCK``. May differ from ``Request.config``."""
         self._answer: Answer | None = None
@@ -288,10 +289,13 @@ class Migration:
         )
         locked = self._manager.registry.file(self._options.vmid)
         self._version, self._config_text = locked.version, locked.text
+        self._epoch = await self._services.copies.begin(
+            self._options.vmid, self._options.target, self._replica
+        )
 
     async def _prepare(self) -> None:
         """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
-        if any(not disk.shared for disk in self._request.disks) and disk_ids.are_used(self._manager.store):
+        if any(not disk.shared for disk in self._request.disks):
             self._request = await self._outgoing.keeping_names(self._request)
             if self._replica is not None and (keys := list(self._request.copies)):
                 config = GuestConfig.parse(self._options.vmid, self._config_text)
@@ -390,15 +394,19 @@ class Migration:
 
     async def _commit(self) -> None:
         self._left_at = time.time()
-        store, options, write = self._manager.store, self._options, self._target_write()
-        before = GuestConfig.parse(options.vmid, self._config_text)
-        moved = new_names(self._request, self._answer.volumes if self._answer else {})
-        ids = []
-        if moved or any(not disk.shared for disk in self._request.disks):
-            ids = disk_ids.following(store, before, renamed(before, moved), moved=moved, node=options.target)
-        await move_configuration(
-            store, options.vmid, self._version, options.target, [write, *ids], who=options.who
+        store, options, copies = self._manager.store, self._options, self._services.copies
+        before, after = (
+            GuestConfig.parse(options.vmid, text) for text in (self._config_text, self._moved_text())
         )
+        moved = new_names(self._request, self._answer.volumes if self._answer else {})
+
+        def move(edit: Edit, file: File) -> None:
+            ids = None
+            if moved or any(not disk.shared for disk in self._request.disks):
+                ids = disk_ids.after_change(store, before, renamed(before, moved), moved)
+            copies.promote(edit, file, after, options.target, ids, self._epoch)
+
+        await move_configuration(store, options.vmid, self._version, move, who=options.who)
 
     def _target_write(self) -> Write:
         """Returns the store operation that writes the guest's configuration on the target."""

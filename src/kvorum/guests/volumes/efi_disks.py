@@ -74,7 +74,8 @@ class EfiDisks:
 
     async def enroll(self, vmid: int, who: str, log_line: LogLine) -> None:
         """Add Microsoft's certificates of 2023 to a stopped guest's EFI disk. Raises ``KvorumError``."""
-        async with self._manager.gate.hold(Operation(Kind.CONFIGURE, vmid, Origin.USER)):
+        drives = {KEY: str(self.check_enroll(vmid).disks[KEY])}  # the guest gets a new volume
+        async with self._manager.gate.hold(Operation(Kind.CONFIGURE, vmid, Origin.USER, drives=drives)):
             config = self.check_enroll(vmid)
             if config.disks[KEY].options.get("ms-cert") == secure_boot.NEWEST:
                 log_line(f"{KEY} has the certificates of 2023 already, so nothing is changed")

@@ -12,7 +12,7 @@ from kvorum.storage.claims import Claim
 from kvorum.storage.model import Stamp
 from kvorum.storage.renames import Renames
 
-_FOLLOWING = frozenset({"last-state"})
+_FOLLOWING = frozenset({"last-state", "replica"})
 """The types of the claims whose records follow a volume that is moved aside."""
 
 

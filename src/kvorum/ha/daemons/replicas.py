@@ -21,7 +21,7 @@ from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import announcement, carried, contents
@@ -76,17 +76,14 @@ class ReplicaFacts:
         return times | ({origin: math.inf} if (origin := self.origin(vmid, file)) else {})
 
     def origin(self, vmid: int, file: File) -> str:
-        """Returns the node with the disks that a configuration names, or "" if that is the guest's own node.
+        """Returns the node with a guest's primary, or "" if that is the guest's own node.
 
-        They are on another node during a failover, and after somebody has moved the configuration.
+        It is on another node during a failover, and after somebody has moved the configuration.
         """
-        if (record := failover.unfinished(self._store, vmid)) is not None:
-            return record.source
-        needs, node = self.needs(vmid, file), file.path.split("/")[1]
-        if needs is None or all(id.node in ("", node) for id in (needs.ids or {}).values()):
+        node = primary.node_of(self._store, vmid)
+        if node == file.path.split("/")[1] or self.needs(vmid, file) is None:
             return ""
-        home = failover.home(self._store, vmid, needs.disks.values())
-        return "" if home == node else home
+        return node if node in self._store.membership.nodes else ""
 
     def lags(self, vmid: int, file: File, lost_at: Callable[[str], float]) -> dict[str, float]:
         """Returns the value for ``Resource.lags``. ``file`` is the guest's configuration.

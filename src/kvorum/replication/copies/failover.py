@@ -1,28 +1,28 @@
-"""Defines the record of a failover.
+"""Defines the journal of a guest's failovers, the store's file ``ha/failover/VMID``.
 
-When a guest's node is lost, one transaction adds a ``Failover`` record and moves the guest to a node with a
-replica. That node switches the guest to the replica's disks (``failover_disks``), and then starts the guest.
-If it can't, it undoes the failover. ``failover_steps`` has the rules.
+HA orders a failover with one transaction, which adds a pending ``Failover`` and moves the guest's
+configuration to a node with a replica. That node promotes the replica, or undoes the order. The entry then
+stays until both nodes have cleaned up. Only the record of copies says where the primary is (``primary``).
 """
 
 from __future__ import annotations
 
 import functools
 import hashlib
-from collections.abc import Collection, Mapping, Sequence
+import time
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.registry import config_path, lock_of
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.contents import Needs, identity, uuid_of
-from kvorum.replication.transfer.replica import Labels, Replica, same_guest
+from kvorum.replication.transfer.replica import Labels, same_guest
 from kvorum.store import Delete, File, Operation, Rename, Store, Write
 
 FOLDER = "ha/failover"
+LAST_STATE_NAME = "last-state-%Y%m%d-%H%M%S"
 LOCK = "rollback"
 """The lock that a failover sets. The guest stays locked until it uses the replica's disks.
 
@@ -75,6 +75,16 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
         """The time of the lost node's last heartbeat. A record of Kvorum 0.2 has no ``lost_at``."""
         return self.lost_at or self.at + self.lost_s
 
+    @property
+    def last_state(self) -> str:
+        """The name of the last state that the lost node keeps."""
+        return last_state_name(self.last_heartbeat)
+
+
+def last_state_name(at: float) -> str:
+    """Returns the name of a last state of the time ``at``, as in ``last-state-20300131-235959`` (in UTC)."""
+    return time.strftime(LAST_STATE_NAME, time.gmtime(at))
+
 
 def path(vmid: int) -> str:
     """Returns the path of a guest's failover record in the store."""
@@ -106,50 +116,6 @@ def read_chains(store: Store) -> list[Failover]:
     return [record for latest in read_all(store) for record in chain(latest)]
 
 
-def home(store: Store, vmid: int, volumes: Collection[str]) -> str:
-    """Returns the node that has a guest's present ``volumes``, wherever its configuration is, or "".
-
-    A disk that was on a shared storage may name an earlier node. So ``left`` or a job must confirm it.
-    A guest without jobs has no known home: it may start from disks that were copied by hand, and no run
-    would correct its ids.
-    """
-    ids, sources = (
-        disk_ids.read(store, vmid),
-        {job.source for job in jobs(store).values() if job.vmid == vmid},
-    )
-    known = (disk_ids.of(ids, volume) for volume in volumes)
-    nodes = {id.node for id in known if id.left or id.node in sources} & {*store.membership.nodes}
-    return nodes.pop() if sources and len(nodes) == 1 else ""
-
-
-def left_disks(store: Store, replica: Replica) -> set[str]:
-    """Returns the volumes of a replica on this node that its guest was using as disks when this node failed.
-
-    That happens if a node fails right after a guest has migrated or failed over to its replica. A later
-    replica may have the same names for a moment, but its restore point is newer than the failure. If somebody
-    has only moved the configuration away, no failover names this node, but the disks' ids still do.
-    """
-    latest = read(store, replica.vmid)
-    return _arrived_volumes(store, replica) | {
-        volume
-        for record in (chain(latest) if latest is not None else ())
-        if record.source == store.node and 0 < replica.at <= max(record.at, record.last_heartbeat)
-        for volume in record.volumes.values()
-        if volume in replica.all_volumes
-    }
-
-
-def _arrived_volumes(store: Store, replica: Replica) -> set[str]:
-    """Returns the volumes that a guest has got from a replica, if its configuration has been moved away."""
-    nodes = disk_ids.last_nodes(store, replica.vmid)
-    if not any(nodes.get(volume) == store.node for volume in replica.all_volumes):
-        return set()
-    file = store.read(location) if (location := store.guests().get(str(replica.vmid))) else None
-    if file is None or file.path == config_path(store.node, replica.vmid):
-        return set()
-    return {volume for volume in replica.all_volumes if volume in file.text}  # saved memory has no id
-
-
 def stored(vmid: int, records: Sequence[Failover]) -> Write | Delete:
     """Returns the store operation that replaces a guest's ``chain`` of failovers."""
     if not records:
@@ -169,18 +135,13 @@ def without(store: Store, record: Failover) -> Write | Delete:
     return stored(record.vmid, [each for each in chain(read(store, record.vmid)) if each != chain(record)[0]])
 
 
-def is_replica_of(record: Failover, replica: Replica | None) -> bool:
-    """Returns whether a replica is the one that a failover has used, or its rest, and not a later one."""
-    return replica is not None and (replica.newest is None or replica.newest.at == record.at)
-
-
 def tidied(record: Failover) -> Failover:
     """Returns the record as it is after the clean-up on the guest's new node."""
     return msgspec.structs.replace(record, untidy=False)
 
 
 def fingerprint(record: Failover) -> str:
-    """Returns six hex digits that identify a failover in names. Kvorum 0.2 computes the same ones."""
+    """Returns six hex digits that identify a failover in names. Every version must compute the same ones."""
     text = repr(record).partition(", untidy=")[0] + ")"
     return hashlib.sha256(text.encode()).hexdigest()[:6]
 

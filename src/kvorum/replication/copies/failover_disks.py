@@ -17,15 +17,13 @@ from dataclasses import replace
 import msgspec
 
 from kvorum.core.errors import Conflict, Failure, KvorumError, NoQuorum, OutcomeUnknown
-from kvorum.core.features import FAILOVER_HANDOVER
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.guests import GuestLocked, GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import missing_folders
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import failover, failover_steps
+from kvorum.replication.copies import failover, failover_steps, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.copies.last_state import LastStates
@@ -40,7 +38,6 @@ from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import node_versions
 
 ROOT = "root@pam"
 PUBLISH_INTERVAL_S = 10.0
@@ -62,12 +59,12 @@ class Failovers:
         self,
         manager: GuestManager,
         storages: Storages,
-        unfinished: Unfinished,
+        switch: Switch,
         receiver: Receiver,
         last_states: LastStates,
     ) -> None:
         self._manager, self._receiver, self._last_states = manager, receiver, last_states
-        self._switch = Switch(manager, storages, unfinished, receiver)
+        self._switch = switch
         self._store: Store = manager.store
         self._volumes = StorageVolumes(storages, self._store)
         self.announcement = Announcement()
@@ -124,6 +121,7 @@ class Failovers:
         """
         async with self._publishing:
             replicas = await asyncio.to_thread(self._receiver.replicas.existing)
+            replicas = [each for each in replicas if not primary.promoted_volumes(self._store, each)]
             self._copies.keep_only({replica.job for replica in replicas})
             copies = [copy for replica in replicas if (copy := self._copies.of(replica.job, replica))]
             newer = {c.job for c in copies if c.job in self._refusals and c.at != self._refusals[c.job].at}
@@ -174,15 +172,11 @@ class Failovers:
             (file, config), guest = found, self._manager.running(vmid)
             needs = contents.read_needs(store, config)
             announced = self._announced.of(announcement.published(store))
-            is_target = record.target == store.node and not (job is not None and job.target == store.node)
             now = Situation(
                 store.node,
                 file.path.split("/")[1],
                 untouched=failover.is_untouched(record, config) and (guest is None or guest.record.incoming),
                 failures=failures,
-                has_replica=is_target
-                and failover.is_replica_of(record, await self._receiver.replicas.current(record.job)),
-                source_hands_over=node_versions(store).has(record.source, FAILOVER_HANDOVER),
                 replicates_back=job is not None and job.target == record.source,
                 replicated_back=needs is None
                 or contents.newest(needs, vmid, announced.get(record.source, ())) is not None,
@@ -249,9 +243,12 @@ class Failovers:
             point = replica.newest if replica is not None else None
             if replica is None or point is None or not record.volumes.keys() <= point.disks.keys():
                 raise ReplicationError(f"the replica of job {record.job} is no longer complete")
-            record = await self._switch.run(file, LocalCopy.of_replica(replica), record, who=ROOT, log=log)
+            copy = LocalCopy.of_replica(replica)
+            await self._switch.run(
+                file, copy, record, await self._switch.begin(vmid, copy), who=ROOT, log=log
+            )
             self._switched_at[vmid] = time.monotonic()
-            await self._switch.release_replica(record, log)
+            await self._switch.release_replica(record.job, log)
 
     async def _end(self, record: Failover, step: Step, reason: str, log: TaskLog) -> None:
         """End a pending failover without the replica. ``reason`` is the error of the last attempt, if any."""
@@ -301,7 +298,7 @@ class Failovers:
                 async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job):
                     return await self._switch.tidy(record, log)
             case Step.HAND_OVER:
-                await self._receiver.give_up_left_disks(vmid)
+                await self._receiver.release_promoted(vmid)
                 await self._last_states.secure(record)
                 await self._forget(record)
             case Step.FORGET:

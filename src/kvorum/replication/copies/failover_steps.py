@@ -13,10 +13,9 @@ Before the switch to the replica's disks:
 
 After the switch:
 
-    the replica or stale snapshots remain            its node    TIDY
+    its replica's record or stale snapshots remain   its node    TIDY
     the source has left the cluster                  any node    FORGET
     the source has a new replica, or gets none       the source  HAND_OVER
-    a source of Kvorum 0.2 has a new replica         its node    FORGET
 
 After ``UNDO``, the guest is on its lost node again, and the refused replica is no longer announced. So HA
 recovers the guest as before: from the next replica, or on the source when that node is back.
@@ -63,12 +62,8 @@ class Situation:
     """Whether the guest is off, and still has the identity and the disks that it had on the source."""
     failures: int = 0
     """How often in a row the switch has failed on this node."""
-    has_replica: bool = False
-    """Whether this node still has the record of the replica that the guest has started from."""
     source_exists: bool = True
     """Whether the source is part of the cluster. It may be offline."""
-    source_hands_over: bool = True
-    """Whether the source's version of Kvorum has the step ``HAND_OVER``."""
     replicates_back: bool = True
     """Whether the job still exists, and has the source as its target."""
     replicated_back: bool = False
@@ -93,7 +88,7 @@ def _before_switch(record: Failover, now: Situation) -> Step:
 
 
 def _after_switch(record: Failover, now: Situation) -> Step:
-    if now.owner == now.node and (record.untidy or now.has_replica):
+    if now.owner == now.node and record.untidy:
         return Step.TIDY
     if now.owner and record.untidy:
         return Step.NOTHING
@@ -101,8 +96,6 @@ def _after_switch(record: Failover, now: Situation) -> Step:
         return Step.FORGET
     if now.node == record.source and (not now.owner or now.replicated_back or not now.replicates_back):
         return Step.HAND_OVER
-    if now.node == now.owner and now.replicated_back and not now.source_hands_over:
-        return Step.FORGET
     return Step.NOTHING
 
 

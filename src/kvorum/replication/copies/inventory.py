@@ -10,31 +10,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.interface import Peers
-from kvorum.replication.copies import failover, off_nodes
+from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.survey import DISKS, Holding, KeptCopy, Survey
-from kvorum.replication.jobs.config import FILE, Job, jobs
+from kvorum.replication.jobs.config import jobs_of
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.replica import Point, Replica, same_guest
-from kvorum.replication.transfer.replicas import DisksElsewhere
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, identities
 
 ANSWER_S = 10.0
-RETRY_S = 5.0
 
 
 class Inventory:
-    """Knows which copies exist, and keeps the records that protect them."""
+    """Knows which copies exist."""
 
     def __init__(
         self,
@@ -49,51 +46,20 @@ class Inventory:
         self._peers, self._last_states = peers, last_states
         self._left_at: dict[str, float] = {}
         """When each offline node left the cluster, if this daemon saw it."""
-        self.finisher = Finisher(
-            "copies of guests", self._keep_records, _nothing, asyncio.Event(), Urgency.BEFORE_GUESTS,
-            retry_s=RETRY_S,
-        )  # fmt: skip
 
     async def run(self) -> None:
-        """Wake the finisher when nodes come or go, jobs change or guests fail over. Runs until cancelled."""
-
-        async def watch(prefix: str) -> None:
-            async for _ in self._store.watch(prefix):
-                self.finisher.needs_recovery.set()
-
-        async with asyncio.TaskGroup() as group:
-            for prefix in (FILE, failover.FOLDER, off_nodes.FOLDER):
-                group.create_task(watch(prefix))
-            before = set[str]()
-            async for membership in self._store.watch_membership():
-                online = set(membership.online) if membership.quorate else set()
-                self._left_at = {node: at for node, at in self._left_at.items() if node not in online}
-                self._left_at |= dict.fromkeys(before - online, time.time()) if online else {}
-                self._left_at = self._left_at if online else {}  # without quorum, others may be online
-                before = online
-                self.finisher.needs_recovery.set()
+        """Note when nodes leave the cluster. Runs until it is cancelled."""
+        before = set[str]()
+        async for membership in self._store.watch_membership():
+            online = set(membership.online) if membership.quorate else set()
+            self._left_at = {node: at for node, at in self._left_at.items() if node not in online}
+            self._left_at |= dict.fromkeys(before - online, time.time()) if online else {}
+            self._left_at = self._left_at if online else {}  # without quorum, others may be online
+            before = online
 
     def last_seen(self, node: str) -> float:
         """Returns when a node left the cluster, or the present if it is online or that time is unknown."""
         return self._left_at.get(node, time.time())
-
-    async def _keep_records(self, log: Log | None) -> None:
-        """Record the copies that nothing else would protect, and delete what no longer holds."""
-        store = self._store
-        await off_nodes.forget(store, store.membership.online)
-        for record in failover.read_chains(store):
-            if record.settled and record.source == store.node and self._has_left(record.vmid):
-                await self._last_states.secure(record, has_left=True)
-        for replica in await asyncio.to_thread(self._replicas.all):
-            is_gone = replica.job not in jobs(store) and self._manager.registry.owner(replica.vmid) is None
-            if is_gone and replica.points and not replica.abandoned:
-                async with self._receiver.exclusive(replica.job):
-                    await self._replicas.abandon(replica.job)
-
-    def _has_left(self, vmid: int) -> bool:
-        """Returns whether a guest's present disks are on another node, even if its configuration is here."""
-        homes = self.homes(vmid)
-        return not self._manager.registry.exists(vmid) or bool(homes and self._store.node not in homes)
 
     async def survey(self, vmid: int) -> Survey:
         """Ask all online nodes what they have of a guest. Raises ``KvorumError`` for a broken guest."""
@@ -103,16 +69,12 @@ class Inventory:
         answers = await asyncio.gather(*(self._ask(node, vmid) for node in others))
         holdings = {node: answer for node, answer in zip(others, answers, strict=True) if answer is not None}
         holdings[store.node] = await self.holding(vmid)
-        disks, homes = self._local_disks(config), self.homes(vmid)
-        if homes and not any(node in holdings and not holdings[node].missing for node in homes):
-            # A migration's target may have failed before it could update the jobs.
-            nodes = disk_ids.last_nodes(store, vmid)
-            homes = {nodes.get(volume, "") for volume in disks.values()} & {*membership.nodes} or homes
+        owner = self._manager.registry.owner(vmid) or ""
         return Survey(
-            vmid, self._manager.registry.owner(vmid) or "", disks.keys(),
-            self._jobs(vmid), holdings, set(membership.nodes) - set(membership.online),
-            set(others) - holdings.keys(), off_nodes.may_run(store, vmid), homes, time.time(),
-            failover.home(store, vmid, disks.values()),
+            vmid, owner, self._local_disks(config).keys(), jobs_of(store, vmid), holdings,
+            set(membership.nodes) - set(membership.online), set(others) - holdings.keys(),
+            off_nodes.may_run(store, vmid), primary.node_of(store, vmid) or _only_copy(owner, holdings),
+            time.time(),
         )  # fmt: skip
 
     async def doubt(self, vmid: int) -> str:
@@ -122,12 +84,6 @@ class Inventory:
         except KvorumError as error:
             return f"it is unknown whether VM {vmid} has its disks ({error})"
 
-    def homes(self, vmid: int) -> set[str]:
-        """Returns the nodes that last had a guest's disks, according to the store."""
-        if (record := failover.unfinished(self._store, vmid)) is not None:
-            return {record.source}
-        return {job.source for job in self._jobs(vmid) if job.source}
-
     def config(self, vmid: int) -> GuestConfig | None:
         """Returns a guest's configuration, whichever node has it. Raises ``KvorumError`` if it is broken."""
         file = self._manager.registry.find_file(vmid)
@@ -135,8 +91,10 @@ class Inventory:
 
     async def holding(self, vmid: int) -> Holding:
         """Returns what this node has of a guest. A disk on a storage that fails counts as missing."""
-        node, config = self._store.node, self.config(vmid)
+        node, config, epoch = self._store.node, self.config(vmid), primary.epoch_of(self._store, vmid)
         disks, states = self._local_disks(config), await self._last_states.of(vmid)
+        replicas = [each for each in await asyncio.to_thread(self._replicas.all) if each.vmid == vmid]
+        replicas = [each for each in replicas if not primary.promoted_volumes(self._store, each)]
         needs = None
         if config is not None:
             ids = disk_ids.read(self._store, vmid)
@@ -150,8 +108,7 @@ class Inventory:
                 and (not same_guest(replica, needs) or self._receiver.is_earlier(replica)),
                 is_outdated=needs is not None and _is_outdated(replica, point, needs),
             )
-            for replica in await asyncio.to_thread(self._replicas.all)
-            if replica.vmid == vmid
+            for replica in replicas
             for point in replica.points
         ]  # fmt: skip
         for state in states:
@@ -159,57 +116,47 @@ class Inventory:
             if identities.is_earlier(self._store, vmid, state.identity, state.at):
                 copy = msgspec.structs.replace(copy, is_foreign=True)
             copies += [copy] if copy.volumes else []
-        present = {}
-        for key, volume in disks.items():
-            with contextlib.suppress(StorageError):
-                if await self._has(vmid, volume, states):
-                    present[key] = (volume, "")
-        if present:
-            copies.append(KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=present))
+        is_primary = primary.node_of(self._store, vmid) in ("", node)
+        present = await self._existing(disks if is_primary else self._unlisted(vmid, disks, replicas, states))
+        # Kvorum 0.3 would take any such volumes for the primary.
+        if present and (is_primary or primary.stored(self._store, vmid) is not None):
+            volumes = {key: (volume, "") for key, volume in present.items()}
+            copies.append(KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=volumes))
         return Holding(
             runs=(guest := self._manager.running(vmid)) is not None and not guest.record.incoming,
-            missing=tuple(sorted(disks.keys() - present.keys())),
+            is_busy=self._manager.gate.busy(vmid) is not None,
+            epoch=epoch,
+            missing=tuple(sorted(disks.keys() - present.keys() if is_primary else disks)),
             copies=tuple(copies),
         )
 
-    async def check_disks_are_here(self, vmid: int) -> None:
-        """Raise ``DisksElsewhere`` unless this node has a guest's local disks. Also ``StorageError``."""
+    async def has_all_names(self, vmid: int) -> bool:
+        """Returns whether this node has a volume for each disk, and none of them is part of a last state."""
         disks, states = self._local_disks(self.config(vmid)), await self._last_states.of(vmid)
-        if missing := [key for key, name in disks.items() if not await self._has(vmid, name, states)]:
-            raise DisksElsewhere(
-                f"VM {vmid} is on node '{self._store.node}' without its present disks "
-                f"({', '.join(missing)}); see 'pvesr copies {vmid}'"
-            )
+        return await self._existing(self._unlisted(vmid, disks, (), states)) == disks
 
-    async def strays(self, vmid: int) -> list[str]:
-        """Returns the volumes of unknown origin that have the names of a guest's missing disks."""
+    def _unlisted(
+        self, vmid: int, disks: Mapping[str, str], replicas: Iterable[Replica], states: Iterable[LastState]
+    ) -> dict[str, str]:
+        """Returns the disks whose names are not those of another copy's volumes on this node."""
+        failovers = failover.chain(failover.read(self._store, vmid))
         known = {
-            name for state in await self._last_states.of(vmid) for name in state.unchanged_volumes.values()
+            name for each in failovers if each.source == self._store.node for name in each.volumes.values()
         }
-        known |= {name for each in await asyncio.to_thread(self._replicas.all) for name in each.all_volumes}
-        names = {*self._local_disks(self.config(vmid)).values()} - known
-        volumes = [VolumeId.parse(name) for name in sorted(names) if self._is_elsewhere(vmid, name)]
-        return [str(volume) for volume in volumes if await self._storages.of(volume).exists(volume)]
+        known |= {name for state in states for name in state.unchanged_volumes.values()}
+        known |= {name for replica in replicas for name in replica.all_volumes}
+        return {key: name for key, name in disks.items() if name not in known}
 
-    def _is_elsewhere(self, vmid: int, name: str) -> bool:
-        """Returns whether a disk's id says that it is on another node, and the jobs or a migration agree."""
-        node, homes = self._store.node, self.homes(vmid)
-        id = disk_ids.of(disk_ids.read(self._store, vmid), name)
-        return bool(homes) and id.node not in ("", node) and (node not in homes or id.left == node)
-
-    async def _has(self, vmid: int, name: str, states: list[LastState]) -> bool:
-        """Returns whether this node has a disk. A last state, a replica or a stray may have its name."""
-        if self._is_elsewhere(vmid, name):
-            return False
-        node, homes, record = self._store.node, self.homes(vmid), failover.read(self._store, vmid)
-        has_left = node not in homes if homes else record is not None and record.source == node
-        if has_left and any(name in state.unchanged_volumes.values() for state in states):
-            return False
-        volume = VolumeId.parse(name)
-        return await self._storages.of(volume).exists(volume)
+    async def _existing(self, disks: Mapping[str, str]) -> dict[str, str]:
+        found = {}
+        for key, name in disks.items():
+            with contextlib.suppress(StorageError):
+                if await self._storages.of(volume := VolumeId.parse(name)).exists(volume):
+                    found[key] = name
+        return found
 
     async def _ask(self, node: str, vmid: int) -> Holding | None:
-        """Returns a node's answer, or ``None``. Kvorum 0.2 does not have the method."""
+        """Returns a node's answer, or ``None``."""
         try:
             answer = await self._peers.call(
                 node, "POST", f"/kvorum/nodes/{node}/copies/{vmid}/holding", timeout=ANSWER_S
@@ -218,16 +165,15 @@ class Inventory:
         except (KvorumError, msgspec.ValidationError):
             return None
 
-    def _jobs(self, vmid: int) -> list[Job]:
-        return [job for job in jobs(self._store).values() if job.vmid == vmid]
-
     def _local_disks(self, config: GuestConfig | None) -> Mapping[str, str]:
         needs = contents.needs(config, contents.read_shared_storages(self._store)) if config else None
         return needs.disks if needs is not None else {}
 
 
-async def _nothing() -> list[Pending]:
-    return []
+def _only_copy(owner: str, holdings: Mapping[str, Holding]) -> str:
+    """Returns the node with the disks of a guest that has no record, because it was never replicated."""
+    complete = sorted(node for node, holding in holdings.items() if not holding.missing)
+    return complete[0] if complete and owner in holdings.keys() - complete else owner
 
 
 def _is_outdated(replica: Replica, point: Point, needs: contents.Needs) -> bool:

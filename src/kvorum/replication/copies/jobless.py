@@ -7,7 +7,7 @@ import time
 
 from kvorum.guests import GuestConfig, config_path, owners
 from kvorum.guests.leftovers import Keeper, Leftover
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import contents
@@ -43,8 +43,11 @@ class JoblessReplicas(Keeper):
         """
         await self._check(job, force=force)  # before ``exclusive`` interrupts a run
         async with self._receiver.exclusive(job):
+            vmid = int(job.partition("-")[0])
+            node = primary.node_of(self._store, vmid)
             await self._check(job, force=force)
-            await self._receiver.discard(job)
+            async with primary.removing(self._store, vmid, job, node):
+                await self._receiver.discard(job)
 
     async def _check(self, job: str, *, force: bool) -> None:
         replica = await self._receiver.replicas.current(job)

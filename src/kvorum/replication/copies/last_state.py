@@ -7,6 +7,8 @@ The node records the last state as soon as it is back. When the first replicatio
 gets a snapshot and then becomes a volume of the new replica, so replication sends only the differences. The
 snapshot preserves the last state until an administrator removes it. If a disk's format does not support
 snapshots, the disk stays unchanged, and the replica gets a copy of it. The whole disk is then the last state.
+
+A replica that is newer than the copy to which the VM has failed over becomes a last state in the same way.
 """
 
 from __future__ import annotations
@@ -25,7 +27,6 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
-from kvorum.guests.claims import guests_naming
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -33,15 +34,16 @@ from kvorum.guests.leftovers import Keeper, Leftover
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.record import Role
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
 from kvorum.replication.transfer.replicas import KEPT, ReplicationError
-from kvorum.replication.transfer.storages import LAST_STATE, snapshot_format
+from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, names
-from kvorum.storage.claims import Claim, Claimant, RecordClaimant, VolumeNeeded
+from kvorum.storage.claims import Claim, Claimant, RecordClaimant, VolumeNeeded, names_in
 from kvorum.storage.storages import CONTENT_DEADLINE_S
 from kvorum.store import Store
 
@@ -50,7 +52,6 @@ CONVERT_WAIT_S = 60.0
 
 The run waits inside an API call, so this time must be shorter than the call's timeout.
 """
-_TIME = "%Y%m%d-%H%M%S"
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,7 +83,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     def at(self) -> float:
         """When this node failed, in Unix seconds; 0 if the snapshot's name has no time."""
         try:
-            return calendar.timegm(time.strptime(self.snapshot, LAST_STATE + _TIME))
+            return calendar.timegm(time.strptime(self.snapshot, failover.LAST_STATE_NAME))
         except ValueError:
             return 0.0
 
@@ -152,9 +153,13 @@ class LastStates(Keeper):
         self._conversions: dict[str, asyncio.Task[None]] = {}
         """The running ``_convert_to_replica`` tasks, by job id."""
 
+    async def all(self) -> list[LastState]:
+        """Returns the last states on this node."""
+        return await asyncio.to_thread(self._read)
+
     async def of(self, vmid: int) -> list[LastState]:
         """Returns a VM's last states on this node."""
-        return [state for state in await asyncio.to_thread(self._read) if state.vmid == vmid]
+        return [state for state in await self.all() if state.vmid == vmid]
 
     async def vanished(self, state: LastState) -> set[str]:
         """Returns the deleted volumes of a last state. One on a storage that fails counts as present."""
@@ -167,23 +172,22 @@ class LastStates(Keeper):
                         gone.add(name)
         return gone
 
-    async def secure(self, record: Failover, *, has_left: bool = False) -> None:
+    async def secure(self, record: Failover) -> None:
         """Make sure that a ``LastState`` keeps the disks that a VM has left here. Raises ``KvorumError``.
 
-        A volume that the VM names on this node is in use again, unless ``has_left`` says that only the VM's
-        configuration has come back.
+        A volume that the VM names is in use again if this node has its primary.
         """
+        store = self._manager.store
         intent = self._intent(_last_state(record, {}, {}))
         if await asyncio.to_thread(intent.read) is not None:
             return
         async with self._receiver.exclusive(record.job, while_served=True):
             if record.job in self._conversions or await asyncio.to_thread(intent.read) is not None:
                 return
-            left = {
-                key: name
-                for key, name in (await self._old_disks(record)).items()
-                if has_left or record.vmid not in await guests_naming(self._storages, VolumeId.parse(name))
-            }
+            file = self._manager.registry.find_file(record.vmid)
+            is_primary = primary.node_of(store, record.vmid) in ("", store.node)
+            in_use = names_in(file.text) if file is not None and is_primary else frozenset()
+            left = {key: name for key, name in (await self._old_disks(record)).items() if name not in in_use}
             if left:
                 await durable.in_thread(self._write_record, record, {}, left)
 
@@ -207,10 +211,50 @@ class LastStates(Keeper):
             elif state.snapshot == snapshot:
                 await durable.in_thread(self._intent(state).remove)
 
-    async def begin(self, request: Request) -> None:
+    async def before_run(self, request: Request) -> None:
+        """Secure what a run would overwrite. The caller holds the job's replica. Raises ``KvorumError``."""
+        await self._keep_newer_replica(request)
+        await self._reuse_old_disks(request)
+
+    async def _keep_newer_replica(self, request: Request) -> None:
+        """Keep a replica's newest restore point as a last state, if the VM has lost some of its data."""
+        store, replicas = self._manager.store, self._receiver.replicas
+        record, replica = primary.read(store, request.vmid), await replicas.current(request.job)
+        if record is None or replica is None or (point := replica.newest) is None or replica.abandoned:
+            return
+        entry, ids = record.find(store.node, request.job), {disk.id for disk in request.disks}
+        # The ids tell whether the history has branched. A restore point of Kvorum 0.2 has none.
+        goes_on = not ids.isdisjoint(point.ids.values()) or not (point.ids or entry.shared_until)
+        if entry.role is not Role.KEPT or point.at <= entry.shared_until or goes_on:
+            return
+        if not same_guest(replica, request):
+            return  # the run sets it aside
+        name, volumes = failover.last_state_name(point.at), dict[str, str]()
+        state = LastState(
+            vmid=replica.vmid, job=replica.job, snapshot=name, uuid=replica.uuid, config=point.config,
+            identity=replica.identity,
+        )  # fmt: skip
+        if await asyncio.to_thread(self._intent(state).read) is not None:
+            return
+        await self._receiver.stop_serving(replica.job)
+        await replicas.forget_sizes(replica.job)
+        for key, volume in point.disks.items():
+            id = VolumeId.parse(volume)
+            kind = self._storages.of(id)
+            found = await kind.snapshots(id) if await self._exists(id) else frozenset()
+            if name not in found and point.snapshot in found:
+                await replicas.roll_back_volume(replica, volume, point)
+                await kind.snapshot(id, name)
+            volumes |= {key: volume} if found & {name, point.snapshot} else {}
+        if volumes:
+            await durable.in_thread(
+                self._intent(state).write, msgspec.structs.replace(state, volumes=volumes)
+            )
+
+    async def _reuse_old_disks(self, request: Request) -> None:
         """Turn a VM's old disks into its new replica, if the VM has failed over from this node.
 
-        This is called before each replication run. It does nothing if the replica exists already. Raises
+        It does nothing if the replica exists already. Raises
         ``KvorumError``. After an error, it is safe to call this again.
         """
         job = request.job
@@ -276,7 +320,7 @@ class LastStates(Keeper):
             if key in to_snapshot:
                 snapshotted[key] = volumes[key] = str(new)
                 await durable.in_thread(self._write_record, record, snapshotted, unchanged)
-                await self._snapshot_and_rename(record.vmid, old, new, _snapshot(record))
+                await self._snapshot_and_rename(record.vmid, old, new, record.last_state)
             else:
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
         if volumes:
@@ -311,7 +355,7 @@ class LastStates(Keeper):
         return {
             key: name
             for state in await self.of(record.vmid)
-            if state.snapshot == _snapshot(record)
+            if state.snapshot == record.last_state
             for key, name in state.unchanged_volumes.items()
             if name != record.volumes.get(key)
         }
@@ -523,15 +567,6 @@ class LastStates(Keeper):
 
 def _last_state(record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]) -> LastState:
     return LastState(
-        vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes,
+        vmid=record.vmid, job=record.job, snapshot=record.last_state, volumes=volumes,
         unchanged_volumes=unchanged, lost_snapshots=record.stale_snapshots,
     )  # fmt: skip
-
-
-def _snapshot(record: Failover) -> str:
-    """Returns the name of the snapshot that preserves a VM's old disks after a failover.
-
-    The name contains a time in UTC, as in ``last-state-20300131-235959``. It is the time at which the failed
-    node was last seen.
-    """
-    return LAST_STATE + time.strftime(_TIME, time.gmtime(record.last_heartbeat))

@@ -1,14 +1,15 @@
-"""Switches a guest from the disks of a lost node to a copy on this node.
+"""Promotes a copy on this node, in place of a primary that is lost or unusable.
 
-HA's failover and the administrator's take-over both use this routine::
+HA's failover and the administrator's commands both use this routine::
 
     async with gate.hold(Operation(Kind.TAKE_OVER, vmid, origin)), receiver.exclusive(job):
-        record = await switch.run(file, LocalCopy.of_replica(replica), record, who=who, log=log)
+        copy = LocalCopy.of_replica(replica)
+        epoch = await switch.begin(vmid, copy)
+        record = await switch.run(file, copy, record, epoch, who=who, log=log)
         await switch.tidy(record, log)
 
-One store transaction is the commit point. It moves the guest's configuration to this node, points its disks
-at the copy's volumes, removes its lock, writes the ``Failover`` record and reverses the replication job.
-After an error or a crash before the commit, the configuration and the copy are still whole.
+``primary.promote`` is the commit. After an error or a crash before it, the configuration and the copy are
+still whole.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
+from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import renamed, replaced, volume_references
@@ -30,12 +31,11 @@ from kvorum.guests.fit import ReplicaDisk, Verdict
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.migration import history
 from kvorum.guests.qemu.peripherals import TPM_BYTES
-from kvorum.guests.registry import missing_folders
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
@@ -43,7 +43,8 @@ from kvorum.replication.copies.point_snapshots import (
     disks_of,
     with_earlier_points,
 )
-from kvorum.replication.jobs.config import FILE, changed, jobs
+from kvorum.replication.copies.primary import Move
+from kvorum.replication.copies.record import Promotion
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.carried import TPM
 from kvorum.replication.transfer.replica import Replica, with_labels
@@ -51,7 +52,7 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, convert
-from kvorum.store import Edit, File, Rename, Store, Write, edit_files
+from kvorum.store import Edit, File, Store, edit_files
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,12 +65,14 @@ class LocalCopy:
     """The volume for each disk, by the disk's key."""
     replica: Replica | None = None
     """The replica whose newest restore point is meant. Without one, the volumes are used as they are."""
+    name: str = ""
+    """The copy's name in the record, if it has an entry."""
 
     @classmethod
     def of_replica(cls, replica: Replica) -> LocalCopy:
         """Returns the newest restore point of a replica, which must have one."""
         assert replica.newest is not None
-        return cls(replica.newest.at, disks_of(replica, replica.newest), replica)
+        return cls(replica.newest.at, disks_of(replica, replica.newest), replica, replica.job)
 
 
 class Switch:
@@ -83,24 +86,28 @@ class Switch:
         self._committing = asyncio.Lock()
         """Every commit edits replication.cfg. Without turns, n guests would need n²/2 transactions."""
 
-    async def run(
-        self, file: File, copy: LocalCopy, record: Failover, *, who: str, log: TaskLog, offline: str = ""
-    ) -> Failover:
-        """Give a guest the disks of ``copy``, and return the record that was written with the commit.
+    async def begin(self, vmid: int, copy: LocalCopy) -> int | None:
+        """Raise the epoch for the promotion of a copy, and return it. Raises ``KvorumError``."""
+        node = self._store.node
+        return await primary.begin(self._store, vmid, Promotion(node, copy.name, by=node))
 
-        ``file`` is the guest's configuration, on any node. ``record`` names the job, the lost node and the
-        guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
+    async def run(
+        self, file: File, copy: LocalCopy, record: Failover, epoch: int | None, *, who: str, log: TaskLog,
+        offline: str = "",
+    ) -> Failover:  # fmt: skip
+        """Give a guest the disks of ``copy``, and return the failover that was written with the commit.
+
+        ``file`` is the guest's configuration, on any node. ``record`` names the job, the primary's node and
+        the guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
         that the guest runs nowhere. ``offline`` is a node that could start the guest if it came back; the
-        commit then fails. Raises ``KvorumError``. After an error, it is safe to call this again.
+        commit then fails. Raises ``KvorumError``. After an error, it is safe to begin again.
         """
         vmid, store = record.vmid, self._store
-        if (begun := failover.unfinished(store, vmid)) is not None and begun.source != store.node:
-            record = msgspec.structs.replace(record, source=begun.source)  # the node that has the disks
         if (waiting := self._manager.running(vmid)) is not None and waiting.record.incoming:
             await self._manager.end(vmid, "its node was lost during the migration")
         judge = CopyJudge(store, record.source)
         before = GuestConfig.parse(vmid, file.text, file.path)
-        earlier = _earlier_disks(store, before, copy, log)
+        earlier, shared_until = _earlier_disks(store, before, copy, log)
         # A guest that has no other node still has its disks here, and they keep their names.
         named = copy.disks.keys() - earlier if record.source != store.node else set()
         shared = contents.read_shared_storages(store)
@@ -131,8 +138,9 @@ class Switch:
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
                 after = tree.with_volumes_renamed(after, {state.file: str(raw)})
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=contents.identity(after))
+            move = Move(store.node, after, {}, epoch, shared_until, record)
             async with self._committing:
-                await commit(store, record, file, after, who, offline)
+                await commit(store, file, move, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))
         what = "the disks of its replica" if replica is not None else "the copy of its disks"
         log.line(f"VM {vmid} uses {what} on node '{store.node}', as they were at {moment}")
@@ -146,8 +154,7 @@ class Switch:
             return copy
         replica = await self._names.settled(copy.replica.job)
         assert replica.newest is not None
-        nodes = disk_ids.last_nodes(self._store, replica.vmid)
-        if any(nodes.get(volume) == self._store.node for volume in replica.newest.disks.values()):
+        if primary.promoted_volumes(self._store, replica):
             raise ReplicationError(
                 f"this restore point is inside the present disks of VM {replica.vmid}, and would overwrite "
                 f"them; make a new VM from it instead: pvesr clone {replica.job} NEWID"
@@ -179,7 +186,7 @@ class Switch:
         being read, so that this must be repeated. Raises ``KvorumError``.
         """
         vmid, store = record.vmid, self._store
-        if record.target == store.node and not await self.release_replica(record, log):
+        if not await self.release_replica(record.job, log):
             return False
         config = self._manager.registry.config(vmid)
         local = local_disks(config, contents.read_shared_storages(store))
@@ -217,69 +224,57 @@ class Switch:
                 bases[disk.file] = str(await kind.make_base(disk.volume))
         await self._manager.registry.replace(config, renamed(config, bases), who="root@pam", moved=bases)
 
-    async def release_replica(self, record: Failover, log: TaskLog) -> bool:
-        """Remove the replica after the commit, except for the volumes and snapshots that the guest has got.
+    async def release_replica(self, job: str, log: TaskLog) -> bool:
+        """Remove a promoted replica, except for the volumes and snapshots that the guest has got.
 
-        Returns ``False`` and removes nothing while one of the replica's restore points is being read.
+        The guest is on this node, and the caller holds its mutex and the replica. Returns ``False`` and
+        removes nothing while one of the replica's restore points is being read.
         """
         replicas = self._replicas
-        replica = await replicas.current(record.job)
-        if replica is None or not failover.is_replica_of(record, replica):
+        replica = await replicas.current(job)
+        if replica is None or not primary.promoted_volumes(self._store, replica):
             return True
-        if replicas.is_held(record.job):
+        if replicas.is_held(job):
             return False
         await delete_point_snapshots(self._manager, self._storages, replica, log)
-        await replicas.remove(record.job)
+        await replicas.remove(job)
         return True
 
 
-async def commit(
-    store: Store, record: Failover, file: File, after: GuestConfig, who: str, offline: str = ""
-) -> None:
-    """Write the transaction that completes a switch. For ``file`` and ``offline``, see ``Switch.run``."""
-    path, text = config_path(store.node, record.vmid), after.document.render()
-    here = [disk.file for disk in local_disks(after, contents.read_shared_storages(store)).values()]
+async def commit(store: Store, file: File, move: Move, who: str, offline: str = "") -> None:
+    """Write the transaction that completes a promotion. For ``offline``, see ``Switch.run``."""
 
     def change(edit: Edit) -> None:
-        edit.check_unchanged(file)
         if offline and store.membership.is_online(offline):
             raise ReplicationError(
-                f"node '{offline}' has come back and may have started VM {record.vmid}, so the VM stays there"
+                f"node '{offline}' has come back and may have started VM {move.config.vmid}, so the VM "
+                "stays there"
             )
-        if file.path != path:
-            edit.add(*missing_folders(store, store.node), Rename(file.path, path))
-        edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid, here, record.source))
-        edit.original(failover.path(record.vmid))
-        edit.add(failover.added(store, record))
-        if (job := jobs(store).get(record.job)) is not None and job.target == store.node:
-            direction = {"source": store.node, "target": record.source}
-            edit.write(FILE, changed(edit.text(FILE), record.job, direction))
-            # The lost node may not have reversed the job with which the guest had migrated to it.
-            for other in jobs(store).values():
-                is_twin = (other.vmid, other.target) == (record.vmid, record.source)
-                if is_twin and other.source not in ("", store.node, record.source):
-                    direction = {"source": store.node, "target": other.source}
-                    edit.write(FILE, changed(edit.text(FILE), other.id, direction))
+        primary.promote(edit, file, move)
 
     await edit_files(store, change, who=who)
 
 
-def _earlier_disks(store: Store, config: GuestConfig, copy: LocalCopy, log: TaskLog) -> list[str]:
+def _earlier_disks(
+    store: Store, config: GuestConfig, copy: LocalCopy, log: TaskLog
+) -> tuple[list[str], float]:
     """Returns the keys under which a replica has another disk than the guest, and warns about them.
 
     If the replica has none of the present disks, it is a whole earlier state of the guest. Only an
     administrator chooses such a replica, so its disks are used.
+
+    Also returns the time up to which the copy certainly has all the data of the guest's replicas, or 0.
     """
     needs = contents.read_needs(store, config)
     if needs is None or copy.replica is None or (point := contents.copy_of(copy.replica)) is None:
-        return []
+        return [], 0.0
     if not (held := contents.held(needs, point)):
         log.warn(f"the replica is from before the last restore, rollback or failover of VM {config.vmid}")
-        return []
+        return [], 0.0
     keys = sorted(needs.disks.keys() & copy.disks.keys() - held.keys())
     for key in keys:
         log.warn(f"{key}: the replica has an earlier disk, which the VM keeps as an unused disk")
-    return keys
+    return keys, 0.0 if keys else copy.at
 
 
 def _with_losses(

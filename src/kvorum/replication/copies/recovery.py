@@ -1,12 +1,11 @@
 """Starts a guest from a copy of its disks on this node, at an administrator's command or at ``qm start``.
 
-``Survey`` decides whether a copy may be used, and ``switch`` does the work. No other copy is lost:
+``Survey`` decides whether a copy may be used, and ``promotion`` does the work. No other copy is lost:
 
 - A replica's newest restore point and whole volumes are used in place. Any other copy is a snapshot under
   newer data, and is copied to new volumes.
 - Another replica on this node is set aside, so that no job removes it.
-- A job that would overwrite a newer or different replica on another node is disabled.
-- The disks on the guest's old node become its last state there.
+- The old primary, and any newer replica, become last states on their nodes.
 """
 
 from __future__ import annotations
@@ -19,18 +18,18 @@ from dataclasses import replace
 
 import msgspec
 
-from kvorum.core import durable, sections
+from kvorum.core import durable
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
+from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.config import Disk
 from kvorum.guests.fit import ReplicaDisk
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import failover, off_nodes
+from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.clone import Original, copy_volume
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.inventory import Inventory
@@ -41,21 +40,17 @@ from kvorum.replication.jobs.age_limit import is_too_old, span
 from kvorum.replication.jobs.config import FILE, changed, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.replicas import DisksElsewhere, ReplicationError, name_suffix
+from kvorum.replication.transfer.replicas import ReplicationError, name_suffix
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import StorageError, Storages, names
+from kvorum.storage import Storages, names
 from kvorum.store import Edit, Expect, File, Rename, edit_files
 
-_NEED_PRESENT_DISKS = frozenset(
-    {
-        Kind.MIGRATE, Kind.CLONE, Kind.BACKUP, Kind.TEMPLATE, Kind.RESIZE, Kind.MOVE_DISK, Kind.REASSIGN_DISK,
-        Kind.SNAPSHOT, Kind.ROLLBACK, Kind.ROLLBACK_TO_POINT,
-    }
-)  # fmt: skip
+CONFIRM_S = 5.0
+"""How long a promotion waits until the guest's online node knows of it."""
 
 
-class Takeovers(Participant):
-    """Gives guests the copies on this node. In the gate, it handles the start of a guest without disks."""
+class Takeovers:
+    """Gives guests the copies on this node."""
 
     def __init__(
         self,
@@ -63,6 +58,7 @@ class Takeovers(Participant):
         storages: Storages,
         unfinished: Unfinished,
         receiver: Receiver,
+        switch: Switch,
         inventory: Inventory,
         last_states: LastStates,
         max_age_s: Callable[[int], int | None],
@@ -76,7 +72,7 @@ class Takeovers(Participant):
         self._manager, self._store, self._storages = manager, manager.store, storages
         self._unfinished, self._receiver = unfinished, receiver
         self._inventory, self._last_states = inventory, last_states
-        self._switch = Switch(manager, storages, unfinished, receiver)
+        self._switch = switch
         self._freshness = FreshnessReader(manager.store)
 
     async def find(self, vmid: int, id: str = "", job: str = "") -> KeptCopy:
@@ -93,7 +89,8 @@ class Takeovers(Participant):
     async def original(self, vmid: int, id: str) -> Original:
         """Returns a last state or a set of disks on this node, for a clone. Raises ``KvorumError``."""
         copy, config = await self.find(vmid, id), self._inventory.config(vmid)
-        if copy.kind == "disks" and self._manager.registry.exists(vmid):
+        is_primary = primary.node_of(self._store, vmid) in ("", self._store.node)
+        if copy.kind == "disks" and is_primary and self._manager.registry.exists(vmid):
             raise ReplicationError(f"VM {vmid} uses these disks; clone the VM instead: qm clone {vmid} NEWID")
         saved = [state.config for state in await self._last_states.of(vmid) if state.snapshot == id]
         if any(saved):
@@ -111,8 +108,14 @@ class Takeovers(Participant):
         survey = await self._inventory.survey(vmid)
         if refusal := survey.refusal(copy, confirmed=confirmed):
             raise ReplicationError(refusal)
-        if survey.owner_has_disks:
-            _check_replaceable(self._manager.registry.config(vmid), copy)
+        holding = survey.holdings[self._store.node]
+        if not holding.missing and not survey.is_original(copy):
+            _check_replaceable(self._inventory.config(vmid), copy)
+        elif survey.owner_has_disks and primary.stored(self._store, vmid) is None:
+            raise ReplicationError(  # a node with Kvorum 0.3 would not notice the promotion before a start
+                f"VM {vmid} is on node '{survey.owner}', which is online; move the VM with its present "
+                f"disks instead: qm migrate {vmid} {copy.node}"
+            )
         return survey
 
     async def use(self, vmid: int, copy: KeptCopy, *, confirmed: bool, who: str, log: TaskLog) -> None:
@@ -120,7 +123,7 @@ class Takeovers(Participant):
 
         Raises ``KvorumError``. After an error, it is safe to call this again.
         """
-        await self._receiver.give_up_left_disks(vmid)  # or their restore point would replace newer data
+        await self._receiver.release_promoted(vmid)
         async with (
             self._manager.gate.hold(Operation(Kind.TAKE_OVER, vmid, Origin.USER)),
             self._receiver.exclusive(copy.job),
@@ -137,9 +140,24 @@ class Takeovers(Participant):
                 return
             async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
                 local = await self._volumes_of(vmid, copy, operation, log)
-                if local.replica is None:  # the old node may have come back while the disks were copied
-                    survey = await self.permit(vmid, copy, confirmed=confirmed)
-                await self._switch_to(file, survey, copy, local, operation, who, log)
+                epoch = await self._switch.begin(vmid, local)
+                survey = await self._permit_in_epoch(vmid, copy, epoch, confirmed=confirmed)
+                await self._switch_to(file, survey, copy, local, epoch, operation, who, log)
+
+    async def _permit_in_epoch(
+        self, vmid: int, copy: KeptCopy, epoch: int | None, *, confirmed: bool
+    ) -> Survey:
+        """Like ``permit``, once the guest's node knows the epoch. A later start there is noticed."""
+        deadline = time.monotonic() + CONFIRM_S
+        while True:
+            survey = await self.permit(vmid, copy, confirmed=confirmed)
+            if (holding := survey.holdings.get(survey.owner)) is None or holding.epoch >= (epoch or 0):
+                return survey
+            if time.monotonic() > deadline:
+                raise ReplicationError(
+                    f"node '{survey.owner}' has not confirmed that VM {vmid} is off; try again"
+                )
+            await asyncio.sleep(0.1)
 
     async def _move_here(self, file: File, vmid: int, who: str) -> None:
         store = self._store
@@ -161,12 +179,12 @@ class Takeovers(Participant):
                 stem = f"vm-{vmid}-{name_suffix(copy.job or f'{vmid}-0', key)}"
                 volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log, stem)
             disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
-        return LocalCopy(copy.at or time.time(), disks)
+        return LocalCopy(copy.at or time.time(), disks, name=copy.id if copy.kind == "last-state" else "")
 
     async def _named(self, local: LocalCopy, config: GuestConfig, operation: VolumeOperation) -> LocalCopy:
         """Give each new volume the name of its disk, if that name is free."""
         disks, made = dict(local.disks), operation.note.volumes
-        for key in disks.keys() & config.disks.keys() if disk_ids.are_used(self._store) else ():
+        for key in disks.keys() & config.disks.keys():
             volume, disk = VolumeId.parse(disks[key].volume), config.disks[key].volume
             if disk is None or str(volume) not in made:
                 continue
@@ -184,13 +202,14 @@ class Takeovers(Participant):
         survey: Survey,
         copy: KeptCopy,
         local: LocalCopy,
+        epoch: int | None,
         operation: VolumeOperation,
         who: str,
         log: TaskLog,
     ) -> None:
         vmid, node = survey.vmid, self._store.node
         before = GuestConfig.parse(vmid, file.text, file.path)
-        source = "" if survey.owner_has_disks else survey.old_node(copy)
+        source = "" if survey.primary == node else survey.primary
         incoming = [job.id for job in survey.jobs if job.target == node]
         job = copy.job if local.replica is not None else next(iter(incoming), copy.job)
         volumes = {key: before.disks[key].file for key in survey.disks if key in copy.volumes}
@@ -201,14 +220,15 @@ class Takeovers(Participant):
         )  # fmt: skip
         for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
             await self._set_aside(id, locked=id == copy.job, log=log)
-        await self._disable(survey.endangered_jobs(copy), who, log)
+        if epoch is None:
+            await self._disable(legacy.endangered_jobs(survey, copy), who, log)
         local = await self._named(local, before, operation)  # only now are the other copies safe
         offline = survey.owner if survey.owner in survey.offline else ""
-        record = await self._switch.run(file, local, record, who=who, log=log, offline=offline)
+        record = await self._switch.run(file, local, record, epoch, who=who, log=log, offline=offline)
         self._on_switched(_history_sentence(copy, record, source))
         if copy.kind == "last-state":
             await self._last_states.release_used(vmid, copy.id)
-        if survey.owner == node:
+        if not source:
             await self._keep_as_unused(before, survey, who, log)
         await self._switch.tidy(msgspec.structs.replace(record, job=job), log)
         if source and copy.at:
@@ -243,7 +263,7 @@ class Takeovers(Participant):
 
     async def _keep_as_unused(self, before: GuestConfig, survey: Survey, who: str, log: TaskLog) -> None:
         """List the disks that the guest had on this node as unused disks."""
-        registry, missing = self._manager.registry, survey.holdings[survey.owner].missing
+        registry, missing = self._manager.registry, survey.holdings[self._store.node].missing
         after = config = registry.config(before.vmid)
         for key in sorted(set(survey.disks) - set(missing)):
             name = before.disks[key].file
@@ -253,67 +273,19 @@ class Takeovers(Participant):
         if after is not config:
             await registry.replace(config, after, who=who)
 
-    # The gate
+    async def use_at_start(self, operation: Operation, refusal: str, log: TaskLog) -> None:
+        """Promote the replica of a guest that starts here without its primary, or say how it can start.
 
-    async def before_start(self, operation: Operation, log: TaskLog) -> None:
-        """If the guest is here without its disks, switch it to its replica, or say how it can start."""
-        vmid, inventory = operation.vmid, self._inventory
-        homes = inventory.homes(vmid)
-        has_copies = self._freshness.of(vmid) or failover.read(self._store, vmid)
-        is_home = homes == {self._store.node} and not disk_ids.were_elsewhere(self._store, vmid)
-        if is_home or not (homes or has_copies) or failover.pending(self._store, vmid):
-            return
-        try:
-            await inventory.check_disks_are_here(vmid)
-        except StorageError:
-            return  # the start reports it
-        except DisksElsewhere as error:
-            survey = await inventory.survey(vmid)
-            copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
-            limit = self._max_age_s(vmid)
-            if copy is None or is_too_old(self._lag_s(copy, survey.old_node(copy)), limit):
-                advice = survey.advice() or "No node that answers has a copy."
-                if (strays := await inventory.strays(vmid)) and survey.jobs:
-                    advice += (
-                        f"\nThis node has '{strays[0]}', but no migration has brought it. If you know that "
-                        f"it is the VM's present disk, run: pvesr update {survey.jobs[0].id} --source "
-                        f"{self._store.node}"
-                    )
-                raise KvorumError(f"{error}.\n{advice}").meaning(Failure.NEVER) from None
-            log.warn(f"{error}, and its old node is off, so it uses {copy.describe(survey.now)}")
-            await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
-
-    async def prepare(self, operation: Operation) -> None:
-        """Before a start, end the record that this node is off. Before a new guest, protect old replicas.
-
-        Refuses an operation that would take an old volume on this node for one of the guest's disks.
+        ``refusal`` says that the primary is not here. Raises ``KvorumError``.
         """
-        if operation.kind is Kind.START:
-            await off_nodes.forget(self._store, [self._store.node])
-        elif operation.kind in (Kind.CREATE, Kind.RESTORE):
-            await self._disable_inherited_jobs(operation.vmid, operation.who)
-        elif (
-            operation.kind in _NEED_PRESENT_DISKS
-            and self._manager.running(operation.vmid) is None
-            and disk_ids.were_elsewhere(self._store, operation.vmid)
-        ):
-            with contextlib.suppress(StorageError):  # the operation reports it, if it needs that storage
-                await self._inventory.check_disks_are_here(operation.vmid)
-
-    async def _disable_inherited_jobs(self, vmid: int, who: str) -> None:
-        """Disable the jobs of a guest whose configuration was removed by hand, before its id is reused."""
-        store = self._store
-        inherited = {job.id for job in jobs(store).values() if job.vmid == vmid and not job.removing}
-
-        def change(edit: Edit) -> None:
-            for row in sections.parse(edit.text(FILE)):
-                if row.id in inherited:
-                    why = f"keeps the replica of a removed VM {vmid}; 'pvesr enable {row.id}' sets it aside"
-                    settings = {"disable": "1", "comment": row.options.get("comment") or why}
-                    edit.write(FILE, changed(edit.text(FILE), row.id, settings))
-
-        if inherited and self._manager.registry.owner(vmid) is None:
-            await edit_files(store, change, who=who)
+        vmid = operation.vmid
+        survey = await self._inventory.survey(vmid)
+        copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
+        if copy is None or is_too_old(self._lag_s(copy, survey.primary), self._max_age_s(vmid)):
+            advice = survey.advice() or "No node that answers has a copy."
+            raise KvorumError(f"{refusal}.\n{advice}").meaning(Failure.NEVER)
+        log.warn(f"{refusal}, and its old node is off, so it uses {copy.describe(survey.now)}")
+        await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
 
 
 def _history_sentence(copy: KeptCopy, record: Failover, source: str) -> str:
@@ -325,8 +297,9 @@ def _history_sentence(copy: KeptCopy, record: Failover, source: str) -> str:
     return sentence
 
 
-def _check_replaceable(config: GuestConfig, copy: KeptCopy) -> None:
+def _check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
     """Raise ``ReplicationError`` unless a guest that has its disks may exchange them for a copy."""
+    assert config is not None, "the survey refuses a guest that is gone"
     vmid = config.vmid
     if copy.kind == "disks":
         raise ReplicationError(f"VM {vmid} is already on node '{copy.node}', and has these disks")

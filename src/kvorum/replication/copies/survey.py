@@ -62,8 +62,12 @@ class Holding(msgspec.Struct, frozen=True, kw_only=True):
     """What one node has of a guest. Nodes send it, so fields may only be added."""
 
     runs: bool = False
+    is_busy: bool = False
+    """Whether an operation is working on the guest."""
+    epoch: int = 0
+    """The epoch of the guest's record, as the node knew it before it looked at the guest."""
     missing: tuple[str, ...] = ()
-    """The keys of the guest's local disks that the node does not have."""
+    """The keys of the guest's local disks that the node does not have as the primary."""
     copies: tuple[KeptCopy, ...] = ()
 
 
@@ -84,35 +88,32 @@ class Survey:
     """The online nodes that gave no answer."""
     may_run: Sequence[str]
     """The offline nodes that are not known to be off."""
-    homes: Collection[str]
-    """The nodes that last had the guest's disks, according to its jobs or its unfinished failover."""
+    primary: str
+    """The node that has the guest's primary."""
     now: float
-    home: str = ""
-    """The node that has the guest's present disks according to their ids, if they tell."""
 
     @property
     def copies(self) -> list[KeptCopy]:
-        """All copies but the disks on the guest's own node, the newest first."""
+        """All copies but the primary on the guest's own node, the newest first."""
         found = [
             copy
             for holding in self.holdings.values()
             for copy in holding.copies
-            if copy.kind != "disks" or copy.node != self.owner
+            if copy.kind != "disks" or not copy.node == self.owner == self.primary
         ]
         return sorted(found, key=lambda copy: (copy.is_foreign, -self._time(copy), copy.node))
 
     @property
     def owner_has_disks(self) -> bool:
-        """Whether the guest's node is online and has all its disks. Without an answer, the jobs decide."""
-        if (holding := self.holdings.get(self.owner)) is not None:
-            return not holding.missing
-        return self.owner in self.silent and set(self.homes) <= {self.owner}
+        """Whether the guest's node is online and has its primary. Without an answer, the record decides."""
+        if self.owner != self.primary:
+            return False
+        holding = self.holdings.get(self.owner)
+        return self.owner in self.silent if holding is None else not holding.missing
 
     def is_original(self, copy: KeptCopy) -> bool:
-        """Returns whether a copy is the guest's present disks, which its configuration has left behind."""
-        if copy.kind != "disks" or self.owner_has_disks or self.lacks(copy):
-            return False
-        return copy.node in self.homes if self.homes else self.owner in self.holdings
+        """Returns whether a copy is the guest's primary, which its configuration has left behind."""
+        return copy.kind == "disks" and copy.node == self.primary != self.owner and not self.lacks(copy)
 
     def lacks(self, copy: KeptCopy) -> list[str]:
         """Returns the keys of the guest's local disks that a copy does not have."""
@@ -120,13 +121,6 @@ class Survey:
 
     def _time(self, copy: KeptCopy) -> float:
         return math.inf if self.is_original(copy) else copy.at
-
-    def old_node(self, copy: KeptCopy) -> str:
-        """Returns the other node that has the disks which ``copy`` replaces, or "" if none is known."""
-        originals = [each.node for each in self.copies if self.is_original(each)]
-        owner = [self.owner] if self.owner in self.offline else []
-        candidates = (*originals, self.home, *owner, *sorted(self.homes), copy.source, self.owner)
-        return next((node for node in candidates if node not in ("", copy.node)), "")
 
     def doubt(self) -> str:
         """Returns why a copy of the guest may be the last one, or "" if its disks are known to exist."""
@@ -158,39 +152,22 @@ class Survey:
                 f"the replica of job {copy.job} is of another VM that had the id {vmid}, or the VM's SMBIOS "
                 f"UUID has changed; to use it anyway, make a new VM from it: {clone}"
             )
-        if owner != copy.node and (self.owner_has_disks or owner in self.silent):
-            return (
-                f"VM {vmid} is on node '{owner}', which is online; move the VM with its present disks "
-                f"instead: qm migrate {vmid} {copy.node}"
-            )
         if node := next((node for node, holding in self.holdings.items() if holding.runs), ""):
-            return f"VM {vmid} is running on node '{node}'; stop it there first (qm stop {vmid})"
+            move = f", or move it with its present disks (qm migrate {vmid} {copy.node})"
+            move = move if self.owner_has_disks and owner != copy.node else ""
+            return f"VM {vmid} is running on node '{node}'; stop it there first (qm stop {vmid}){move}"
+        if owner != copy.node and owner in self.silent:
+            return (
+                f"VM {vmid} is on node '{owner}', which is online but does not answer; check pvedaemon there"
+            )
+        if owner != copy.node and owner in self.holdings and self.holdings[owner].is_busy:
+            return f"VM {vmid} is busy on node '{owner}'; wait until that task has ended, then try again"
         if self._suspects() and not confirmed and not self.owner_has_disks:
             return (
                 f"VM {vmid} may still be running on {_nodes(self._suspects())} and would then run twice; "
                 "switch that node off, then confirm this with --source-is-off 1"
             )
         return ""
-
-    def endangered_jobs(self, copy: KeptCopy) -> dict[str, str]:
-        """Returns the jobs that might overwrite a newer or different replica once the guest uses ``copy``.
-
-        Each job's id is mapped to the reason. The old node's disks are safe, because they become a last
-        state.
-        """
-        reasons = {}
-        for job in self.jobs:
-            if job.disabled or job.removing or job.target == copy.node:
-                continue
-            if (holding := self.holdings.get(job.target)) is None:
-                if job.target != self.old_node(copy):
-                    reasons[job.id] = f"node '{job.target}' does not answer, and may have a newer replica"
-                continue
-            for other in holding.copies:
-                differs = other.at > copy.at or other.source != copy.source
-                if (other.kind, other.job) == ("replica", job.id) and differs:
-                    reasons[job.id] = f"its next run would overwrite {other.describe(self.now)}"
-        return reasons
 
     def choice_at_start(self) -> KeptCopy | None:
         """Returns the copy that a start may use without asking: the newest one, on the guest's own node.
@@ -216,10 +193,15 @@ class Survey:
         if self.is_original(best):
             sentences.append(f"Node '{best.node}' has the VM's disks, and so its newest data.")
             sentences.append(f"To use them, {self.command(best)}")
-        other = next((copy for copy in copies if not self.is_original(copy)), None)
+        other = next((copy for copy in copies if copy.kind != "disks"), None)
         if other is not None:
             without = f" and lacks {', '.join(lacks)}" if (lacks := self.lacks(other)) else ""
             sentences.append(f"To use {other.describe(self.now)}{without}, {self.command(other)}")
+        for copy in (copy for copy in copies if copy.kind == "disks" and not self.is_original(copy)):
+            sentences.append(
+                f"Node '{copy.node}' has volumes with the names of the VM's disks, but their age is unknown. "
+                f"To use them, {self.command(copy)}"
+            )
         return "\n".join([*sentences, f"To list all copies, run: pvesr copies {self.vmid}"])
 
 

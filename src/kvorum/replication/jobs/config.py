@@ -7,7 +7,7 @@ its options.
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
@@ -35,7 +35,7 @@ class Job:
     vmid: int
     target: str
     source: str
-    """The last known node of the guest; empty if it is unknown."""
+    """The node with the guest's primary, as the file shows it to users. It is empty in a hand-written job."""
     event: CalendarEvent | None
     disabled: bool = False
     removing: bool = False
@@ -54,6 +54,32 @@ def jobs(store: Store) -> Mapping[str, Job]:
     """Returns all jobs of the cluster by id. Invalid sections are left out."""
     file = store.read(FILE)
     return _parsed(file.text) if file else {}
+
+
+def jobs_of(store: Store, vmid: int) -> Sequence[Job]:
+    """Returns the jobs of one guest."""
+    file = store.read(FILE)
+    return _by_guest(file.text).get(vmid, ()) if file else ()
+
+
+def turned(job: Job, old: str, new: str, nodes: Collection[str]) -> str:
+    """Returns a job's target after its guest's primary has moved from the node ``old`` to the node ``new``.
+
+    A job that led to the new node leads back to the old one, if that is among the cluster's ``nodes``. A job
+    that is being removed keeps its target, which has the replica to remove. Does no I/O.
+    """
+    target = job.target
+    if target == old and job.source in nodes and not job.removing:
+        target = job.source  # the job has not followed the last move yet
+    return old if target == new and old in nodes and not job.removing else target
+
+
+@functools.lru_cache(maxsize=1)
+def _by_guest(text: str) -> Mapping[int, Sequence[Job]]:
+    by_guest: dict[int, list[Job]] = {}
+    for job in _parsed(text).values():
+        by_guest.setdefault(job.vmid, []).append(job)
+    return by_guest
 
 
 @functools.lru_cache(maxsize=1)

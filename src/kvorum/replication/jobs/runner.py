@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import os
 import time
@@ -15,12 +14,13 @@ from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.waiting import until_first
-from kvorum.guests import GuestLocked, config_path, disk_ids
+from kvorum.guests import GuestLocked, config_path
 from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.registry import Registry
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import pending
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs import notice, schedule
-from kvorum.replication.jobs.config import FILE, Job, changed, jobs, without
+from kvorum.replication.jobs.config import FILE, Job, jobs, without
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs.schedule import (
@@ -33,9 +33,7 @@ from kvorum.replication.jobs.schedule import (
     TargetBack,
     Tick,
 )
-from kvorum.replication.transfer.replicas import DisksElsewhere
 from kvorum.replication.transfer.source import Sent, bitmap_prefix
-from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Edit, Store, edit_files
 
 log = logging.getLogger(__name__)
@@ -93,22 +91,16 @@ class Runner:
         self,
         store: Store,
         follower: Follower,
-        receiver: Receiver,
         points: PointsInTime,
-        on_arrived: Callable[[Job], Awaitable[None]],
+        keeper: CopyKeeper,
         notify: Callable[[notifications.Event], Awaitable[None]],
     ) -> None:
-        """``on_arrived`` cleans up a guest's replica on this node, once the guest itself has moved here.
-        It raises ``DisksElsewhere`` if only the guest's configuration has come. The job then stays as it is.
-
-        ``notify`` sends the notification about a job that keeps failing.
-        """
-        self._on_arrived = on_arrived
+        """``notify`` sends the notification about a job that keeps failing."""
+        self._keeper = keeper
         self._notify = notify
         self._store = store
         self._follower = follower
         self._reader = FreshnessReader(store)
-        self._receiver = receiver
         self._points = points
         self._state = State()
         self._logs: dict[str, JobLog] = {}
@@ -123,7 +115,7 @@ class Runner:
         self._bitmap_jobs = set[str]()
         """The jobs for which a guest on this node may have dirty bitmaps."""
         self._unsettled: dict[str, str] = {}
-        """Why this node could not remove or reverse each of these jobs at its last try."""
+        """Why this node could not remove or correct each of these jobs at its last try."""
         self._published: tuple[dict[str, str], float] = ({}, 0.0)
         """The errors that this node has last published, and the monotonic time of that."""
 
@@ -234,6 +226,9 @@ class Runner:
             await asyncio.gather(*self._runs.values(), return_exceptions=True)
 
     def _not_enabled(self, id: str) -> KvorumError:
+        job, store = jobs(self._store).get(id), self._store
+        if job is not None and self._is_local(job) and primary.node_of(store, job.vmid) != store.node:
+            return KvorumError(primary.absence(store, job.vmid))
         return KvorumError(
             f"replication job '{id}' does not run on node '{self._store.node}': it is disabled or being "
             "removed, or its VM is on another node"
@@ -302,9 +297,7 @@ class Runner:
             job = jobs(self._store).get(id)
             if job is None:
                 raise KvorumError(f"replication job '{id}' was removed")
-            if job.source not in ("", self._store.node) or disk_ids.were_elsewhere(self._store, job.vmid):
-                await self._on_arrived(job)  # older disks with the same names must not overwrite a replica
-            await self._reconcile_guest(job.vmid)
+            await self._keeper.follow(job.vmid)
             sent = await self._send(job, job_log)
             if sent.id:
                 self._warnings[id] = job_log.warnings
@@ -367,13 +360,11 @@ class Runner:
             await self._notify(event)
 
     async def _reconcile(self) -> None:
-        """Remove the replicas of removed jobs, and update jobs whose guests have moved to another node."""
+        """Remove the replicas of removed jobs, and correct jobs that don't start at their guest's primary."""
         all_jobs, unsettled = jobs(self._store), {}
         for job in all_jobs.values():
             try:
                 await self._reconcile_job(job)
-            except DisksElsewhere:
-                continue
             except KvorumError as error:
                 unsettled[job.id] = str(error)
                 if self._unsettled.get(job.id) != str(error):
@@ -392,37 +383,10 @@ class Runner:
         if job.keeps_replica:
             await self._edit(id, lambda text: without(text, id))
         elif job.removing and job.target == node:
-            if self._is_local(job):
-                await self._on_arrived(job)
-            elif self._may_be_last_copy(job):
-                return
-            await self._receiver.remove(id)
-            await self._edit(id, lambda text: without(text, id))
+            if await self._keeper.remove_with_job(job):
+                await self._edit(id, lambda text: without(text, id))
         elif job.source != node and self._is_local(job):
-            settings = {"source": node}
-            if job.target == node:
-                if not job.source:
-                    return  # the job can't be reversed, because the guest's former node is unknown
-                settings["target"] = job.source
-            await self._on_arrived(job)
-            await self._edit(id, lambda text: changed(text, id, settings))
-
-    async def _reconcile_guest(self, vmid: int) -> None:
-        """Update the jobs of a guest that has just arrived, because a migration may follow this run.
-
-        The next node reverses a job towards its ``source``. An outdated one gives two jobs the same target.
-        """
-        for job in jobs(self._store).values():
-            if job.vmid == vmid and job.source != self._store.node:
-                with contextlib.suppress(KvorumError):  # ``_reconcile`` tries again
-                    await self._reconcile_job(job)
-
-    def _may_be_last_copy(self, job: Job) -> bool:
-        """Returns whether a job's guest exists, but its node is offline or is not known to have its disks."""
-        owner = Registry(self._store).owner(job.vmid)
-        return owner is not None and not (
-            self._store.membership.is_online(owner) and job.source in ("", owner)
-        )
+            await self._keeper.follow(job.vmid)
 
     async def _edit(self, id: str, change: Callable[[str], str]) -> None:
         """Apply ``change`` to replication.cfg, unless somebody has removed the job ``id`` meanwhile."""

@@ -12,7 +12,7 @@ from kvorum.core import sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, config_path, disk_ids, owners
+from kvorum.guests import GuestConfig, config_path, owners
 from kvorum.interface import (
     Boolean,
     Command,
@@ -26,6 +26,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.result_schema import Marked
+from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.config import FILE, GUARDS, changed, jobs, without
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -33,7 +34,7 @@ from kvorum.replication.jobs.requirements import check_storage
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
 from kvorum.storage import Storages
-from kvorum.store import Store, edit_file, edit_files
+from kvorum.store import Store, edit_file
 from kvorum.store.node_versions import check_peers
 
 Row = dict[str, object]
@@ -231,10 +232,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     if p.disable is False:
         delete.add("disable")
     await _edit_job(ctx, p.id, lambda text: changed(text, p.id, settings, tuple(delete)), p.digest)
-    if source := p.source:
-        await edit_files(
-            ctx.store, lambda edit: disk_ids.accept_node(edit, vmid, source), who=ctx.identity.name
-        )
+    if p.source:
+        await accept_disks(ctx.store, vmid, p.source, ctx.identity.name)
 
 
 @method(

@@ -237,8 +237,13 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     """Move a VM from a lost node to this node. The VM goes back to its newest restore point."""
     vmid, takeovers, who = int(p.id.partition("-")[0]), ctx.service(Takeovers), ctx.identity.name
     copy = await copy_to_take_over(ctx, vmid, job=p.id)
-    if (await takeovers.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
-        raise ReplicationError(f"VM {vmid} is already on node '{p.node}', and has its disks")
+    if (survey := await takeovers.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
+        if survey.owner == p.node:
+            raise ReplicationError(f"VM {vmid} is already on node '{p.node}', and has its disks")
+        raise ReplicationError(
+            f"VM {vmid} is on node '{survey.owner}', which is online; move it with its present disks "
+            f"(qm migrate {vmid} {p.node}), or if they are damaged, run: pvesr recover {vmid} {copy.id}"
+        )
 
     async def work(log: TaskLog) -> None:
         await takeovers.use(vmid, copy, confirmed=p.source_is_off, who=who, log=log)

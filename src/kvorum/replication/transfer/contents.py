@@ -118,6 +118,11 @@ def read_needs(store: Store, config: GuestConfig) -> Needs | None:
     return needs(config, read_shared_storages(store), disk_ids.read(store, config.vmid))
 
 
+def local_volumes(store: Store, config: GuestConfig) -> list[str]:
+    """Returns the volumes of a guest's attached local disks."""
+    return [disk.file for disk in local_disks(config, read_shared_storages(store)).values()]
+
+
 def held(needs: Needs, copy: Announced) -> dict[str, str]:
     """Returns the part of ``needs.disks`` of which a restore point has a copy."""
     return {

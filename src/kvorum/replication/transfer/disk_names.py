@@ -1,7 +1,7 @@
 """Gives a replica's volumes the names of the guest's disks, before the guest begins to use them.
 
     replica = await names.lend(job, config, keys, log.warn)    # before the commit of a failover or migration
-    await names.take_back(job)                                 # if that commit never comes
+    await names.take_back(job)                                 # before the next run, if no commit came
 
 The volumes are renamed before the commit and before any QEMU opens them. They are still the replica then, and
 its record lists the new names. So a failover or a migration can stop at any step without harm to the replica.
@@ -15,23 +15,20 @@ from collections.abc import Callable, Collection
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, config_path, disk_ids
-from kvorum.guests.migration.arrival import LOCK
-from kvorum.guests.registry import lock_of
+from kvorum.guests import GuestConfig
 from kvorum.guests.volumes.names import claim_name
 from kvorum.replication.transfer.carried import TPM
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError, name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
-from kvorum.store import Store
 
 
 class DiskNames:
     """Lends the names of disks to the replicas on this node."""
 
-    def __init__(self, store: Store, storages: Storages, replicas: Replicas, renames: Renames) -> None:
-        self._store, self._storages, self._replicas, self._renames = store, storages, replicas, renames
+    def __init__(self, storages: Storages, replicas: Replicas, renames: Renames) -> None:
+        self._storages, self._replicas, self._renames = storages, replicas, renames
 
     async def lend(
         self, job: str, config: GuestConfig, keys: Collection[str], warn: Callable[[str], None]
@@ -39,10 +36,10 @@ class DiskNames:
         """Name the volumes of the newest restore point like the disks ``keys`` in ``config``.
 
         Returns the replica's new record. A volume that can't get its disk's name keeps its own, with a
-        warning. No volume is renamed while a node recognizes disks by their names. Raises ``KvorumError``.
+        warning. Raises ``KvorumError``.
         """
         point = (await self.settled(job)).newest
-        if point is None or not disk_ids.are_used(self._store):
+        if point is None:
             return await self._replica(job)
         for key in sorted(point.disks.keys() & config.disks.keys() & {*keys}):
             volume, disk = VolumeId.parse(point.disks[key]), config.disks[key].volume
@@ -70,7 +67,7 @@ class DiskNames:
         assert point is not None and disk is not None
         volume = VolumeId.parse(point.disks[key])
         kind = self._storages.of(volume)
-        if kind.format(volume) == "raw" or not disk_ids.are_used(self._store):
+        if kind.format(volume) == "raw":
             return None
         try:
             name = await claim_name(self._renames, kind, config.vmid, disk, "raw", point.stamps.get(key))
@@ -84,18 +81,10 @@ class DiskNames:
         await self._renames.finish((await self._replica(job)).vmid)
         return await self._replica(job)
 
-    def is_used(self, replica: Replica) -> bool:
-        """Returns whether the guest has a replica's volumes as its disks, or is migrating to them."""
-        store = self._store
-        file = store.read(path) if (path := store.guests().get(str(replica.vmid))) else None
-        if file is not None and file.path == config_path(store.node, replica.vmid):
-            return any(volume in file.text for volume in replica.all_volumes)
-        return file is not None and lock_of(file.text) == LOCK
-
     async def take_back(self, job: str) -> None:
         """Give the volumes of a replica names of their own again. Raises ``KvorumError``.
 
-        Otherwise, a configuration that somebody moves to this node would take them for the guest's disks.
+        The names are then free for the next promotion, in which the disks may have swapped their keys.
         """
         replica = await self._replicas.current(job)
         if replica is None or not replica.lent:

@@ -5,7 +5,6 @@ After the migration, the guest's disks on its old node become the new replica.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable, Collection
 
@@ -15,13 +14,13 @@ from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.disk_ids import Ids
 from kvorum.guests.migration.copies import Copies, Copy, Departure
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
-from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.copies.point_snapshots import delete_point_snapshots
+from kvorum.replication.copies import primary
+from kvorum.replication.copies.record import Promotion
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import read_shared_storages
@@ -30,6 +29,7 @@ from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix
 from kvorum.replication.transfer.target import Lent, Receiver
 from kvorum.storage import Storages
+from kvorum.store import Edit, File
 
 RUNS = 3
 FEW_BYTES = 16 * MIB
@@ -49,8 +49,6 @@ MEMORY_MIB_S = 100
 It is used to estimate how much the guest will write to its disks during the migration.
 """
 
-REVERSAL_S = 5.0
-"""How long a migration waits until the jobs have followed the guest's last migration."""
 STATE_S = 0.5
 """The assumed time in which a migration copies one snapshot of an EFI disk or a TPM."""
 
@@ -69,7 +67,10 @@ class ReplicaCopies(Copies):
         sender: Sender,
         receiver: Receiver,
         run: Run,
+        settle: Callable[[int], Awaitable[None]],
     ) -> None:
+        """``settle`` completes a guest's last move to this node."""
+        self._settle = settle
         self._manager = manager
         self._storages = storages
         self._points = points
@@ -78,7 +79,7 @@ class ReplicaCopies(Copies):
         self._run = run
 
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
-        await self._until_reversed(vmid)
+        await self._settle(vmid)
         all_jobs = jobs(self._manager.store).values()
         job = next((job for job in all_jobs if (job.vmid, job.target) == (vmid, target)), None)
         if job is None or job.disabled or job.removing:
@@ -88,14 +89,6 @@ class ReplicaCopies(Copies):
         except KvorumError as error:
             log.line(f"the disks are copied completely, because their replication failed: {error}")
             return None
-
-    async def _until_reversed(self, vmid: int) -> None:
-        """Wait until the jobs of a guest that has just arrived start at this node. It may be going back."""
-        store, deadline = self._manager.store, time.monotonic() + REVERSAL_S
-        while any(job.vmid == vmid and job.source not in ("", store.node) for job in jobs(store).values()):
-            if time.monotonic() > deadline:
-                return
-            await asyncio.sleep(0.05)
 
     async def _renew(self, job: Job, log: TaskLog) -> Copy | None:
         uses, guest = self._manager.gate.use_count(job.vmid), self._manager.running(job.vmid)
@@ -173,47 +166,14 @@ class ReplicaCopies(Copies):
             raise KvorumError(f"node '{job.target}' no longer has a replica of {missing[0]}; try again")
         return {key: lent.volumes[key] for key in keys}
 
+    async def begin(self, vmid: int, target: str, copy: Copy | None) -> int | None:
+        store = self._manager.store
+        return await primary.begin(store, vmid, Promotion(target, copy.job if copy else "", by=store.node))
+
+    def promote(
+        self, edit: Edit, file: File, moved: GuestConfig, target: str, ids: Ids | None, epoch: int | None
+    ) -> None:
+        primary.promote(edit, file, primary.Move(target, moved, ids, epoch))
+
     async def keep(self, copy: Copy, left: Departure) -> set[str]:
         return await keep_as_replica(self._receiver, self._storages, copy, left)
-
-
-async def clean_up_arrived(
-    manager: GuestManager, storages: Storages, receiver: Receiver, inventory: Inventory, job: Job
-) -> None:
-    """Clean up a guest's replica after the guest has moved to this node.
-
-    This removes the replica's restore points, and the ``Replica`` record that lists them. The replica's
-    volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call can safely be
-    repeated. Raises ``DisksElsewhere`` and removes nothing if the guest's disks are not on this node.
-    A replica that the guest does not use is set aside instead, if the guest's former node is offline.
-    """
-    await inventory.check_disks_are_here(job.vmid)
-    if job.target != manager.store.node:
-        return
-    vmid, replicas, membership = job.vmid, receiver.replicas, manager.store.membership
-    if await receiver.own_replica(job.id) is None:
-        return
-    async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
-        if (replica := await replicas.current(job.id)) is None:
-            return  # a switch to the replica has removed it meanwhile
-        config = manager.registry.config(vmid)
-        is_used = any(disk.file in replica.all_volumes for disk in config.disks.values())
-        if not is_used and job.source in {*membership.nodes} - {*membership.online}:
-            # The volumes here may only have the disks' names, like those of an interrupted migration.
-            async with receiver.exclusive(job.id):
-                await replicas.set_aside(job.id)
-        await delete_point_snapshots(manager, storages, replica, _NullLog())
-        await receiver.remove(job.id)
-
-
-class _NullLog:
-    """A task log that discards everything, for clean-up that runs outside of a task."""
-
-    def line(self, text: str) -> None:
-        return
-
-    def warn(self, text: str) -> None:
-        return
-
-    def progress(self, fraction: float, text: str = "") -> None:
-        return

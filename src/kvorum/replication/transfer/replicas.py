@@ -38,10 +38,6 @@ class ReplicationError(KvorumError):
     """A guest could not be replicated. The message says why."""
 
 
-class DisksElsewhere(ReplicationError):
-    """A guest's configuration has come to this node without its disks."""
-
-
 class Disk(msgspec.Struct, frozen=True, kw_only=True):
     """A disk that the source sends."""
 

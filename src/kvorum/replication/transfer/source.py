@@ -28,6 +28,7 @@ from kvorum.guests.point_in_time import (
 )
 from kvorum.guests.rate import RateLimiter
 from kvorum.interface import Peers, TaskLog
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import LOCK
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried
@@ -106,6 +107,7 @@ class Sender:
         """
         check_peers(self._manager.store, "Replication")
         config = self._manager.registry.config(job.vmid)
+        epoch = primary.epoch_of(self._manager.store, job.vmid)
         disks = replicated(config, self._storages)
         if not disks:
             raise ReplicationError(
@@ -130,7 +132,7 @@ class Sender:
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
             ) as point:  # fmt: skip
-                total = await self._transfer(job, point, ids, base, log, verification)
+                total = await self._transfer(job, point, ids, base, epoch, log, verification)
                 if verification is not None:
                     extra = not verification.has_findings
                 text = point.config.document.render()
@@ -152,6 +154,7 @@ class Sender:
         point: PointInTime,
         ids: disk_ids.Ids | None,
         base: str,
+        epoch: int,
         log: TaskLog,
         verification: Verification | None,
     ) -> int:
@@ -159,7 +162,7 @@ class Sender:
         store, sizes = self._manager.store, await asyncio.to_thread(_sizes, point.disks.values())
         wanted = carried.wanted(point.config, read_shared_storages(store), point.disks)
         snapshots = Snapshots(wanted=wanted, are_sent=True)
-        begin = partial(self._begin, job, point, ids, snapshots)
+        begin = partial(self._begin, job, point, ids, snapshots, epoch)
         ready = await begin(sizes)
         for warning in ready.warnings:
             log.warn(warning)
@@ -225,6 +228,7 @@ class Sender:
         point: PointInTime,
         ids: disk_ids.Ids | None,
         snapshots: Snapshots,
+        epoch: int,
         sizes: Mapping[str, int],
     ) -> Ready:
         requested, config = [], point.config
@@ -247,6 +251,7 @@ class Sender:
             uuid=uuid_of(config),
             run=point.id,
             snapshots=snapshots,
+            epoch=epoch,
         )
         answer = await self.call(job, "begin", request=msgspec.json.encode(request).decode())
         return msgspec.convert(answer, Ready, strict=False)  # the API returns booleans as 0 and 1

@@ -18,13 +18,16 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path, storage_daemon
 from kvorum.guests.migration import network
 from kvorum.guests.migration.transport import cluster_transport
 from kvorum.guests.point_in_time import NbdClient
-from kvorum.replication.copies import failover
+from kvorum.guests.registry import Registry
+from kvorum.replication.copies import primary
+from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.disk_names import DiskNames
 from kvorum.replication.transfer.replica import Labels, Point, Replica
@@ -75,6 +78,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     run: str = ""
     """The id of the restore point that the run will make."""
     snapshots: Snapshots = NO_SNAPSHOTS
+    epoch: int = 0
+    """The epoch of the guest's record of copies when the run began."""
 
 
 class Ready(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,7 +118,7 @@ class Receiver:
         on_renamed: Callable[[str, str], None],
     ) -> None:
         self.replicas = replicas
-        self.names = DiskNames(store, storages, replicas, renames)
+        self.names = DiskNames(storages, replicas, renames)
         self._store = store
         self._storages = storages
         self._folder = folder
@@ -121,8 +126,6 @@ class Receiver:
         """A function that returns whether an operation on this node is using a given guest."""
         self._server_stacks: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
-        self._removed = set[str]()
-        """The jobs whose replicas this daemon has removed, until they get a new one."""
         self._opened = set[str]()
         """The jobs whose current run has opened the volumes for writing.
 
@@ -130,16 +133,12 @@ class Receiver:
         """
         self._cleanup_tasks: dict[str, asyncio.Task[None]] = {}
         """Each job's background task, which cleans up after the last run and later closes the volumes."""
-        self._runs: dict[str, str] = {}
-        """The latest ``Request.run`` of each job."""
+        self._runs: dict[str, Request] = {}
+        """The request that began the latest run of each job."""
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
         self._before_run = before_run
-        """A callback that is called before each replication run, and may raise ``KvorumError``.
-
-        If the guest has failed over from this node to another, the callback turns the guest's old disks into
-        the replica.
-        """
+        """Called before each run to secure the guest's kept data on this node. May raise ``KvorumError``."""
         self._on_renamed = on_renamed
         """Called with the old and the new volume id when a disk becomes part of a replica.
 
@@ -159,20 +158,7 @@ class Receiver:
                 break
             await asyncio.sleep(0.1)
         async with self.exclusive(request.job, while_served=True):
-            self._check_not_removed(request.job)
-            replica = await self._check_replica(request.job)
-            node = self._store.node
-            if request.source != node and self._store.read(config_path(node, request.vmid)) is not None:
-                raise ReplicationError(
-                    f"VM {request.vmid} is now on node '{node}', so it gets no replica there"
-                )
-            if replica is not None and (replica.lent or failover.left_disks(self._store, replica)):
-                await self._stop_serving(request.job)
-                replica = await self._release_names(replica)
-            if replica is not None and self.is_earlier(replica):
-                await self._stop_serving(request.job)
-                await self.replicas.set_aside(request.job)
-            await self._before_run(request)
+            await self._admit(request)
             blank = Replica(
                 job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
                 source=request.source, identity=self.identity(request.vmid),
@@ -184,12 +170,12 @@ class Receiver:
         job, disks = request.job, {disk.key: disk for disk in request.disks}
         has_changed = await self.replicas.check(job)
         if has_changed or not await self.replicas.is_ready(blank, disks, request.snapshots):
-            await self._stop_serving(job)
+            await self.stop_serving(job)
         self._opened.discard(job)
-        self._runs[job] = request.run
+        self._runs[job] = request
         replica, fresh = await self.replicas.begin(blank, disks, request.snapshots)
         if unknown := self.replicas.unknown(job):
-            await self._stop_serving(job)
+            await self.stop_serving(job)
             replica = await self.replicas.reset(job, unknown)
         warnings, space = self.replicas.take_warnings(job), await self.space(job)
         return Ready(replica=replica, fresh=tuple(sorted(fresh)), warnings=warnings, space=space)
@@ -223,7 +209,7 @@ class Receiver:
                     async with asyncio.timeout(WATCH_S), self._lock(job):
                         replica = await self._replica(job)
                         if not replica.lent and await self.replicas.check(job):
-                            await self._stop_serving(job)
+                            await self.stop_serving(job)
                         if not (
                             (await self._replica(job)).before_loss or await self.replicas.find_vanished(job)
                         ):
@@ -231,22 +217,55 @@ class Receiver:
             checked.set()
             await asyncio.sleep(WATCH_S)
 
-    def _check_not_removed(self, id: str) -> None:
-        """Refuse a run that began before its job was deleted. Nobody would remove its new replica."""
-        job = jobs(self._store).get(id)
-        # After a migration or a failover, this node is the job's source until the job has been reversed.
-        is_wanted = job is not None and not job.removing and self._store.node in (job.target, job.source)
-        if id in self._removed and not is_wanted:
-            raise ReplicationError(f"replication job {id} was deleted")
-        self._removed.discard(id)
+    async def _admit(self, request: Request) -> None:
+        """Have the record list a job's copy as a replica, so that the run may write to it."""
+        store, job, vmid = self._store, request.job, request.vmid
+        try:
+            record = self._check_run(request)
+        except KvorumError:
+            await store.transact(())  # the source may know of a change that has not reached this node yet
+            record = self._check_run(request)
+        entry, replica = record.find(store.node, job), await self.replicas.current(job)
+        if replica is not None and (entry.role is Role.DOOMED or primary.promoted_volumes(store, replica)):
+            await self.stop_serving(job)
+            await self.discard(job)
+        elif replica is not None and self.is_earlier(replica):
+            await self.stop_serving(job)
+            await self.replicas.set_aside(job)
+        await self._before_run(request)
+        if entry.role is Role.DOOMED:
+            await primary.update(store, vmid, lambda record: record.without(store.node, job))
+        await primary.update(
+            store, vmid, lambda now: now.receiving(store.node, job, request.source, request.epoch)
+        )
+        if (replica := await self.replicas.current(job)) is not None and replica.lent:
+            await self.stop_serving(job)
+            await self.names.take_back(job)
+
+    def _check_run(self, request: Request) -> Record:
+        """Returns the guest's record. Raises ``KvorumError`` unless the run may go on."""
+        store, job = self._store, jobs(self._store).get(request.job)
+        if (record := primary.read(store, request.vmid)) is not None:
+            with primary.about(request.vmid):
+                record.check_run(store.node, request.source, request.epoch)
+        if record is None or job is None or job.removing or job.target != store.node:
+            raise ReplicationError(f"replication job {request.job} was deleted, or has another target")
+        return record
+
+    def _running(self, job: str) -> Request:
+        """Returns the request of a job's present run. Raises ``KvorumError`` unless that run may go on."""
+        if (request := self._runs.get(job)) is None:
+            raise ReplicationError(f"replication job {job}: no transfer is in progress")
+        self._check_run(request)
+        return request
 
     async def change(self, job: str, change: Change) -> Endpoint | None:
         """Get a volume ready for the next state of the guest's history. Raises ``KvorumError``."""
         async with self._lock(job):
-            if self._runs.get(job) != change.run:
+            if self._running(job).run != change.run:
                 raise ReplicationError(f"replication job {job}: another run has begun")
             self._cancel_delayed_close(job)
-            await self._stop_serving(job)
+            await self.stop_serving(job)
             await self._replica(job)
             name = await self.replicas.change(job, change)
             if not change.serve:
@@ -279,7 +298,7 @@ class Receiver:
         """
         async with self._lock(job):
             if job in self._served or job not in self._server_stacks:
-                await self._stop_serving(job)
+                await self.stop_serving(job)
                 stack = self._server_stacks[job] = contextlib.AsyncExitStack()
                 sources = await self._open_volumes(stack, await self._replica(job))
                 nodes = {key: storage_daemon.node(source) for key, source in sources.items()}
@@ -297,6 +316,7 @@ class Receiver:
         The volumes stay open for ``KEEP_OPEN_S`` after the run, because the next run may follow soon.
         """
         async with self.exclusive(job, while_served=True):
+            self._running(job)
             self._opened.add(job)
             return (await self._open(job)).endpoint
 
@@ -307,7 +327,7 @@ class Receiver:
             is_unchanged = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
             if is_unchanged and await served.is_alive():
                 return served
-        await self._stop_serving(job)
+        await self.stop_serving(job)
         stack = self._server_stacks[job] = contextlib.AsyncExitStack()
         sources = await self._open_volumes(stack, replica)
         nodes = {key: storage_daemon.node(source, read_only=False) for key, source in sources.items()}
@@ -370,17 +390,17 @@ class Receiver:
         await lock.acquire()
         try:
             self._cancel_delayed_close(job)
+            self._running(job)
             if job not in self._served:
                 if job in self._opened:
                     raise ReplicationError(
                         f"replication job {job}: its volumes were closed during the transfer; "
                         "the next run repeats the transfer"
                     )
-                await self._stop_serving(job)
+                await self.stop_serving(job)
                 if time.monotonic() - self._completed_at.get(job, -KEEP_OPEN_S) < KEEP_OPEN_S:
                     # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
                     await self._open(job)
-            await self._check_replica(job)
             configured = jobs(self._store).get(job)
             new = Point(id=point, at=at, disks={}, config=config, sent_bytes=sent, extra=extra)
             keep = configured.points if configured is not None else 1
@@ -388,7 +408,7 @@ class Receiver:
                 replica = await self.replicas.complete(job, new, keep, self._served.get(job))
         except BaseException:
             try:
-                await asyncio.shield(self._stop_serving(job))
+                await asyncio.shield(self.stop_serving(job))
             finally:
                 lock.release()
             raise
@@ -419,6 +439,7 @@ class Receiver:
 
         ``config`` is the guest's configuration, and spaces separate the ``keys``. Raises ``KvorumError``.
         """
+        await self._store.transact(())  # this node now knows the migration's epoch, and refuses late runs
         async with self.exclusive(job):
             warnings: list[str] = []
             guest = GuestConfig.parse((await self._replica(job)).vmid, config)
@@ -432,67 +453,50 @@ class Receiver:
             if replica is not None and (replica.abandoned or self.is_earlier(replica)):
                 await self.replicas.set_aside(job)
             await self.discard(job)
-            self._removed.add(job)
 
     async def discard(self, job: str) -> None:
         """Remove a replica, except for the volumes that have become its guest's disks.
 
-        The caller has exclusive access. Raises ``KvorumError``.
+        The caller has exclusive access, and has doomed the replica unless it was promoted. Raises
+        ``KvorumError``.
         """
-        if (replica := await self.replicas.current(job)) is not None:
-            await self.replicas.remove(job, keeping=failover.left_disks(self._store, replica))
+        if (replica := await self.replicas.current(job)) is None:
+            return
+        if disks := primary.promoted_volumes(self._store, replica):
+            # The guest keeps the restore points that its configuration lists as snapshots.
+            file = Registry(self._store).find_file(replica.vmid)
+            is_primary = file is not None and primary.node_of(self._store, replica.vmid) == self._store.node
+            text = file.text if file is not None and is_primary else ""
+            points = tuple(point for point in replica.points if f"[{point.snapshot}]" not in text)
+            await durable.in_thread(self.replicas.register, msgspec.structs.replace(replica, points=points))
+        await self.replicas.remove(job, keeping=disks)
+
+    async def release_promoted(self, vmid: int) -> None:
+        """Drop the records of a guest's promoted replicas, unless the guest is here. Raises ``KvorumError``.
+
+        A guest that is here may be running, so it needs ``Switch.release_replica``.
+        """
+        store = self._store
+
+        def is_left(replica: Replica | None) -> bool:
+            is_here = store.read(config_path(store.node, vmid)) and primary.node_of(store, vmid) == store.node
+            return replica is not None and not is_here and bool(primary.promoted_volumes(store, replica))
+
+        for replica in await asyncio.to_thread(self.replicas.all):
+            if replica.vmid == vmid and is_left(replica):
+                async with self.exclusive(replica.job):
+                    if is_left(await self.replicas.current(replica.job)):
+                        await self.discard(replica.job)
 
     async def watch_volumes(self) -> None:
-        """Look for vanished volumes and for disks that a guest has left, and take back unused names.
-
-        Runs until it is cancelled.
-        """
-        unused = set[str]()
+        """Look for vanished volumes. Runs until it is cancelled."""
         while True:
-            replicas = await asyncio.to_thread(self.replicas.all)
-            # A migration's lock may reach this node late, so the names must be unused twice in a row.
-            before, unused = unused, {each.job for each in replicas if self._has_unused_names(each)}
-            for replica in replicas:
+            for replica in await asyncio.to_thread(self.replicas.all):
                 with contextlib.suppress(KvorumError, TimeoutError):
-                    if self._store.membership.quorate:
-                        await self._give_up_if_left(replica)
-                    if replica.job in before & unused:
-                        async with self.exclusive(replica.job):
-                            if self._has_unused_names(current := await self._replica(replica.job)):
-                                await self._release_names(current)
                     if not self._lock(replica.job).locked():
                         async with asyncio.timeout(WATCH_S):
                             await self.replicas.find_vanished(replica.job)
             await asyncio.sleep(WATCH_S)
-
-    async def give_up_left_disks(self, vmid: int) -> None:
-        """End each replica that a guest has run on until this node failed. Raises ``KvorumError``."""
-        for replica in await asyncio.to_thread(self.replicas.all):
-            if replica.vmid == vmid:
-                await self._give_up_if_left(replica)
-
-    async def _give_up_if_left(self, replica: Replica) -> None:
-        if failover.left_disks(self._store, replica):
-            async with self.exclusive(replica.job):
-                is_same = await self.replicas.current(replica.job) == replica
-                # The configuration may have come back while this call waited.
-                if is_same and (disks := failover.left_disks(self._store, replica)):
-                    await self.replicas.remove(replica.job, keeping=disks)
-
-    async def _release_names(self, replica: Replica) -> Replica | None:
-        """Make sure that a replica has no volume with a disk's name. Returns the replica, if it remains.
-
-        The volumes are renamed, unless the guest has run on them until this node failed. They then hold its
-        newest data, and leave the replica.
-        """
-        if disks := failover.left_disks(self._store, replica):
-            await self.replicas.remove(replica.job, keeping=disks)
-        else:
-            await self.names.take_back(replica.job)
-        return await self.replicas.current(replica.job)
-
-    def _has_unused_names(self, replica: Replica) -> bool:
-        return replica.lent and self._store.membership.quorate and not self.names.is_used(replica)
 
     async def close(self) -> None:
         """Stop serving all volumes. Each running operation first gets ``CLOSE_S`` seconds to finish."""
@@ -500,7 +504,7 @@ class Receiver:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CLOSE_S), self.exclusive(job):
                     continue
-            await self._stop_serving(job)
+            await self.stop_serving(job)
 
     @contextlib.asynccontextmanager
     async def exclusive(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
@@ -512,7 +516,7 @@ class Receiver:
         async with self._lock(job):
             self._cancel_delayed_close(job)
             if not (while_served and job in self._served):
-                await self._stop_serving(job)
+                await self.stop_serving(job)
             yield
 
     def _lock(self, job: str) -> asyncio.Lock:
@@ -538,7 +542,7 @@ class Receiver:
         await asyncio.sleep(KEEP_OPEN_S)
         async with lock:
             del self._cleanup_tasks[job]
-            await self._stop_serving(job)
+            await self.stop_serving(job)
 
     def _transport(self) -> dict[str, str]:
         """Returns how replication data travels: over which ``network``, and with or without TLS (``type``).
@@ -552,7 +556,8 @@ class Receiver:
         insecure = self._transport().get("type") == "insecure"
         return None if insecure else self._folder / f"{job}.tls"
 
-    async def _stop_serving(self, job: str) -> None:
+    async def stop_serving(self, job: str) -> None:
+        """Close a replica's volumes. The caller holds the replica."""
         self._served.pop(job, None)
         if stack := self._server_stacks.pop(job, None):
             await stack.aclose()
@@ -560,12 +565,10 @@ class Receiver:
     async def _check_replica(self, job: str) -> Replica | None:
         """Returns the record of a job's replica, after checking that the replica may still be changed.
 
-        Raises ``ReplicationError`` if the guest has failed over to the replica, because the volumes are then
-        the guest's disks.
+        Raises ``ReplicationError`` if the replica was promoted: its volumes are then the guest's disks.
         """
         replica = await self.replicas.current(job)
-        file = self._store.read(config_path(self._store.node, replica.vmid)) if replica else None
-        if replica and file and any(volume in file.text for volume in replica.all_volumes):
+        if replica is not None and primary.promoted_volumes(self._store, replica):
             raise ReplicationError(
                 f"VM {replica.vmid} now runs from this replica on node '{self._store.node}', so the "
                 "replica is no longer updated"

@@ -1,0 +1,162 @@
+"""Keeps the operations that use disks away from every node but the one with the guest's primary.
+
+Anybody can move a configuration, and the volumes that it names may exist on the new node with older data.
+``Rules.anywhere`` declares the kinds of operations that are exempt.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+
+from kvorum.core import sections
+from kvorum.core.errors import Failure, KvorumError
+from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.config import Disk
+from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.references import volume_references
+from kvorum.guests.fit.model import local_disks
+from kvorum.guests.gate import Kind, Operation, Participant
+from kvorum.guests.gate.kinds import Disks
+from kvorum.interface import TaskLog
+from kvorum.replication.copies import failover, off_nodes, primary
+from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.keeper import CopyKeeper
+from kvorum.replication.copies.record import Record
+from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.jobs.config import FILE, changed, jobs_of
+from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.store import Edit, Store, edit_files
+
+
+class PrimaryGuard(Participant):
+    """Applies the record of copies in the gate."""
+
+    def __init__(self, manager: GuestManager, keeper: CopyKeeper, takeovers: Takeovers) -> None:
+        self._registry, self._store = manager.registry, manager.store
+        self._keeper, self._takeovers = keeper, takeovers
+        self._overwritten: dict[int, GuestConfig] = {}
+        """The former configuration of each guest that is being restored away from its primary."""
+
+    def check(self, operation: Operation) -> None:
+        # A start may first promote a replica. During a failover, the guest's lock says more.
+        refusal = "" if operation.kind is Kind.START else self._refusal(operation)
+        if refusal and not failover.pending(self._store, operation.vmid):
+            raise ReplicationError(refusal)
+
+    async def before_start(self, operation: Operation, log: TaskLog) -> None:
+        if self._refusal(operation) and not failover.pending(self._store, operation.vmid):
+            await self._keeper.follow(operation.vmid)
+            if refusal := self._refusal(operation):
+                await self._takeovers.use_at_start(operation, refusal, log)
+
+    async def prepare(self, operation: Operation) -> None:
+        vmid, store, kind = operation.vmid, self._store, operation.kind
+        record = primary.stored(store, vmid)
+        may_write = kind.rules.needs_primary and kind.rules.disks is not Disks.READ
+        if may_write and record is not None and record.promotion and record.primary == store.node:
+            await primary.update(store, vmid, Record.cancelled, operation.who)
+        if refusal := self._refusal(operation):
+            raise ReplicationError(refusal).meaning(Failure.NEVER)
+        if kind is Kind.START:
+            await off_nodes.forget(store, [store.node])
+        if kind in (Kind.CREATE, Kind.RESTORE) and self._registry.owner(vmid) is None:
+            await self._disown_copies(vmid, operation.who)
+        elif (config := self._away(vmid)) is None:
+            self._overwritten.pop(vmid, None)
+        elif kind is Kind.RESTORE:
+            self._overwritten[vmid] = config
+        elif (may_write or kind is Kind.CONFIGURE) and not self._local_volumes(config):
+            await _declare_primary(store, config, store.node, operation.who)  # there is nothing to lose
+
+    async def complete(self, operation: Operation) -> None:
+        before = self._overwritten.pop(operation.vmid, None) if operation.kind is Kind.RESTORE else None
+        if before is not None and self._away(operation.vmid) not in (None, before):
+            await _declare_primary(self._store, before, self._store.node, operation.who)
+
+    def _away(self, vmid: int) -> GuestConfig | None:
+        """Returns the configuration of a guest that is on this node without its primary."""
+        if primary.node_of(self._store, vmid) in ("", self._store.node):
+            return None
+        try:
+            return self._registry.config(vmid)
+        except KvorumError:
+            return None  # the operation reports that the configuration is elsewhere, or broken
+
+    def _refusal(self, operation: Operation) -> str:
+        vmid, store = operation.vmid, self._store
+        if not (operation.kind.rules.needs_primary or operation.drives) or not (config := self._away(vmid)):
+            return ""
+        shared = read_shared_storages(store)
+        keys = list(local_disks(config, shared)) if operation.kind.rules.needs_primary else []
+        if not keys and _has_local_drive(operation.drives, shared):
+            keys = self._local_volumes(config)
+        return primary.absence(store, vmid, keys) if keys else ""
+
+    def _local_volumes(self, config: GuestConfig) -> list[str]:
+        """Returns the keys under which a configuration names local volumes of its own, attached or not."""
+        shared = read_shared_storages(self._store)
+        own = (ref for ref in volume_references(config) if ref.is_owned and not is_cloudinit(ref.disk))
+        return sorted({ref.key for ref in own if ref.volume.storage not in shared})
+
+    async def _disown_copies(self, vmid: int, who: str) -> None:
+        """Protect the copies of a guest whose configuration was removed by hand, before its id is reused."""
+        store = self._store
+
+        def change(edit: Edit) -> None:
+            inherited = {job.id for job in jobs_of(store, vmid) if not job.removing}
+            for row in sections.parse(edit.text(FILE)):
+                if row.id in inherited:
+                    why = f"keeps the replica of a removed VM {vmid}; 'pvesr enable {row.id}' sets it aside"
+                    settings = {"disable": "1", "comment": row.options.get("comment") or why}
+                    edit.write(FILE, changed(edit.text(FILE), row.id, settings))
+            primary.follow_jobs(edit, vmid, store.node, store.node)
+            edit.delete(primary.path(vmid))  # an unlisted copy is kept
+
+        if jobs_of(store, vmid) or store.read(primary.path(vmid)) is not None:
+            await edit_files(store, change, who=who)
+
+
+def _has_local_drive(drives: Mapping[str, str], shared: frozenset[str]) -> bool:
+    disks = (Disk.parse(text) for text in drives.values())
+    return any(
+        ":" in disk.file and disk.file.partition(":")[0] not in shared and not disk.is_cdrom for disk in disks
+    )
+
+
+async def accept_disks(store: Store, vmid: int, node: str, who: str) -> None:
+    """Take the administrator's word that the node with a guest's configuration has its newest disks too.
+
+    Does nothing for another node. Raises ``KvorumError``.
+    """
+    file = store.read(config_path(node, vmid))
+    if (
+        file is not None
+        and primary.node_of(store, vmid) not in ("", node)
+        and not failover.pending(store, vmid)
+    ):
+        await _declare_primary(store, GuestConfig.parse(vmid, file.text, file.path), node, who)
+
+
+async def _declare_primary(store: Store, before: GuestConfig, node: str, who: str) -> None:
+    """Promote the volumes that a guest's configuration names on ``node``, whatever they contain.
+
+    The old primary, which has the disks of ``before``, becomes a last state. So does each replica.
+    """
+    vmid, now = before.vmid, time.time()
+    volumes = {key: disk.file for key, disk in local_disks(before, read_shared_storages(store)).items()}
+
+    def change(edit: Edit) -> None:
+        file, old = edit.original(config_path(node, vmid)), primary.node_of(store, vmid)
+        if file is None or old in ("", node):
+            return
+        config = GuestConfig.parse(vmid, file.text, file.path)
+        job = next((job.id for job in jobs_of(store, vmid) if job.target == node), "")
+        record = Failover(
+            vmid=vmid, job=job, source=old, target=node, at=now, lost_s=0.0, settled=True, volumes=volumes,
+            guest=identity(config), uuid=uuid_of(before), lost_at=now,
+        )  # fmt: skip
+        primary.promote(edit, file, primary.Move(node, config, {}, None, 0.0, record if volumes else None))
+
+    await edit_files(store, change, who=who)

@@ -1,0 +1,151 @@
+"""Defines the record that says which copy of a guest's disks is the real one. Does no I/O.
+
+The *primary* is the copy that the guest uses. Where the guest's configuration lies is only a wish, and a
+volume's name decides nothing. Every other copy has a role, which says what may change it:
+
+    replica            a run that the primary has begun in the present epoch
+    kept, or unlisted  nothing; its node makes it a replica once a snapshot has secured its data
+    doomed             its node removes it, and then the entry
+
+Another copy becomes the primary in three steps, and each step may be the last one before a crash::
+
+    record = record.promoting(Promotion(node, name, by))    # 1. raise the epoch, so that no run goes on
+    ...                                                     # 2. prepare the copy
+    record = record.promoted(node, epoch)                   # 3. commit, unless something has come between
+
+Whoever needs the old primary or the chosen copy meanwhile writes ``cancelled`` first. A commit that is still
+on its way then fails. Each step returns the record for one transaction of the store, or raises ``Refused``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+import msgspec
+from msgspec.structs import replace
+
+from kvorum.core.errors import KvorumError
+
+
+class Refused(KvorumError):
+    """The record forbids a step. The message is a clause about "the VM"."""
+
+
+class Role(StrEnum):
+    """What may change a copy that is not the primary."""
+
+    REPLICA = "replica"
+    KEPT = "kept"
+    DOOMED = "doomed"
+
+
+class Copy(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A copy that is not the primary. Its node's own record says what it contains."""
+
+    node: str
+    name: str
+    """The id of a replica's job, or the name of a last state."""
+    role: Role
+    shared_until: float = 0.0
+    """For a kept replica: the primary has its data up to this time, in Unix seconds. Newer data is unique."""
+
+
+class Promotion(msgspec.Struct, frozen=True):
+    """A promotion that has begun."""
+
+    node: str
+    name: str
+    """The copy's name. It is empty for new volumes, and for volumes that have no entry."""
+    by: str
+    """The node that commits: the source of a migration, or else the copy's node."""
+
+
+class Record(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The roles of a guest's copies. It is stored, so fields may only be added."""
+
+    primary: str
+    """The node that has the primary: the local volumes that the guest's configuration names."""
+    epoch: int = 0
+    """Rises when a promotion begins, and again when it commits."""
+    copies: tuple[Copy, ...] = ()
+    promotion: Promotion | None = None
+
+    def find(self, node: str, name: str) -> Copy:
+        """Returns a copy's entry. An unlisted copy counts as kept."""
+        listed = (copy for copy in self.copies if (copy.node, copy.name) == (node, name))
+        return next(listed, Copy(node, name, Role.KEPT))
+
+    def listing(self, copy: Copy) -> Record:
+        """Returns the record with this entry, in place of an earlier one."""
+        copies = (*self.without(copy.node, copy.name).copies, copy)
+        return replace(self, copies=tuple(sorted(copies, key=lambda each: (each.node, each.name))))
+
+    def without(self, node: str, name: str) -> Record:
+        """Returns the record after a copy has ceased to exist."""
+        return replace(self, copies=tuple(c for c in self.copies if (c.node, c.name) != (node, name)))
+
+    # Runs
+
+    def check_run(self, node: str, source: str, epoch: int) -> None:
+        """Raise ``Refused`` unless a run that ``source`` has begun in ``epoch`` may write to ``node``."""
+        if node == self.primary:
+            raise Refused(f"the VM has its primary disks on node '{node}', so it gets no replica there")
+        if source != self.primary:
+            raise Refused(f"the VM has its primary disks on node '{self.primary}', not on node '{source}'")
+        if epoch != self.epoch:
+            raise Refused("the VM has begun to move since this run began")
+
+    def receiving(self, node: str, name: str, source: str, epoch: int) -> Record:
+        """Returns the record in which a run may write to a copy. A kept copy must be secured first."""
+        self.check_run(node, source, epoch)
+        if self.find(node, name).role is Role.DOOMED:
+            raise Refused(f"the VM's replica on node '{node}' is being deleted")
+        record = self.cancelled() if self._promotes(node, name) else self
+        return record.listing(Copy(node, name, Role.REPLICA))
+
+    # Removal
+
+    def dooming(self, node: str, name: str, primary: str) -> Record:
+        """Returns the record in which a copy may be removed. The caller has seen the disks on ``primary``."""
+        if self._promotes(node, name):
+            raise Refused("the VM is about to use this copy")
+        if primary != self.primary:
+            raise Refused(f"the VM has moved to node '{self.primary}' in the meantime")
+        return self.listing(Copy(node, name, Role.DOOMED))
+
+    # Promotion
+
+    def promoting(self, promotion: Promotion) -> Record:
+        """Returns the record after step 1. It ends any earlier promotion."""
+        if self.find(promotion.node, promotion.name).role is Role.DOOMED:
+            raise Refused(f"the VM's copy on node '{promotion.node}' is being deleted")
+        return replace(self, epoch=self.epoch + 1, promotion=promotion)
+
+    def cancelled(self) -> Record:
+        """Returns the record in which the promotion that has begun can no longer commit."""
+        return replace(self, promotion=None)
+
+    def promoted(self, node: str, epoch: int, entries: Iterable[Copy] = ()) -> Record:
+        """Returns the record after step 3. ``entries`` say what becomes of the old primary."""
+        if self.promotion is None or (self.promotion.node, self.epoch) != (node, epoch):
+            raise Refused("another operation has used the VM's disks in the meantime")
+        record = Record(node, epoch + 1, self.without(node, self.promotion.name).copies)
+        for entry in entries:
+            record = record.listing(entry)
+        return record
+
+    def branched(self, shared_until: float) -> Record:
+        """Returns the record of a guest that has lost its writes after ``shared_until``, as in a failover.
+
+        A replica may have some of these writes, so all replicas are kept.
+        """
+
+        def kept(copy: Copy) -> Copy:
+            until = shared_until if copy.role is Role.REPLICA else min(shared_until, copy.shared_until)
+            return copy if copy.role is Role.DOOMED else Copy(copy.node, copy.name, Role.KEPT, until)
+
+        return replace(self, copies=tuple(map(kept, self.copies)))
+
+    def _promotes(self, node: str, name: str) -> bool:
+        return self.promotion is not None and (self.promotion.node, self.promotion.name) == (node, name)
