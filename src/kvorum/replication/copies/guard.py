@@ -22,7 +22,6 @@ from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.record import Record
 from kvorum.replication.copies.recovery import Takeovers
 from kvorum.replication.jobs.config import FILE, changed, jobs_of
 from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
@@ -56,7 +55,7 @@ class PrimaryGuard(Participant):
         record = primary.stored(store, vmid)
         may_write = kind.rules.needs_primary and kind.rules.disks is not Disks.READ
         if may_write and record is not None and record.promotion and record.primary == store.node:
-            await primary.update(store, vmid, Record.cancelled, operation.who)
+            await primary.update(store, vmid, lambda record: record.using(store.node), operation.who)
         if refusal := self._refusal(operation):
             raise ReplicationError(refusal).meaning(Failure.NEVER)
         if kind is Kind.START:

@@ -36,7 +36,6 @@ from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.failover import Failover
-from kvorum.replication.copies.record import Role
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
 from kvorum.replication.transfer.replicas import KEPT, ReplicationError
@@ -225,7 +224,7 @@ class LastStates(Keeper):
         entry, ids = record.find(store.node, request.job), {disk.id for disk in request.disks}
         # The ids tell whether the history has branched. A restore point of Kvorum 0.2 has none.
         goes_on = not ids.isdisjoint(point.ids.values()) or not (point.ids or entry.shared_until)
-        if entry.role is not Role.KEPT or point.at <= entry.shared_until or goes_on:
+        if goes_on or not entry.may_be_unique(point.at):
             return
         if not same_guest(replica, request):
             return  # the run sets it aside

@@ -13,7 +13,7 @@ Another copy becomes the primary in three steps, and each step may be the last o
     ...                                                     # 2. prepare the copy
     record = record.promoted(node, epoch)                   # 3. commit, unless something has come between
 
-Whoever needs the old primary or the chosen copy meanwhile writes ``cancelled`` first. A commit that is still
+Whoever needs the old primary or the chosen copy meanwhile cancels the promotion first. A commit that is still
 on its way then fails. Each step returns the record for one transaction of the store, or raises ``Refused``.
 """
 
@@ -50,6 +50,10 @@ class Copy(msgspec.Struct, frozen=True, omit_defaults=True):
     shared_until: float = 0.0
     """For a kept replica: the primary has its data up to this time, in Unix seconds. Newer data is unique."""
 
+    def may_be_unique(self, at: float) -> bool:
+        """Returns whether the copy's data of the time ``at`` must be secured before a run overwrites it."""
+        return self.role is Role.KEPT and at > self.shared_until
+
 
 class Promotion(msgspec.Struct, frozen=True):
     """A promotion that has begun."""
@@ -84,6 +88,12 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     def without(self, node: str, name: str) -> Record:
         """Returns the record after a copy has ceased to exist."""
         return replace(self, copies=tuple(c for c in self.copies if (c.node, c.name) != (node, name)))
+
+    def using(self, node: str) -> Record:
+        """Returns the record in which an operation on ``node`` may change the guest's disks."""
+        if node != self.primary:
+            raise Refused(f"the VM has its present disks on node '{self.primary}', not on node '{node}'")
+        return self.cancelled()
 
     # Runs
 
