@@ -145,7 +145,11 @@ class Leftovers:
         store = self._manager.store
         nodes = owners(store.guests())
         claims = await self._storages.volumes.claims([VolumeId.parse(volume.volid) for volume in volumes])
-        known = {item.volume for item in leftovers} | {str(volume) for volume in claims if claims[volume]}
+        known = {item.volume for item in leftovers}
+        # A primary that its configuration has left behind is listed, so that its node says where the VM is.
+        known |= {
+            str(name) for name, each in claims.items() if any(claim.type != "primary" for claim in each)
+        }
         local = {entry.id for entry in self._storages.config().entries if not entry.shared}
         guests = {vmid: node == store.node for vmid, node in nodes.items()}
         # A guest that runs here claims the volumes that it has open, unless it is still arriving.

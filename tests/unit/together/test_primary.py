@@ -14,7 +14,6 @@ from kvorum.guests import disk_ids
 from kvorum.replication.copies import failover, legacy, primary, promotion
 from kvorum.replication.copies.record import Role
 from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.source import Sender
 from kvorum.store import Delete, Write
 
@@ -257,8 +256,8 @@ async def test_the_record_is_derived_beside_an_older_node_and_stored_after_its_u
         "POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1, "with-local-disks": 1}
     )
     assert [(id.node, id.left) for id in disk_ids.read(store, 100).values()] == [("n2", "n1")]
+    await three_nodes.run_replication(100)
     await three_nodes.write(100, 9)
-    await until(lambda: any(state.usable for state in FreshnessReader(three_nodes["n1"].store).of(100)))
     await three_nodes["n2"].kill()
     await three_nodes.run("POST", "/kvorum/nodes/n1/replicas/100-0/take-over", OFF)
     await three_nodes["n2"].boot()
