@@ -15,13 +15,6 @@ from guests_world import QEMU, World
 from replication_world import KEYS, MIB, UUID, DirectPeers, Replication
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import (
-    REPLICATION,
-    Advertised,
-    own_advertised,
-    render_version_file,
-    version_file_path,
-)
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path
 from kvorum.guests.destroy import Removal
@@ -44,8 +37,7 @@ from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, UnreadableImage
 from kvorum.storage.images import qemu_img
-from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
-from kvorum.store.memory import MemoryStore
+from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory
 
 NEEDS = Needs("a", {"scsi0": "local:100/vm-100-disk-0.qcow2"})
 
@@ -84,15 +76,9 @@ def test_a_guest_that_was_rolled_back_still_matches_its_replica() -> None:
     assert contents.newest(new_needs, 100, [copy]) == copy
 
 
-async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
-    members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=i == 1) for i in (1, 2))
-    store = MemoryStore("n1", Membership(cluster="c", members=members, quorate=True, version=1))
-    config = GuestConfig.parse(100, f"vmgenid: {UUID}\n")
-    await store.write(version_file_path("n2"), render_version_file(Advertised("0.2.0", (REPLICATION.name,))))
-    assert contents.new_vmgenid_setting(store, config) == {}, "n2 would remove the replica"
-    await store.write(version_file_path("n2"), render_version_file(own_advertised("0.2.0")))
-    assert len(contents.new_vmgenid_setting(store, config)["vmgenid"]) == len(UUID)
-    assert contents.new_vmgenid_setting(store, GuestConfig.parse(100, "vmgenid: 0\n")) == {}
+def test_only_a_guest_with_a_vmgenid_gets_a_new_one() -> None:
+    assert contents.new_vmgenid_setting(GuestConfig.parse(100, f"vmgenid: {UUID}\n"))["vmgenid"] != UUID
+    assert contents.new_vmgenid_setting(GuestConfig.parse(100, "vmgenid: 0\n")) == {}
 
 
 def test_a_node_publishes_as_many_replicas_as_fit() -> None:

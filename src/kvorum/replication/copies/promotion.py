@@ -118,7 +118,7 @@ class Switch:
         disks = {key: disk for key, disk in copy.disks.items() if key not in earlier}
         verdict = judge.verdict(before, disks, held.names)
         _warn(verdict, log)
-        after = verdict.config.edit(contents.new_vmgenid_setting(store, verdict.config))
+        after = verdict.config.edit(contents.new_vmgenid_setting(verdict.config))
         after = tree.with_volumes_renamed(after, held.volumes)
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))

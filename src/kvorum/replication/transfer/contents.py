@@ -10,7 +10,6 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum.core import sections
-from kvorum.core.features import GENERATIONS
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit.model import local_disks
@@ -18,7 +17,6 @@ from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import Replica, same_guest
 from kvorum.storage.entry import StorageEntry
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 
 class Announced(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,16 +72,12 @@ def uuid_of(config: GuestConfig) -> str:
         return ""
 
 
-def new_vmgenid_setting(store: Store, config: GuestConfig) -> dict[str, str]:
+def new_vmgenid_setting(config: GuestConfig) -> dict[str, str]:
     """Returns a new ``vmgenid`` setting, which tells the guest that its disks were rolled back.
 
-    The result is empty for a guest without ``vmgenid``. It is also empty as long as any node lacks the
-    feature ``GENERATIONS``. After a change of ``vmgenid``, such a node would mistake the guest for a
-    different one, and remove the guest's replica.
+    The result is empty for a guest without ``vmgenid``.
     """
-    if len(config.text("vmgenid")) <= 1 or not node_versions(store).all_have(GENERATIONS):
-        return {}
-    return {"vmgenid": str(uuid.uuid4())}
+    return {"vmgenid": str(uuid.uuid4())} if len(config.text("vmgenid")) > 1 else {}
 
 
 def storage_entries(text: str) -> dict[str, StorageEntry]:

@@ -143,7 +143,7 @@ class Rollback:
                     await copy(
                         {key: remote[key] for key in local}, target, extents, RateLimiter(job.rate_bytes_s)
                     )
-                changes = contents.new_vmgenid_setting(self._manager.store, config)
+                changes = contents.new_vmgenid_setting(config)
                 current, restored = registry.config(vmid), [config.disks[key].file for key in extents]
                 after = current.edit(changes, frozenset({"lock"}))
                 await registry.replace(current, after, who=who, rewritten=restored)
