@@ -199,7 +199,7 @@ def stop_at_a_node_that_stays_off(site: Site) -> None:
     (cluster.lab.places.shared / "mended").touch()
     cluster.run_ok("n2", "sh", "-c", _POWER_OFF_INSTEAD)
     cluster.fails("n3", "pvecm", "upgrade", "continue", timeout_s=WAIT_S)
-    assert site.ended("stopped") == (
+    assert site.ended("stopped").startswith(
         "After 90 s, n2 is not back from its reboot; look at its console, and continue the update."
     )
     assert cluster.lab.states() == {"n1": "running", "n2": "off", "n3": "running"}

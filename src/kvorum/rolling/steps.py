@@ -73,6 +73,12 @@ def without_facts(record: Record, error: str, now: float, waited_s: float) -> Ou
 def _stopped(record: Record, text: str, now: float) -> Outcome:
     """Stop the update. An order that its node has not taken yet is withdrawn."""
     stopped = replace(without_fresh_order(record), state=State.STOPPED, stops=record.stops + 1)
+    if (turn := record.turn) is not None and turn.ends_maintenance:
+        text += (
+            f" {turn.node} is still in maintenance, so HA uses it only as a last resort. To end the "
+            "maintenance before you continue the update, run: "
+            f"ha-manager crm-command node-maintenance disable {turn.node}"
+        )
     return Outcome(stopped.noting(text, now))
 
 

@@ -139,7 +139,11 @@ def test_a_driver_that_dies_before_every_write_changes_nothing(seed: int) -> Non
 def test_a_failed_installation_stops_the_update_and_is_tried_again() -> None:
     world = started()
     world.hosts["n2"].is_broken = True
-    assert world.run().message == "n2 could not install its updates: package 'tool' failed."
+    assert world.run().message == (
+        "n2 could not install its updates: package 'tool' failed. n2 is still in maintenance, so HA uses it "
+        "only as a last resort. To end the maintenance before you continue the update, run: "
+        "ha-manager crm-command node-maintenance disable n2"
+    )
     assert all(vm.running for vm in world.vms.values()) and boots(world) == [0, 0, 0]
     world.hosts["n2"].is_broken = False
     assert world.resume().message == "The update has ended on n2, n3, n1."
@@ -148,7 +152,7 @@ def test_a_failed_installation_stops_the_update_and_is_tried_again() -> None:
 def test_a_node_that_stays_off_stops_the_update_and_is_not_rebooted_twice() -> None:
     world = started()
     world.hosts["n2"].hangs = True
-    assert world.run().message == (
+    assert world.run().message.startswith(
         "After 100 s, n2 is not back from its reboot; look at its console, and continue the update."
     )
     world.hosts["n2"].off = 1
@@ -232,7 +236,7 @@ def test_a_reboot_that_happens_in_spite_of_its_error_is_not_repeated() -> None:
     until(world, lambda: world.hosts["n2"].boots)
     world.write(control.with_order(world.record, world.record, result=Result.FAILED, error="no answer"))
     world.hosts["n2"].off = 3
-    assert world.run().message == "n2 could not reboot: no answer."
+    assert world.run().message.startswith("n2 could not reboot: no answer.")
     assert world.resume().state is State.DONE and boots(world) == [1, 1, 1]
 
 
@@ -259,7 +263,7 @@ def test_a_guest_that_ha_gives_up_stops_the_update(phase: Phase, rebooted: list[
     world = started(Options(immovable=Immovable.SHUTDOWN), vm3=Vm("n2", ha=True, pinned="usb0 is a device"))
     until_phase(world, phase)
     world.vms[3].running, world.vms[3].failed = False, True
-    assert world.run().message == (
+    assert world.run().message.startswith(
         "HA has given up on VM 3 (it did not start); see 'ha-manager status', and continue the update."
     )
     assert boots(world) == rebooted
