@@ -43,6 +43,8 @@ SHAPES = (
     Shape(shutdowns=True),
     Shape(nodes=2, device=True, shutdowns=True),
     Shape(replicas=True, shutdowns=True),
+    Shape(replicas=True, damage=True),
+    Shape(nodes=5, guests=6, replicas=True, damage=True, shutdowns=True),
 )
 PART = 100
 

@@ -39,7 +39,7 @@ SLOW = {
     "server": "access_over_tls api downloads ending events faults join_over_tls page spiceproxy strangers "
     "uploads websockets weight",
     "storage": "directory_snapshots half_made kinds network ovf pbs_storage prune restic_storage",
-    "together": "open_volumes volume_claims crossing_walk features_meet on_ceph on_lvm on_pbs",
+    "together": "damaged_disks open_volumes volume_claims crossing_walk features_meet on_ceph on_lvm on_pbs",
     "store": "store_filesystem store_journal store_stall",
 }
 """Modules below ``tests/unit`` that take about two seconds or more. Most start QEMU or servers."""

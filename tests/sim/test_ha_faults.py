@@ -112,13 +112,13 @@ def test_a_node_in_maintenance_reboots_without_a_reset_and_gets_its_guests_back(
     assert node.running == guests
 
 
-def test_guests_stay_off_while_the_only_node_left_is_in_maintenance() -> None:
+def test_guests_start_on_the_only_node_left_although_it_is_in_maintenance() -> None:
     world = healthy_world(DEVICE)
     world.orders.append(MaintenanceOrder("n1", on=True))
     world.run(10)
     world.power_off(world.hosts["n2"])
     world.run(60)
-    assert world.counts["checked"] and not world.hosts["n1"].running
+    assert world.counts["checked"] and world.hosts["n1"].running == world.resources.keys()
 
 
 def pause_between_lease_check_and_watchdog_feed(seed: int) -> None:

@@ -75,6 +75,7 @@ PASSTHROUGH = Feature("passthrough", "A PCI device, a mapping or a shared direct
 CLUSTER_UPDATES = Feature("cluster-updates", "An update of the whole cluster", "0.3")
 SET_ASIDE_FILES = Feature("set-aside-files", "Keeping the files that an adoption replaces", "0.4")
 COPY_RECORDS = Feature("copy-records", "A record of a VM's copies", "0.4")
+DAMAGED_DISKS = Feature("damaged-disks", "A failover because of a damaged disk", "0.4")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -106,6 +107,7 @@ FEATURES: tuple[Feature, ...] = (
     METRIC_SERVERS,
     SET_ASIDE_FILES,
     COPY_RECORDS,
+    DAMAGED_DISKS,
 )
 """The features that were added after 0.1.0.
 

@@ -5,6 +5,7 @@ KvorumError
     ├── GuestConfigError  500, a configuration has an error; names the file, line, key and allowed values
     ├── GuestLocked       500, another operation holds the guest: ``VM is locked (migrate)``
     ├── DiskLocked        500, somebody else has locked a disk on a file server
+    ├── DiskDamaged       500, a start failed, because a local disk is missing or damaged
     ├── AgentAbsent       500, no guest agent answers
     ├── QmpError          500, a QMP command failed, in one of three ways:
     │   ├── QmpRefused    500, QEMU refused the command
@@ -45,6 +46,10 @@ class DiskLocked(GuestError):
             f"stopped VM with 'qm start {vmid}' to learn more"
         )
         self.vmid, self.key, self.volume = vmid, key, volume
+
+
+class DiskDamaged(GuestError):
+    """A guest can't start, because a local disk is missing or damaged, although its storage works."""
 
 
 class AgentAbsent(GuestError):

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from kvorum.ha.manager import survey
 from kvorum.ha.model import ManagerStatus, Request, State, Status
-from kvorum.ha.placement import Board
+from kvorum.ha.placement import Board, Prefer
 from kvorum.ha.round import UNFINISHED, Facts
 from kvorum.ha.transitions import NO_FIT, NO_REPLICA
 
@@ -63,9 +63,13 @@ class Outlook:
     """The same for the resources that HA keeps off."""
     immovable: Mapping[str, str] = field(default_factory=dict)
     """The node's started resources that can't migrate away, each with the reason."""
+    last_resorts: Mapping[str, str] = field(default_factory=dict)
+    """Maps each started resource that only a node in maintenance could run to that node."""
 
     def stays(self, sid: str) -> str:
         """Returns why a maintenance would not move a started resource off the node, or ""."""
+        if sid in self.last_resorts and sid not in self.immovable:
+            return f"The only other node that could run it, {self.last_resorts[sid]}, is in maintenance."
         shortage = self.shortages.get(sid) if sid not in self.moves else None
         # A migration brings the replica up to date, so its age is no obstacle.
         has_no_target = shortage is not None and shortage.cause is not Cause.TOO_OLD
@@ -113,7 +117,8 @@ def _outlook(
     board: Board, statuses: Mapping[str, Status], facts: Facts, node: str, sids: Iterable[str]
 ) -> Outlook:
     whole, board = board, board.without(node)
-    moves, shortages, left_behind, immovable = {}, {}, {}, {}
+    shortages, left_behind = dict[str, Shortage](), dict[str, Shortage]()
+    moves, immovable, last_resorts = {}, {}, {}
     for sid in sids:
         resource, status = facts.resources.get(sid), statuses[sid]
         if (
@@ -126,20 +131,23 @@ def _outlook(
         recovering = Status(State.RECOVERY, node, maintenance_node=status.maintenance_node)
         target = board.recover(sid, recovering)
         runs = resource.request is Request.STARTED
-        if runs and target is None and (too_old := board.too_old(sid)):
-            shortages[sid] = Shortage(Cause.TOO_OLD, too_old)
-        elif target is None and (too_old := board.too_old(sid)):
-            left_behind[sid] = Shortage(Cause.TOO_OLD, too_old)
-        elif runs and (target is None or not board.fits(sid, target)):
-            shortages[sid] = _find_shortage(board, sid)
+        used = board if target in board.nodes else board.wide
+        if target is None and (too_old := used.too_old(sid)):
+            (shortages if runs else left_behind)[sid] = Shortage(Cause.TOO_OLD, too_old)
+        elif runs and (target is None or not used.fits(sid, target)):
+            shortages[sid] = _find_shortage(used, sid)
         elif target is None:
-            left_behind[sid] = _find_shortage(board, sid)
+            left_behind[sid] = _find_shortage(used, sid)
+        # A migration accepts a replica of any age.
+        has_no_other = runs and used is not board and not board.choose(sid, recovering, Prefer.BEST)
+        if has_no_other and (spare := used.choose(sid, recovering, Prefer.BEST)):
+            last_resorts[sid] = spare
         if runs and (reason := whole.immovable(sid, node)):
             immovable[sid] = reason
         if target is not None:
             moves[sid] = target
             board.place(sid, Status(State.STARTED if runs else State.REQUEST_STOP, target))
-    return Outlook(node, moves, shortages, left_behind, immovable)
+    return Outlook(node, moves, shortages, left_behind, immovable, last_resorts)
 
 
 def _find_shortage(board: Board, sid: str) -> Shortage:

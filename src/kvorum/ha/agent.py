@@ -116,11 +116,16 @@ def with_mode(agent: Agent, status: ManagerStatus) -> Agent:
 
 
 def plan(
-    agent: Agent, status: ManagerStatus, resources: Mapping[str, Resource], running: Collection[str]
+    agent: Agent,
+    status: ManagerStatus,
+    resources: Mapping[str, Resource],
+    running: Collection[str],
+    busy: Collection[str] = (),
 ) -> tuple[Agent, list[Job]]:
     """Returns the LRM's new state and the jobs to run now.
 
-    ``running`` contains the ids of the resources whose guests run on this node.
+    ``running`` contains the ids of the resources whose guests run on this node. ``busy`` contains those
+    with a damaged disk that a job or another operation might still start.
     """
     agent = with_mode(agent, status)
     local = {sid: entry for sid, entry in status.resources.items() if entry.node == agent.node}
@@ -138,6 +143,10 @@ def plan(
         for sid, entry in sorted(local.items()):
             if (resource := resources.get(sid)) is None:
                 continue  # HA no longer manages the guest, which keeps running
+            if entry.damaged:
+                results.pop(entry.uid, None)  # the confirmation holds only while the guest stays off
+                if sid in busy:
+                    continue
             step = _next_step(agent, sid, entry, resource.node, sid in running)
             if isinstance(step, Job):
                 jobs.append(step)
@@ -164,7 +173,10 @@ def _next_step(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -
         case State.STARTED:
             if runs:
                 return Result.OK
-            return None if result is Result.FAILED else Job(Action.START, sid, status.uid)
+            has_failed = result in (Result.FAILED, Result.DAMAGED)
+            return None if has_failed else Job(Action.START, sid, status.uid)
+        case State.REQUEST_STOP if runs and status.damaged:
+            return Result.IGNORED  # a restarted LRM has tried again, and the disk works
         case State.REQUEST_STOP | State.STOPPED if runs:
             if result is Result.FAILED and status.state is State.REQUEST_STOP:
                 return None
@@ -182,14 +194,20 @@ def _next_step(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -
 
 
 def finish(
-    agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Resource], *, try_again: bool = False
+    agent: Agent,
+    job: Job,
+    succeeded: bool,
+    resources: Mapping[str, Resource],
+    *,
+    try_again: bool = False,
+    damaged: bool = False,
 ) -> Agent:
     """Returns the LRM's state with the result of a finished job.
 
     A failed start is retried on this node up to ``max_restart`` times before it is reported as failed.
 
     ``try_again`` says that the cause of the failure passes by itself. A start or stop is then just repeated.
-    The HA manager repeats a move.
+    The HA manager repeats a move. ``damaged`` says that a local disk is missing or damaged.
     """
     retries = dict(agent.retries)
     used = retries.pop(job.sid, 0)
@@ -203,7 +221,7 @@ def finish(
             return replace(agent, failures=failures | {job.sid: failed})
         failures.pop(job.sid, None)
     if job.uid:
-        results[job.uid] = Result.OK if succeeded else Result.FAILED
+        results[job.uid] = Result.OK if succeeded else Result.DAMAGED if damaged else Result.FAILED
     return replace(agent, results=results, failures=failures, retries=retries)
 
 

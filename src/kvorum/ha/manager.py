@@ -289,7 +289,8 @@ def _arm(round: Round) -> None:
             node = resource.node if resource is not None else ""
             if node not in ("", status.node):
                 round.log_event("disarm_location_update", service=sid, node=node)
-            round.change(sid, status.state, node=node)  # the new uid discards the LRM's earlier results
+            # The new uid discards the LRM's earlier results.
+            round.change(sid, status.state, node=node, damaged=status.damaged and node == status.node)
     round.disarm = None
     round.log_event("rearm")
     _sync_resources(round)

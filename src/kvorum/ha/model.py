@@ -102,6 +102,8 @@ class Result(StrEnum):
 
     For example, the order was meant for a stopped guest, but the guest is running.
     """
+    DAMAGED = "damaged"
+    """The start has failed for a missing or damaged local disk. Needs the feature ``DAMAGED_DISKS``."""
 
 
 class Usage(NamedTuple):
@@ -251,6 +253,14 @@ class Status:
 
     HA moves the guest again only after its configuration has changed, after a stop, or on an order.
     """
+    damaged: bool = False
+    """Whether a local disk of the guest is missing or damaged.
+
+    In ``request_stop``, HA waits for the node to confirm that the guest stays off, and then fails it over.
+    In ``error``, HA waits for a replica that it may use.
+    """
+    tried_replicas: tuple[str, ...] = ()
+    """The nodes to which the guest has failed over because of a damaged disk, since it last ran."""
 
     @property
     def is_stranded(self) -> bool:
@@ -324,6 +334,8 @@ class Node:
     """Whether the node may run guests without an armed watchdog (see ``departure``)."""
     lacks_lrm: bool = False
     """Whether the node is in the quorate partition, but is no ``member`` because its LRM does not run."""
+    is_leaving: bool = False
+    """Whether the node is shutting down or rebooting."""
 
 
 @dataclass(frozen=True, slots=True)

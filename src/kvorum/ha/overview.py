@@ -325,7 +325,7 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
         row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause)}
         if wait.until is not None:
             row["kvorum-waits"]["left"] = max(0, int(wait.until - now))
-        if wait.cause in (Cause.RETRY, Cause.ERROR, Cause.IMMOVABLE) and error:
+        if wait.cause in (Cause.RETRY, Cause.ERROR, Cause.DAMAGED, Cause.IMMOVABLE) and error:
             row["kvorum-trouble"] = f"{wait.sentence} The last error was: {error}"
     if not wait and lrm is None and status.node in facts.online:
         row["kvorum-trouble"] = (
@@ -359,6 +359,8 @@ def shown_state(resource: Resource | None, status: Status | None) -> str:
         if resource.request is not Request.STARTED:
             return "stopping"
         return "started" if status.running else "starting"
+    if status.state is State.REQUEST_STOP and status.damaged:
+        return str(State.RECOVERY)
     if status.state is State.STOPPED and resource.request is Request.DISABLED:
         return "disabled"
     return str(status.state)

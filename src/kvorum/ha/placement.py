@@ -14,7 +14,7 @@ from __future__ import annotations
 import copy
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
@@ -105,9 +105,16 @@ class Board:
         resources: Mapping[str, Resource],
         constraints: Constraints,
         scheduler: Scheduler,
+        spare: Collection[Node] = (),
     ) -> None:
-        """Create an empty board. ``nodes`` are the nodes that may receive resources."""
+        """Create an empty board. ``nodes`` are the nodes that may receive resources.
+
+        ``spare`` are the nodes in maintenance. They get only the resources that would otherwise stay off.
+        """
         self.nodes = {node.name: node for node in nodes}
+        self._wide = (
+            Board([*self.nodes.values(), *spare], resources, constraints, scheduler) if spare else None
+        )
         self.scheduler = scheduler
         self._resources = resources
         self._rules = constraints
@@ -123,6 +130,11 @@ class Board:
         self._needs: dict[str, Usage] = {}
         self._avoided: dict[str, frozenset[str]] = {}
 
+    @property
+    def wide(self) -> Board:
+        """The board that also has the nodes in maintenance."""
+        return self._wide or self
+
     def without(self, node: str) -> Board:
         """Returns a copy of the board without ``node``, as if that node had failed."""
         board = copy.copy(self)
@@ -133,6 +145,7 @@ class Board:
             setattr(board, name, remaining)
         board._locations, board._needs = dict(self._locations), dict(self._needs)
         board._avoided = dict(self._avoided)
+        board._wide = self._wide and self._wide.without(node)
         return board
 
     def place(self, sid: str, status: Status | None) -> None:
@@ -141,6 +154,8 @@ class Board:
         A migrating resource adds to the usage of both its source node and its target node. A resource adds
         nothing if it is stopped or if ``status`` is ``None``.
         """
+        if self._wide is not None:
+            self._wide.place(sid, status)
         if status is not None and (status.failed_nodes or status.avoided_nodes):
             destination = status.target or status.node
             self._avoided[sid] = frozenset(status.failed_nodes + status.avoided_nodes) - {destination}
@@ -313,28 +328,34 @@ class Board:
         if resource.is_intact:
             return (
                 f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
-                f"{resource.node}, unless you accept the loss with 'pvesr take-over' on {node}."
+                f"{resource.node}, unless you accept the loss with 'pvesr recover'."
             )
         return (
             f"Its replica on {node} is {span(lag)} behind, and max_replica_age allows "
             f"{span(resource.max_replica_age or 0)}. It waits for {resource.node}, unless you accept the "
-            f"loss with 'pvesr take-over' on {node}."
+            f"loss with 'pvesr recover'."
         )
 
-    def recover(self, sid: str, status: Status) -> str | None:
+    def recover(self, sid: str, status: Status, unusable: Collection[str] = ()) -> str | None:
         """Choose a node for a resource after a node failure. Returns ``None`` if no node may run it.
 
         For a resource with local disks, the node with the newest data is preferred. That is the original node
         if it is back online. Otherwise, it is the node with the newest restore point, unless that
-        point is too old.
+        point is too old. The disks and replicas on the nodes ``unusable`` don't count.
+
+        A node in maintenance is the last resort.
         """
+        node = self._recover(sid, status, unusable)
+        return self._wide._recover(sid, status, unusable) if node is None and self._wide else node
+
+    def _recover(self, sid: str, status: Status, unusable: Collection[str]) -> str | None:
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
             return self.choose(sid, status, Prefer.BEST)
         too_old = resource.too_old
         copies = {resource.node: math.inf, **{n: at for n, at in resource.copies.items() if n not in too_old}}
         for newest in sorted(set(copies.values()), reverse=True):
-            disk_nodes = frozenset(node for node, at in copies.items() if at == newest)
+            disk_nodes = frozenset(node for node, at in copies.items() if at == newest).difference(unusable)
             if (node := self.choose(sid, status, Prefer.BEST, among=disk_nodes)) is not None:
                 return node
         return None

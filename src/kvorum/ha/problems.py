@@ -44,6 +44,11 @@ async def guest_problems(store: Store, gaps: Gaps) -> list[Problem]:
 def _not_running(vmid: int, status: Status, wait: Wait | None, *, shall_run: bool) -> Problem | None:
     if status.state is State.ERROR:
         reason = status.error.rstrip(".") or "see the VM's tasks"
+        if wait is not None and wait.cause == Cause.DAMAGED:
+            message = f"VM {vmid} is unavailable, because HA can't recover it from node {status.node}."
+            reason = f"{wait.sentence} The last error was: {reason}."
+            values: dict[str, str | int] = {"vmid": vmid, "node": status.node, "reason": reason}
+            return Problem("ha-waiting", Severity.ERROR, Object.guest(vmid), message, reason, values)
         return Problem(
             "ha-error",
             Severity.ERROR,

@@ -182,13 +182,15 @@ class Prospects:
 
     def remarks(self, situation: Situation, targets: Mapping[str, str]) -> dict[str, list[str]]:
         """Returns what each resource would lose on its node in ``targets``, and what is not certain there."""
-        by_resource = {}
+        by_resource, in_maintenance = {}, read_status(self._store).maintenance
         for sid, (_, file) in self._guests.configs(targets).items():
             fit, verdict = (
                 situation.resources[sid].fit,
                 self._guests.fits.failover(vmid_of(sid), file, targets[sid]),
             )
             by_resource[sid] = remarks(verdict, emulation=targets[sid] in fit.emulated)
+            if targets[sid] in in_maintenance:
+                by_resource[sid].append(f"{targets[sid]} is in maintenance, but no other node could run it.")
             if fit.pinned and situation.policy is Policy.MIGRATE:
                 by_resource[sid].append(f"It can't migrate before a shutdown. {fit.pinned}")
         return by_resource
@@ -215,6 +217,7 @@ class Prospects:
                     capacity=report.capacity,
                     unmanaged_usage=report.unmanaged_usage,
                     has_watchdog=self._guests.can_arm(member.name, report),
+                    is_leaving=self._guests.has_left_in_order(member.name),
                 )
             nodes[member.name] = node
         return nodes

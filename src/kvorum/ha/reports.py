@@ -100,6 +100,8 @@ class FailedJob(msgspec.Struct, frozen=True, omit_defaults=True):
     reason: str
     cause: Cause | None = None
     """The error's code. Only the LRM's own node knows it."""
+    damaged: bool = False
+    """Whether a local disk is missing or damaged. Other nodes learn this from ``Result.DAMAGED``."""
 
 
 class LrmReport(msgspec.Struct, frozen=True):
@@ -136,7 +138,13 @@ def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
 def truncate_failed(failed: Mapping[str, FailedJob]) -> dict[str, FailedJob]:
     """Returns the last ``MAX_FAILED`` failures, with short reasons. An LRM's report has no room for more."""
     latest = list(failed.items())[-MAX_FAILED:]
-    return {sid: FailedJob(job.failure, job.reason[:MAX_REASON]) for sid, job in latest}
+    return {sid: FailedJob(job.failure, _shortened(job.reason)) for sid, job in latest}
+
+
+def _shortened(reason: str) -> str:
+    """Returns a reason without its middle if it is too long. Its end says what to do."""
+    half = MAX_REASON // 2
+    return reason if len(reason) <= MAX_REASON else f"{reason[: half - 1]}…{reason[-half:]}"
 
 
 def with_useful_retries(resource: Resource, failed: FailedJob | None) -> Resource:

@@ -14,6 +14,7 @@ from kvorum.ha.model import (
     MOVING,
     Event,
     ManagerStatus,
+    Mode,
     Node,
     NodeState,
     Request,
@@ -76,7 +77,7 @@ UNFINISHED = frozenset({"create", "clone"})
 
 @dataclass(frozen=True, slots=True)
 class Takeover:
-    """The decision to move a guest's configuration from a lost node to another node.
+    """The decision to move a guest's configuration from a lost node, or from a node with a damaged disk.
 
     The move is written in the same transaction as the HA manager's state (``ManagerStatus``). The transaction
     fails if the guest's configuration has changed in the meantime. It also fails after a change to the record
@@ -92,6 +93,8 @@ class Takeover:
 
     ``None`` if the guest keeps its own disks and needs no replica.
     """
+    is_damaged: bool = False
+    """Whether the source is not fenced, but has confirmed that the guest with the damaged disk stays off."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,9 +141,15 @@ class Round:
     def build_board(self) -> None:
         """Build this round's ``Board``, which tracks which resources are on which online nodes."""
         online = (node for name, node in self.facts.nodes.items() if self.online(name))
-        self.board = Board(online, self.resources, self.facts.constraints, self.facts.scheduler)
+        spare = [node for node in self.facts.nodes.values() if self._is_last_resort(node)]
+        self.board = Board(online, self.resources, self.facts.constraints, self.facts.scheduler, spare)
         for sid, status in self.statuses.items():
             self.board.place(sid, status)
+
+    def _is_last_resort(self, node: Node) -> bool:
+        """Returns whether a node could run guests, although an administrator has put it into maintenance."""
+        works = node.mode is Mode.MAINTENANCE and not node.is_leaving
+        return works and node.name in self.maintenance and self.up_in_maintenance(node.name)
 
     def log_event(self, kind: str, **facts: object) -> None:
         """Record an event for the log."""
@@ -210,6 +219,7 @@ class Round:
         timeout: int | None = None,
         failed_nodes: tuple[str, ...] | None = None,
         maintenance_node: str | None = None,
+        damaged: bool = False,
     ) -> None:
         """Set a resource's state, and order its node's local resource manager (LRM) to apply that state.
 
@@ -233,6 +243,8 @@ class Round:
             avoided_nodes=() if state is State.STOPPED else old.avoided_nodes,
             error="" if state is State.STOPPED else old.error,
             refused_revision=0 if state is State.STOPPED else old.refused_revision,
+            damaged=damaged,
+            tried_replicas=() if state in (State.STOPPED, State.RECOVERY) else old.tried_replicas,
         )
         self.put(sid, new)
         if state is not old.state:

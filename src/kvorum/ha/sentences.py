@@ -18,6 +18,7 @@ _SENTENCES: Mapping[str, str] = {
     "disarm_complete": "HA is disarmed on all nodes",
     "disarm_deferred": "HA will be disarmed when these resources are stable: {services}",
     "disarm_location_update": "{service} was moved to {node} by hand",
+    "disk_damaged": "{service} can't start on {node}, because a disk is missing or damaged",
     "failover_undone": "{service} is handed back to {node}, because {reason}",
     "fence_ack": "node {node} is off or has lost its lease, so its guests can start on other nodes",
     "fence_agent_failed": "node {node} could not be switched off, so its guests keep waiting: {reason}",
@@ -28,6 +29,7 @@ _SENTENCES: Mapping[str, str] = {
     "fence_confirmed": "an administrator confirmed that node {node} is off",
     "left_behind": "{service}: {loss}",
     "location_fixup": "{service} is now on {node}",
+    "last_resort": "{service} goes to {node} although that node is in maintenance: no other node can run it",
     "lock_removed": "{service}: removed the lock '{lock}' of the lost node",
     "maintenance_return": "{service} returns to {target} after the maintenance",
     "maintenance_stale_cleared": "{service} stays on {node}",
@@ -39,10 +41,7 @@ _SENTENCES: Mapping[str, str] = {
     "recovery_policy_failed": "{service} did not start on {nodes}; HA stops trying until it is disabled",
     "recovery_target": "{service} is recovered from {from} to {to}",
     "recovery_unfinished": "{service} is incomplete ('{lock}'), so it is not recovered",
-    "replica_used": (
-        "{service} continues from its replica on {node}, as it was at {point}: the last "
-        "{lost} s before node {lost_node} failed are lost"
-    ),
+    "replica_used": "{service} continues from its replica on {node}, as it was at {point}: {loss}",
     "relocate_succeeded": "{service} started on {node}, after it had failed on {nodes}",
     "service_added": "{service} on {node} is managed by HA",
     "service_removed": "{service} is no longer managed by HA: {reason}",
@@ -56,6 +55,7 @@ _SENTENCES: Mapping[str, str] = {
 
 
 LOGGED: Mapping[str, Severity] = {
+    "disk_damaged": Severity.ERROR,
     "failover_undone": Severity.ERROR,
     "fence_agent_failed": Severity.ERROR,
     "fence_agent_off": Severity.WARNING,
@@ -63,6 +63,7 @@ LOGGED: Mapping[str, Severity] = {
     "fence_begin": Severity.WARNING,
     "fence_confirmed": Severity.WARNING,
     "fence_ack": Severity.WARNING,
+    "last_resort": Severity.WARNING,
     "left_behind": Severity.WARNING,
     "recovery_target": Severity.WARNING,
     "replica_used": Severity.WARNING,
@@ -80,6 +81,13 @@ def sentence(event: Event) -> str:
         return _SENTENCES[event.kind].format_map(facts)
     except KeyError:
         return f"{event.kind}: {', '.join(f'{key} {value}' for key, value in facts.items())}"
+
+
+def loss_clause(lost_s: float, node: str) -> str:
+    """Returns a clause that says how many seconds of writes a failover away from ``node`` has cost."""
+    if not lost_s:
+        return f"no write from before the failure on node {node} is lost"
+    return f"the last {max(lost_s, 1):.0f} s before node {node} failed are lost"
 
 
 def _format_value(value: object) -> str:

@@ -73,6 +73,8 @@ def _resource(sid: str, data: Mapping[str, Any]) -> Status:
         tuple(data.get("avoided_nodes") or ()),
         error=str(data.get("error", "")),
         refused_revision=int(data.get("refused_revision", 0)),
+        damaged=bool(data.get("damaged")),
+        tried_replicas=tuple(data.get("tried_replicas") or ()),
     )
 
 
@@ -93,6 +95,8 @@ def _status_to_dict(sid: str, status: Status) -> dict[str, Any]:
         "avoided_nodes": list(status.avoided_nodes),
         "error": status.error,
         "refused_revision": status.refused_revision,
+        "damaged": int(status.damaged),
+        "tried_replicas": list(status.tried_replicas),
     }
     fields = {key: value for key, value in data.items() if value or (key == "timeout" and value is not None)}
     return fields if status.seen else fields | {"seen": 0}

@@ -16,6 +16,12 @@ If a start, a stop or a recovery fails, the resource stays in ``error`` until an
 
     started, request_stop or recovery ─► error ─► stopped
 
+If a start fails because a local disk is missing or damaged, the guest fails over to a replica. In
+``request_stop``, its node confirms that the guest stays off:
+
+    started ─► request_stop ─► started, on the node with the replica
+    started ─► error ─► started, as soon as a replica can be used
+
 While the local resource manager (LRM) restarts on the resource's node:
 
     started, request_stop or stopped ─► freeze ─► started or request_stop
@@ -23,14 +29,15 @@ While the local resource manager (LRM) restarts on the resource's node:
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from kvorum.ha.model import Mode, Move, NodeState, Request, Result, State, Status, Stop, vmid_of
-from kvorum.ha.placement import Prefer
+from kvorum.ha.placement import Board, Prefer
 from kvorum.ha.round import LOCKS, UNFINISHED, Lock, Round, Takeover
 from kvorum.ha.waits import Cause
 
-NO_REPLICA = "No other node that is online and not in maintenance has a complete replica of its disks."
+NO_REPLICA = "No other node that is online has a complete replica of its disks."
 NO_FIT = "No other node that is online and allowed can start it."
 RETRY_SECONDS, MAX_RETRY_SECONDS = 10, 600
 """The first and the longest delay before a failed move is retried. The delay doubles with each failure."""
@@ -88,22 +95,28 @@ def _started(round: Round, sid: str, status: Status) -> None:
         if result is Result.WRONG_NODE and resource.node != status.node:
             round.log_event("location_fixup", service=sid, node=resource.node)
             round.change(sid, State.STARTED, node=resource.node)
-        elif result is Result.FAILED or result is Result.WRONG_NODE:
+        elif result is Result.DAMAGED and math.inf not in (resource.copies or {}).values():
+            # With the time ``inf``, the guest's disks are on another node, where it may even be running.
+            _disk_damaged(round, sid, status)
+        elif result in (Result.FAILED, Result.DAMAGED, Result.WRONG_NODE):
             _start_failed(round, sid, status)
         else:
-            if result is Result.OK and (status.failed_nodes or not status.running):
-                if status.failed_nodes:
-                    round.log_event(
-                        "relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes
-                    )
-                avoided = {*status.avoided_nodes, *status.failed_nodes} - {status.node}
-                status = round.amend(sid, running=True, failed_nodes=(), avoided_nodes=tuple(sorted(avoided)))
-            if status.error and result is Result.OK and not status.failed_moves:
-                status = round.amend(sid, error="")
+            if result is Result.OK:
+                status = _note_running(round, sid, status)
             if status.avoided_nodes:
                 status = _prune_avoided_nodes(round, sid, status)
             if not _is_restarting(round, status.node):  # the resource is about to be frozen
                 _stay_or_move(round, sid, status, Prefer.CURRENT)
+
+
+def _note_running(round: Round, sid: str, status: Status) -> Status:
+    """Record that the guest runs, and forget its failed starts. Returns the new status."""
+    if status.failed_nodes:
+        round.log_event("relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes)
+    if status.failed_nodes or not status.running:
+        avoided = tuple(sorted({*status.avoided_nodes, *status.failed_nodes} - {status.node}))
+        status = round.amend(sid, running=True, failed_nodes=(), tried_replicas=(), avoided_nodes=avoided)
+    return round.amend(sid, error="") if status.error and not status.failed_moves else status
 
 
 def _prune_avoided_nodes(round: Round, sid: str, status: Status) -> Status:
@@ -129,6 +142,44 @@ def _start_failed(round: Round, sid: str, status: Status) -> None:
     if not _stay_or_move(round, sid, status, Prefer.NEXT):
         round.log_event("start_all_nodes_tried", service=sid, nodes=failed)
         round.change(sid, State.STARTED)
+
+
+def _disk_damaged(round: Round, sid: str, status: Status) -> None:
+    """Handle a start that has failed for a local disk. A migration would fail too, so only a replica helps.
+
+    The result alone does not allow a failover, because an LRM that restarts tries the same order again.
+    """
+    round.log_event("disk_damaged", service=sid, node=status.node)
+    failed = tuple(dict.fromkeys((*status.failed_nodes, status.node)))
+    status = round.amend(sid, error=round.resources[sid].error, failed_nodes=failed)
+    round.change(sid, State.REQUEST_STOP if _replica_node(round, sid, status) else State.ERROR, damaged=True)
+
+
+def _replica_node(round: Round, sid: str, status: Status) -> str | None:
+    """Returns the node to which a guest with a damaged disk can fail over. Each replica is tried once."""
+    resource = round.resources[sid]
+    if not (resource.copies and resource.max_relocate):
+        return None
+    return round.board.recover(sid, status, unusable={resource.node, status.node, *status.tried_replicas})
+
+
+def _fail_over_when_off(round: Round, sid: str, status: Status) -> None:
+    """Move a guest with a damaged disk to a replica, once its node has confirmed that the guest stays off."""
+    resource, result = round.resources[sid], round.result(status)
+    lock = LOCKS.get(resource.lock, Lock.KEEP)
+    if round.lost(status.node):
+        round.change(sid, State.FENCE)
+    elif resource.request is not Request.STARTED or sid in round.requests:
+        round.change(sid, State.REQUEST_STOP)
+    elif result is None:
+        return
+    elif result is not Result.OK or resource.node != status.node or resource.lock not in _IDLE_LOCKS:
+        round.change(sid, State.STARTED, node=resource.node)
+    elif (target := _replica_node(round, sid, status)) is None or resource.copies is None:
+        round.change(sid, State.ERROR, damaged=True)
+    else:
+        round.amend(sid, tried_replicas=(*status.tried_replicas, target))
+        _take_over(round, Takeover(sid, status.node, target, lock, resource.copies[target], is_damaged=True))
 
 
 def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> bool:
@@ -233,6 +284,9 @@ def _moving(round: Round, sid: str, status: Status) -> None:
 
 
 def _request_stop(round: Round, sid: str, status: Status) -> None:
+    if status.damaged:
+        _fail_over_when_off(round, sid, status)
+        return
     match round.result(status):
         case Result.OK:
             round.change(sid, State.STOPPED)
@@ -316,9 +370,7 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     else:
         target = round.board.recover(sid, status)
     if target is None:
-        disk_nodes = round.board.with_disks(sid)
-        obstacle = round.board.obstacle(sid)
-        too_old = round.board.too_old(sid)
+        too_old = round.board.wide.too_old(sid)
         if too_old and resource.is_intact and resource.request is Request.STARTED and round.lost(status.node):
             round.wait(
                 sid,
@@ -327,25 +379,38 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
                 f"{status.node} again. To start the guest from the replica and lose the newer data, run: "
                 f"ha-manager fence-confirm {status.node}",
             )
-        elif too_old:
-            round.wait(sid, Cause.TOO_OLD, too_old)
-        elif disk_nodes is not None and not disk_nodes & round.board.nodes.keys():
-            round.wait(sid, Cause.REPLICA, " ".join(filter(None, (NO_REPLICA, obstacle, _other_copies(sid)))))
-        elif obstacle and not round.board.ranks(sid):
-            round.wait(sid, Cause.FIT, f"{NO_FIT} {obstacle}")
         else:
-            round.wait(sid, Cause.RULES, "None of the nodes that its rules allow is online.")
+            round.wait(sid, *_why_no_target(round.board.wide, sid))
         if resource.request is Request.DISABLED:
             round.change(sid, State.STOPPED)
         return
     lock = LOCKS.get(resource.lock, Lock.KEEP)
-    round.log_event("recovery_target", service=sid, **{"from": status.node, "to": target})
-    if lock is Lock.REMOVE:
-        round.log_event("lock_removed", service=sid, lock=resource.lock)
     elsewhere = resource.copies is not None and target != status.node
     point = resource.copies.get(target) if elsewhere and resource.copies is not None else None
-    round.takeovers.append(Takeover(sid, status.node, target, lock, point))
+    _take_over(round, Takeover(sid, status.node, target, lock, point))
+
+
+def _take_over(round: Round, takeover: Takeover) -> None:
+    sid, target = takeover.sid, takeover.target
+    round.log_event("recovery_target", service=sid, **{"from": takeover.source, "to": target})
+    if target != takeover.source and not round.online(target):
+        round.log_event("last_resort", service=sid, node=target)
+    if takeover.lock is Lock.REMOVE:
+        round.log_event("lock_removed", service=sid, lock=round.resources[sid].lock)
+    round.takeovers.append(takeover)
     round.change(sid, wanted(round, sid), node=target)
+
+
+def _why_no_target(board: Board, sid: str) -> tuple[Cause, str]:
+    """Returns why none of the board's nodes can take over a resource."""
+    disk_nodes, obstacle = board.with_disks(sid), board.obstacle(sid)
+    if too_old := board.too_old(sid):
+        return Cause.TOO_OLD, too_old
+    if disk_nodes is not None and not disk_nodes & board.nodes.keys():
+        return Cause.REPLICA, " ".join(filter(None, (NO_REPLICA, obstacle, _other_copies(sid))))
+    if obstacle and not board.ranks(sid):
+        return Cause.FIT, f"{NO_FIT} {obstacle}"
+    return Cause.RULES, "None of the nodes that its rules allow is online."
 
 
 def _other_copies(sid: str) -> str:
@@ -365,12 +430,39 @@ def _freeze(round: Round, sid: str, status: Status) -> None:
 
 
 def _error(round: Round, sid: str, status: Status) -> None:
-    if round.resources[sid].request is Request.DISABLED:
+    resource = round.resources[sid]
+    if resource.request is Request.DISABLED:
         round.change(sid, State.STOPPED, failed_nodes=())
-    else:
+    elif not status.damaged:
         round.wait(sid, Cause.ERROR, "Disable it, fix the cause of the failure, then start it again.")
+    elif resource.node not in ("", status.node):  # somebody has recovered the guest from a copy
+        round.log_event("location_fixup", service=sid, node=resource.node)
+        round.change(sid, wanted(round, sid), node=resource.node)
+    elif resource.request is Request.STARTED and _replica_node(round, sid, status):
+        round.change(sid, State.STARTED)  # somebody may have repaired the disk
+    else:
+        reason = _why_no_failover(round, sid, status)
+        round.wait(
+            sid,
+            Cause.DAMAGED,
+            f"A disk on {status.node} is missing or damaged. {reason} Disable the resource before you repair "
+            "the disk.",
+        )
 
 
+def _why_no_failover(round: Round, sid: str, status: Status) -> str:
+    resource = round.resources[sid]
+    if not resource.max_relocate:
+        return f"HA does not fail it over, because max_relocate is 0. {_other_copies(sid)}"
+    if status.tried_replicas:
+        return (
+            f"It did not start from its replica on {', '.join(status.tried_replicas)}. {_other_copies(sid)}"
+        )
+    return _why_no_target(round.board.wide.without(status.node), sid)[1]
+
+
+_IDLE_LOCKS = ("", "suspended")
+"""The locks of a guest on which no operation is running."""
 _FREEZABLE = frozenset({State.STARTED, State.STOPPED, State.REQUEST_STOP})
 _STEPS: dict[State, Callable[[Round, str, Status], None]] = {
     State.REQUEST_START: _request_start,

@@ -42,6 +42,8 @@ class Cause(StrEnum):
     """The LRM on the resource's node is not running."""
     ERROR = "error"
     """The resource is in the ``error`` state, and waits for an administrator to disable it."""
+    DAMAGED = "damaged"
+    """The resource is in the ``error`` state because of a damaged disk, and HA can't use a replica."""
 
 
 @dataclass(frozen=True, slots=True)

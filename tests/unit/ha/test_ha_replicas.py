@@ -41,12 +41,20 @@ def test_a_guest_is_recovered_on_the_node_with_the_newest_restore_point(
     assert (takeover.target, takeover.point) == (target, copies[target])
 
 
-def test_the_outlook_does_not_deny_a_replica_on_a_node_in_maintenance() -> None:
-    nodes = {"n1": Node("n1"), "n2": Node("n2", mode=Mode.MAINTENANCE), "n3": Node("n3")}
-    states = {"n1": NodeState.ONLINE, "n2": NodeState.MAINTENANCE, "n3": NodeState.ONLINE}
-    status = ManagerStatus({"vm:1": Status(State.STARTED, "n1", seen=True)}, states)
-    facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0})}, Constraints())
-    assert "in maintenance" in str(outlook(status, facts, "n1").shortages["vm:1"])
+@pytest.mark.parametrize("copies", [{"n2": 1.0}, None], ids=["replica", "shared storage"])
+@pytest.mark.parametrize("is_leaving", [False, True])
+def test_a_node_in_maintenance_is_the_last_resort_unless_it_shuts_down(copies, is_leaving: bool) -> None:
+    nodes = {"n1": Node("n1"), "n2": Node("n2", mode=Mode.MAINTENANCE, is_leaving=is_leaving)}
+    states = {"n1": NodeState.ONLINE, "n2": NodeState.MAINTENANCE}
+    status = ManagerStatus({"vm:1": Status(State.STARTED, "n1", seen=True)}, states, frozenset({"n2"}))
+    resources = {"vm:1": Resource("vm:1", node="n1", copies=copies)}
+    assert decide(status, Facts(nodes, resources)).status.resources == status.resources
+    predicted = outlook(status, Facts(nodes, resources), "n1")
+    assert predicted.stays("vm:1"), "a maintenance of n1 would not move it to n2"
+    nodes["n1"] = Node("n1", member=False, silent=True, fenced=True)
+    moves = {each.sid: each.target for each in decide(status, Facts(nodes, resources)).takeovers}
+    assert predicted.moves == moves == ({} if is_leaving else {"vm:1": "n2"})
+    assert bool(predicted.shortages) == is_leaving
 
 
 def test_a_guest_waits_while_no_node_with_a_replica_is_online() -> None:

@@ -6,8 +6,9 @@ import re
 from pathlib import Path
 
 from kvorum import ha
+from kvorum.cli.output.ha import failover_message
 from kvorum.ha.model import Event
-from kvorum.ha.sentences import sentence
+from kvorum.ha.sentences import loss_clause, sentence
 
 
 def test_every_event_has_a_message_that_needs_only_its_fields() -> None:
@@ -26,3 +27,9 @@ def test_every_event_has_a_message_that_needs_only_its_fields() -> None:
 def test_lists_are_read_as_lists() -> None:
     text = sentence(Event("start_all_nodes_tried", {"service": "vm:100", "nodes": ("n1", "n2")}))
     assert text.startswith("vm:100 failed to start on n1, n2 and ")
+
+
+def test_a_failover_never_loses_zero_seconds() -> None:
+    for lost_s, clause in ((0.0, "no write from before the failure"), (0.3, "the last 1 s before node n1")):
+        assert clause in loss_clause(lost_s, "n1")
+        assert clause in failover_message("vm:100", {"node": "n1", "point": 1, "lost": lost_s})

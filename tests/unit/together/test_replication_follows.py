@@ -181,7 +181,7 @@ async def test_ha_loses_no_more_data_than_allowed(three_nodes: ThreeNodes) -> No
 
     await until(lambda: waits().keys() == {"vm:101", "vm:102"} and cluster.node_of(100) == "n2")
     assert (cluster.node_of(101), cluster.node_of(102)) == ("n1", "n1")
-    assert "until somebody starts it" in waits()["vm:101"] and "'pvesr take-over' on n2" in waits()["vm:102"]
+    assert "until somebody starts it" in waits()["vm:101"] and "'pvesr recover'" in waits()["vm:102"]
     record = failover.read(cluster.store, 100)
     assert record is not None and record.lost_s == 0
 

@@ -170,6 +170,11 @@ test.each<[string, Partial<HaRow>, string | undefined]>([
   ["no allowed node", { "kvorum-lacks": "rules" }, en.ha.risks.other(en.ha.outlook.causes.rules)],
   ["no replica", { "kvorum-lacks": "replica" }, en.ha.risks.replica],
   [
+    "a failover that loses nothing",
+    { "kvorum-failover": { node: "n3", point: 1, lost: 0 } },
+    en.ha.risks.losslessFailover("n3"),
+  ],
+  [
     "a failover",
     { "kvorum-lacks": "replica", "kvorum-failover": { node: "n3", point: 1, lost: 12.4 } },
     en.ha.risks.failover("n3", "12s"),

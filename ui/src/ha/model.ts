@@ -115,7 +115,8 @@ export function readSettings(row: HaRow | HaResource, request: string | undefine
  */
 export function riskOf({ shortage, failover }: ManagedGuest, t: Dictionary): string | undefined {
   const { risks } = t.ha;
-  if (failover) return risks.failover(failover.node, duration(failover.lost));
+  if (failover?.lost === 0) return risks.losslessFailover(failover.node);
+  if (failover) return risks.failover(failover.node, duration(Math.max(failover.lost, 1)));
   if (shortage === undefined) return undefined;
   if (shortage === "memory") return risks.room;
   if (shortage === "replica") return risks.replica;
@@ -250,6 +251,9 @@ function logSentence(message: string, { outage: { log } }: Dictionary): string {
     [/^node (\S+) is lost;/, log.lost],
     [/^node (\S+) is off or has lost its lease/, log.fenced],
     [/^vm:(\d+) is recovered from (\S+) to (\S+)$/, log.recovered],
+    [/^vm:(\d+) can't start on (\S+), because a disk is missing or damaged$/, log.damaged],
+    [/^vm:(\d+) goes to (\S+) although that node is in maintenance/, log.lastResort],
+    [/^vm:(\d+) continues from its replica on (\S+), .* no write .* on node (\S+) is lost$/, log.lossless],
     [
       /^vm:(\d+) continues from its replica on (\S+), .* the last (\d+) s before node (\S+) failed/,
       (vmid = "", node = "", lost = "", former = "") =>

@@ -64,6 +64,7 @@ export const deHa: Shape<typeof enHa> = {
       retry: (left) => `einen neuen Versuch, sie zu verschieben, in ${left}`,
       causes: {
         fit: "einen Knoten, der alles hat, was sie zum Start braucht",
+        damaged: "ein Replikat, das HA verwenden darf, weil eine Festplatte fehlt oder beschädigt ist",
         returning: "einen Knoten, der startet und neuere Daten haben könnte",
         rules: "einen Knoten, den ihre Regeln erlauben",
         "too-old": "ihren Knoten, weil ihr Replikat zu alt ist",
@@ -98,6 +99,8 @@ export const deHa: Shape<typeof enHa> = {
       replica: "Fällt ihr Knoten aus, bleibt sie aus: Kein anderer Knoten hat ein vollständiges Replikat.",
       failover: (node, lost) =>
         `Läuft seit dem Ausfall von ${node} aus ihrem Replikat; die letzten ${lost} sind verloren. Das Replikat auf ${node} ist noch nicht vollständig.`,
+      losslessFailover: (node) =>
+        `Läuft seit dem Ausfall auf ${node} aus ihrem Replikat; keine früheren Daten sind verloren. Das Replikat auf ${node} ist noch nicht vollständig.`,
     },
     outlook: {
       title: "Wenn ein Knoten ausfällt",

@@ -273,6 +273,12 @@ export const deProblems: Shape<typeof enProblems> = {
       lacks: (lost, former) => `Es fehlen bis zu ${lost} ihrer Schreibzugriffe auf ${former}.`,
       replica: (vmid, node, lost, former) =>
         `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Die letzten ${lost} vor dem Ausfall von ${former} sind verloren.`,
+      lossless: (vmid, node, former) =>
+        `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Aus der Zeit vor dem Ausfall auf ${former} ist nichts verloren.`,
+      damaged: (vmid, node) =>
+        `VM ${vmid} kann auf ${node} nicht starten, weil eine Festplatte fehlt oder beschädigt ist.`,
+      lastResort: (vmid, node) =>
+        `VM ${vmid} wechselt auf ${node}, obwohl der Knoten in Wartung ist: Kein anderer kann sie ausführen.`,
     },
   },
 };

@@ -59,6 +59,7 @@ export const enHa = {
       away: (node: string) => `${node} to return, or else for HA to take over`,
       retry: (left: string) => `another try to move it, in ${left}`,
       causes: {
+        damaged: "a replica that HA may use, because a disk is missing or damaged",
         returning: "a node that is starting and may have newer data",
         rules: "a node that its rules allow",
         "too-old": "its node, because its replica is too old",
@@ -94,6 +95,8 @@ export const enHa = {
       replica: "If its node fails, it stays off: no other node has a complete replica.",
       failover: (node: string, lost: string) =>
         `Runs from its replica since ${node} failed; the last ${lost} are lost. The replica on ${node} is not complete yet.`,
+      losslessFailover: (node: string) =>
+        `Runs from its replica since the failure on ${node}; no earlier write is lost. The replica on ${node} is not complete yet.`,
     },
     outlook: {
       title: "If a node fails",

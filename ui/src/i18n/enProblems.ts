@@ -57,6 +57,12 @@ export const enProblems = {
       lacks: (lost: string, former: string) => `It lacks up to ${lost} of its writes on ${former}.`,
       replica: (vmid: string, node: string, lost: string, former: string) =>
         `VM ${vmid} started from its replica on ${node}. The last ${lost} before ${former} failed are lost.`,
+      lossless: (vmid: string, node: string, former: string) =>
+        `VM ${vmid} started from its replica on ${node}. No write from before the failure on ${former} is lost.`,
+      damaged: (vmid: string, node: string) =>
+        `VM ${vmid} can't start on ${node}, because a disk is missing or damaged.`,
+      lastResort: (vmid: string, node: string) =>
+        `VM ${vmid} goes to ${node} although that node is in maintenance: no other node can run it.`,
     },
   },
 };

@@ -134,7 +134,10 @@ def failover_message(sid: str, failover: Mapping[str, object]) -> str:
     The message says how many seconds of the guest's writes were lost.
     """
     point = time.strftime("%F %T", time.localtime(int(str(failover["point"]))))
-    return (
-        f"{sid} continued from its replica of {point}: the last {float(str(failover['lost'])):.0f} s before "
-        f"node {failover['node']} failed are lost. No other node has a complete replica yet."
+    lost_s, node = float(str(failover["lost"])), failover["node"]
+    loss = (
+        f"the last {max(lost_s, 1):.0f} s before node {node} failed are lost"
+        if lost_s
+        else f"no write from before the failure on node {node} is lost"
     )
+    return f"{sid} continued from its replica of {point}: {loss}. No other node has a complete replica yet."

@@ -55,6 +55,10 @@ class Participant:
         """Returns the participant's fields for a guest's status in the API."""
         return {}
 
+    def other_copies(self, vmid: int) -> list[str]:
+        """Returns clauses that tell how a guest could start without its local disks."""
+        return []
+
 
 @dataclass(slots=True, eq=False)
 class _Job:
@@ -95,6 +99,10 @@ class Gate:
     def describe(self, vmid: int) -> dict[str, object]:
         """Returns the participants' fields for a guest's status in the API."""
         return {key: value for one in self._participants() for key, value in one.describe(vmid).items()}
+
+    def other_copies(self, vmid: int) -> list[str]:
+        """Returns the participants' clauses that tell how a guest could start without its local disks."""
+        return [clause for one in self._participants() for clause in one.other_copies(vmid)]
 
     async def started_by_others(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the guests among ``vmids`` that the host's boot must leave to a participant."""

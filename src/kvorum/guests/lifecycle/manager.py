@@ -26,7 +26,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.firewall import start_warning
 from kvorum.guests.gate import Gate, Kind, Operation, Origin, Participant
-from kvorum.guests.lifecycle import hooks, next_start, stray_qemus
+from kvorum.guests.lifecycle import disk_faults, hooks, next_start, stray_qemus
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.publisher import Publisher
 from kvorum.guests.lifecycle.stale_locks import StaleLocks
@@ -194,7 +194,7 @@ class GuestManager:
             await self.stale_locks.pass_if_fenced(vmid, log_line)
             config = self.registry.config(vmid)
             if hibernated:
-                async with self.stale_locks.explaining(), turn(self.store, self.starter.storages, config):
+                async with self._starting_qemu(config):
                     await self._wake(config, log_line)
                 return
             config = await next_start.applied(self.registry, self.starter.storages, config, log_line)
@@ -205,9 +205,10 @@ class GuestManager:
             for key, warning in substitutes.warnings(config):
                 log_line(f"WARN: {key}: {warning}")
             await hooks.run(self.starter.storages, config, Phase.PRE_START, log_line)
-            config = await self._convert_efi_disk(config, log_line)
-            config = await next_start.with_cloudinit(self.registry, self.starter.storages, config)
-            async with self.stale_locks.explaining(), turn(self.store, self.starter.storages, config):
+            async with disk_faults.explaining(self.gate, self.starter, config):
+                config = await self._convert_efi_disk(config, log_line)
+                config = await next_start.with_cloudinit(self.registry, self.starter.storages, config)
+            async with self._starting_qemu(config):
                 guest = await self.starter.start(config)
             self.adopt(guest)
             try:
@@ -224,6 +225,16 @@ class GuestManager:
             record = guest.record
             log_line(f"VM {vmid} started ({record.machine}, {record.accelerator}, pid {record.pid})")
             await hooks.run_or_warn(self.starter.storages, config, Phase.POST_START, log_line)
+
+    @contextlib.asynccontextmanager
+    async def _starting_qemu(self, config: GuestConfig) -> AsyncIterator[None]:
+        """Wait for the guest's turn to start, and explain a failure that its disks have caused."""
+        async with (
+            disk_faults.explaining(self.gate, self.starter, config),
+            self.stale_locks.explaining(),
+            turn(self.store, self.starter.storages, config),
+        ):
+            yield
 
     async def break_disk_locks(self, vmid: int, log_line: LogLine) -> None:
         """Pass a dead node's locks on a stopped guest's disks, as an administrator has confirmed."""

@@ -168,7 +168,7 @@ class QemuStarter:
         ``StartFailed`` with QEMU's last output if QEMU does not start. Raises another ``KvorumError`` if
         something that the guest needs is missing.
         """
-        await self._check_not_running(config.vmid, source)
+        await self.check_not_running(config.vmid, source)
         if config.template:
             raise GuestConfigError(f"VM {config.vmid} is a template; clone it and start the clone")
         if not only_disks:
@@ -247,7 +247,7 @@ class QemuStarter:
             identity = replace(identity, lockable_bytes=_lockable_bytes(config))
         return await Process.start(arguments, launch.inherited, log, identity)
 
-    async def _check_not_running(self, vmid: int, source: str) -> None:
+    async def check_not_running(self, vmid: int, source: str) -> None:
         """Raise ``GuestError`` if the guest already has a QEMU, even a hung one or one without a record."""
         record = self.files.read(vmid)
         pid = record.pid if record else (await asyncio.to_thread(self.resources.qemu_pids)).get(vmid)

@@ -20,7 +20,9 @@ import msgspec
 import psutil
 
 from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.features import DAMAGED_DISKS
 from kvorum.core.waiting import until_first
+from kvorum.guests.errors import DiskDamaged
 from kvorum.guests.gate import Participant
 from kvorum.ha import agent as decisions
 from kvorum.ha import closing, reports
@@ -35,6 +37,7 @@ from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.interface import TaskLog, Work
 from kvorum.store import Expect, Severity, Store
+from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
@@ -213,7 +216,9 @@ class GuestAgent(Participant):
         self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > time.monotonic()}
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._has_grant() or self._agent.has_waiver:
-            self._agent, jobs = decisions.plan(self._agent, status, resources, running)
+            self._agent, jobs = decisions.plan(
+                self._agent, status, resources, running, self._damaged_but_busy(status)
+            )
             jobs = self._in_start_order(jobs)
             for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
                 self._start_job(job, resources)
@@ -229,6 +234,13 @@ class GuestAgent(Participant):
         node = self._store.node
         here = (sid for sid, entry in status.resources.items() if node in (entry.node, entry.target))
         return {sid for sid in here if self._guests.busy(vmid_of(sid))}
+
+    def _damaged_but_busy(self, status: ManagerStatus) -> set[str]:
+        """Returns the resources that must not fail over yet, because a job or an operation may start them."""
+        damaged = (sid for sid, entry in status.resources.items() if entry.damaged)
+        busy = {sid for sid in damaged if sid in self._jobs or self._guests.busy(vmid_of(sid))}
+        self._retry_at |= dict.fromkeys(busy, time.monotonic() + RETRY_S)  # no event signals the end
+        return busy
 
     def _is_going_down(self) -> bool:
         return self._agent.leaving is not None or self._agent.is_paused
@@ -316,8 +328,12 @@ class GuestAgent(Participant):
                     if failed and job.action is Action.START and self._facts.cannot_start_here(job.sid):
                         resource = replace(resource, max_restart=0)
                     resources = {**resources, job.sid: reports.with_useful_retries(resource, failed)}
+                # An older HA manager can't read a report with the result ``DAMAGED``.
+                damaged = bool(
+                    failed and failed.damaged and node_versions(self._store).all_have(DAMAGED_DISKS)
+                )
                 self._agent = decisions.finish(
-                    self._agent, job, failed is None, resources, try_again=try_again
+                    self._agent, job, failed is None, resources, try_again=try_again, damaged=damaged
                 )
             if failed is not None:
                 self._failed[job.sid] = failed
@@ -327,20 +343,20 @@ class GuestAgent(Participant):
 
     async def _run_as_task(self, job: Job) -> FailedJob | None:
         """Run a job, and return its failure, if any. Raises ``KvorumError`` if its task can't begin."""
-        work, failure = self._work(job), Failure.NOT_HERE
+        work, failure, damaged = self._work(job), Failure.NOT_HERE, False
 
         async def run(log: TaskLog) -> None:
-            nonlocal failure
+            nonlocal failure, damaged
             try:
                 await work.run(SharedLog(log, self._followers, job.sid))
             except KvorumError as error:
-                failure = error.failure
+                failure, damaged = error.failure, isinstance(error, DiskDamaged)
                 raise
 
         upid = self._tasks.start(replace(work, run=run), "root@pam")
         self._followers.begin(job, upid)
         record = await self._tasks.wait(upid)
-        return None if record.succeeded else FailedJob(failure, record.status, record.cause)
+        return None if record.succeeded else FailedJob(failure, record.status, record.cause, damaged)
 
     def _work(self, job: Job) -> Work:
         vmid = vmid_of(job.sid)

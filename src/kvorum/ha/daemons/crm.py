@@ -317,6 +317,7 @@ class Crm:
                 capacity=report.capacity,
                 unmanaged_usage=report.unmanaged_usage,
                 has_watchdog=self._facts.can_arm(name, report),
+                is_leaving=self._facts.has_left_in_order(name),
             )
         return nodes
 
@@ -371,7 +372,8 @@ class Crm:
                 operations += replica_operations
                 expected.add(failover.path(vmid_of(decision.sid)))
         operations += self._off_records(decisions)
-        operations += [takeover.permit(each) for each in decisions.takeovers if each.sid in configs]
+        fenced = [each for each in decisions.takeovers if each.sid in configs and not each.is_damaged]
+        operations += map(takeover.permit, fenced)
         expected |= {file.path for _, file in configs.values()}
         return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events
 

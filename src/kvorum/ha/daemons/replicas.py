@@ -21,6 +21,7 @@ from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
+from kvorum.ha.sentences import loss_clause
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -228,9 +229,8 @@ def replica_used(record: Failover) -> Event:
     facts = {
         "service": sid_of(record.vmid),
         "node": record.target,
-        "lost_node": record.source,
         "point": time.strftime("%F %T", time.localtime(record.at)),
-        "lost": f"{record.lost_s:.0f}",
+        "loss": loss_clause(record.lost_s, record.source),
     }
     return Event("replica_used", facts)
 

@@ -175,7 +175,7 @@ def _staying(prospects: Prospects, node: str) -> list[str]:
         )
         for outlook in prospects.outlooks()
         if outlook.node == node
-        for sid in sorted({*outlook.shortages, *outlook.immovable})
+        for sid in sorted({*outlook.shortages, *outlook.immovable, *outlook.last_resorts})
         if (reason := outlook.stays(sid))
     ]
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.ha.crm import Owner, Transaction
 from kvorum.ha.model import Resource
-from kvorum.ha.round import Takeover
+from kvorum.ha.round import Decisions, Takeover
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced, Needs
 
@@ -44,6 +44,8 @@ class Disks:
         The key is the guest's resource id. The value is the lost node that holds the guest's original disks.
         """
         self._copies: dict[tuple[str, str], Announced] = {}
+        self._damaged = set[str]()
+        """The volumes from which no guest can start."""
         self._limited = min(self.volumes, default="")
         self._written_at = 0.0
         """When the guest with the limit last wrote to its disk. It writes just before each run."""
@@ -68,6 +70,20 @@ class Disks:
                         self._copies[name, sid] = Announced(
                             job=sid, vmid=0, guest=sid, at=self._world.now, disks={"scsi0": self.volumes[sid]}
                         )
+
+    def damage(self, sid: str) -> str:
+        """Damage a guest's volume, and return the volume."""
+        self._damaged.add(self.volumes[sid])
+        self._world.changed_at = self._world.now
+        return self.volumes[sid]
+
+    def repair(self, volume: str) -> None:
+        """Make a damaged volume usable again."""
+        self._damaged.discard(volume)
+
+    def is_damaged(self, sid: str) -> bool:
+        """Returns whether the volume in a guest's configuration is damaged."""
+        return self.volumes[sid] in self._damaged
 
     def copies(self, sid: str) -> dict[str, float]:
         """Maps each working node that has a usable replica of the guest to the time of that replica.
@@ -103,33 +119,50 @@ class Disks:
         return frozenset((sid, node) for sid in self.volumes for node in self.copies(sid))
 
     def has_data_on(self, sid: str, members: Collection[str]) -> bool:
-        """Returns whether any node in ``members`` has the guest's disks or a replica that HA may use."""
-        return self.volume_nodes[self.volumes[sid]] in members or any(
-            node in members and not self._is_too_old(sid, at) for node, at in self.copies(sid).items()
-        )
+        """Returns whether any node in ``members`` has the guest's disks or a replica that HA may use.
 
-    def check_choices(
-        self, takeovers: Iterable[Takeover], members: frozenset[str], in_maintenance: set[str]
-    ) -> None:
+        HA does not notice the repair of a disk. It tries each replica only once for a damaged disk.
+        """
+        times = {**self.copies(sid), self.volume_nodes[self.volumes[sid]]: math.inf}
+        status = self._world.store.files.status.resources.get(sid)
+        if status is not None and (status.damaged or self.is_damaged(sid)):
+            times = {n: at for n, at in times.items() if at < math.inf and n not in status.tried_replicas}
+        return any(node in members and not self._is_too_old(sid, at) for node, at in times.items())
+
+    def check_choices(self, decisions: Decisions, members: frozenset[str], in_maintenance: set[str]) -> None:
         """Raise ``Violation`` if HA restarts a guest from a replica although another node has newer data.
 
         Only the nodes in the quorate partition that can run the guest count. A node in maintenance counts
-        only if the guest and its disks are currently on that node. A replica must also not be too old.
+        if the guest and its disks are on that node, or if no other node counts. A replica must also not be
+        too old. After a damage, neither the guest's disks count, nor the replicas that HA has tried.
         """
-        for takeover in takeovers:
+        for takeover in decisions.takeovers:
             disk_node = self.volume_nodes[self.volumes[takeover.sid]]
             times = {**self.copies(takeover.sid), disk_node: math.inf}
+            if takeover.is_damaged:
+                self._check_damaged(takeover)
+                tried = decisions.status.resources[takeover.sid].tried_replicas[:-1]
+                times = {node: at for node, at in times.items() if node not in (disk_node, *tried)}
             allowed = members - (
                 in_maintenance - {disk_node} if disk_node == takeover.source else in_maintenance
             )
             allowed -= self._world.obstacles.nodes(takeover.sid, takeover.source)
             newest = max((at for node, at in times.items() if node in allowed), default=0.0)
+            if takeover.target in in_maintenance and (not newest or self._is_too_old(takeover.sid, newest)):
+                self._world.counts["last_resort"] += 1
+                newest = times[takeover.target]
             if takeover.point is not None and self._is_too_old(takeover.sid, takeover.point):
                 self._world.fail(f"{takeover.sid} goes on from {takeover.point}, which is too old")
             if takeover.point is not None and takeover.point != newest:
                 self._world.fail(
                     f"{takeover.sid} goes on from {takeover.point} on {takeover.target}, not from {newest}"
                 )
+
+    def _check_damaged(self, takeover: Takeover) -> None:
+        """Raise ``Violation`` if a guest is taken from a node that is up and still runs it."""
+        self._world.counts["damaged"] += 1
+        if takeover.sid in self._world.hosts[takeover.source].guests_with_process():
+            self._world.fail(f"{takeover.sid} is taken from {takeover.source}, where it still runs")
 
     def committed(self, change: Transaction) -> None:
         """Update the disks' state after the store has committed a takeover or a migration."""

@@ -33,6 +33,7 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     end = world.now + seconds
     faults = FAULTS + (WATCHDOG_FAULTS if shape.watchdogs else ()) + ((suspend,) * 3 if shape.virtual else ())
     faults += (missing_bridge,) * 4 if shape.obstacles else ()
+    faults += (damaged_disk, damaged_disk, damaged_for_a_moment) * 2 if shape.damage else ()
     faults = ORDERLY_ENDS if shape.calm else faults + (SHUTDOWN_FAULTS if shape.shutdowns else ())
     pauses = (*PAUSES, 60.0) if shape.watchdogs else PAUSES  # slow watchdogs delay the recovery
     while world.now < end:
@@ -238,6 +239,20 @@ def guest_crash(world: World, host: Host) -> None:
     if host.running:
         host.running.remove(min(host.running))
         world.changed_at = world.now
+
+
+def damaged_disk(world: World, host: Host, max_s: float = 200.0) -> None:
+    """A guest's disk breaks, and its QEMU ends. An administrator repairs the disk later."""
+    if host.running and world.disks is not None:
+        sid = world.rng.choice(sorted(host.running))
+        host.running.remove(sid)
+        _later(world, partial(world.disks.repair, world.disks.damage(sid)), 0, max_s)
+
+
+def damaged_for_a_moment(world: World, host: Host) -> None:
+    """A disk works again, and the node's daemons restart, just when HA begins to fail the guest over."""
+    damaged_disk(world, host, 3.0)
+    _later(world, partial(restart_daemons, world, host), 1, 3)
 
 
 def migration(world: World, host: Host) -> None:

@@ -399,7 +399,7 @@ class Host:
             agent = self._carry_out(job, agent, resources)
         self.agent = agent
         self.reports = (agent.mode, agent.results)
-        waits = any(job.sid in self.running for job in jobs if job.target)
+        waits = any(job.sid in self.running for job in jobs if job.target) or bool(agent.failures)
         self._lrm_inputs = None if waits else (files.version, frozenset(self.running), agent)
 
     def _carry_out(self, job: Job, agent: Agent, resources: Mapping[str, Resource]) -> Agent:
@@ -407,6 +407,8 @@ class Host:
         if job.action is Action.START and disks is not None and job.sid in disks.waiting:
             self._use_replica(disks, job.sid)
             return agent
+        if job.action is not Action.STOP and disks is not None and disks.is_damaged(job.sid):
+            return lrm.finish(agent, job, False, resources, damaged=job.action is Action.START)
         if job.action is Action.START:
             self.world.start(self, job.sid)
         elif job.action is Action.STOP:
@@ -490,7 +492,9 @@ class Host:
         reports = [self.world.hosts[name].reports for name in view.members]
         disks = self.world.disks
         coverage = disks.coverage() if disks is not None else None
-        inputs = (view, files.version, reports, len(self.world.orders), coverage, self.world.obstacles.pairs)
+        exits = [host.exit is None for host in self.world.hosts.values()]
+        orders = len(self.world.orders)
+        inputs = (view, files.version, reports, orders, coverage, self.world.obstacles.pairs, exits)
         if inputs == self._crm_inputs and len(view.members) == len(self.world.hosts) and not files.records:
             return
         nodes = {name: self._observe_node(liveness, name, view, files) for name in self.world.hosts}
@@ -508,7 +512,7 @@ class Host:
             states = decisions.status.nodes
             in_maintenance = {name for name, node in nodes.items() if node.mode is Mode.MAINTENANCE}
             in_maintenance |= {name for name in states if states[name] is NodeState.MAINTENANCE}
-            disks.check_choices(decisions.takeovers, view.members, in_maintenance)
+            disks.check_choices(decisions, view.members, in_maintenance)
         if self.world.obstacles.pairs:
             self.world.obstacles.check_choices(files.status, facts, decisions)
         self.world.orders.clear()
@@ -521,7 +525,7 @@ class Host:
     def _observe_node(self, liveness: Liveness, name: str, view: View, files: StoredState) -> Node:
         now, (mode, results) = self.clock(), self.world.hosts[name].reports
         since = now - (self.world.now - view.since) * self.rate if view.by_device else None
-        return observe_node(
+        node = observe_node(
             name,
             files,
             liveness.judge,
@@ -532,6 +536,7 @@ class Host:
             results=results,
             powered_off=self.power_of_others.off.get(name, 0),
         )
+        return replace(node, is_leaving=True) if self.world.hosts[name].exit is not None else node
 
     def _switch_off_lost(self, files: StoredState) -> None:
         """Power off lost nodes with fence agents. Power them on after their guests have been recovered."""

@@ -20,7 +20,8 @@ By then, every guest that can run must be running. The longer wait for a slow wa
 def check_recovery(world: World) -> None:
     """Raise ``Violation`` if HA has not recovered within ``RECOVERY_DEADLINE_SECONDS``.
 
-    Every guest that can run must be running. A node in maintenance must have no movable guests.
+    Every guest that can run must be running, as a last resort on a node in maintenance. Such a node must
+    have no movable guests.
     """
     late = max(world.store.files.late_resets.values(), default=0.0)
     delay = world.timing.wait_for(late) - world.timing.fenced
@@ -47,12 +48,14 @@ def check_recovery(world: World) -> None:
     targets = members - in_maintenance - leaving
     for sid in world.resources:
         status = world.store.files.status.resources.get(sid)
-        usable = targets - world.obstacles.nodes(sid, world.store.files.owners[sid].node)
-        can_run = bool(usable) if world.disks is None else world.disks.has_data_on(sid, usable)
-        if status and status.node in in_maintenance and status.state is not State.RECOVERY:
-            if can_run and not status.failed_moves and sid not in world.obstacles.pinned:
+        if status and status.node in in_maintenance and status.state not in (State.RECOVERY, State.ERROR):
+            if (
+                _can_run(world, sid, targets)
+                and not status.failed_moves
+                and sid not in world.obstacles.pinned
+            ):
                 world.fail(f"{sid} stays on {status.node}, which is in maintenance: {status}")
-        elif running[sid] == 0 and not can_run:
+        elif running[sid] == 0 and not _can_run(world, sid, members - leaving):
             continue
         is_unprotected = status and (not status.seen or status.node in world.store.files.waivers)
         if running[sid] == 0 and status and is_unprotected and status.node not in members:
@@ -62,6 +65,11 @@ def check_recovery(world: World) -> None:
         if running[sid] != 1 and not (status and _may_keep_guests(world, status.node, members)):
             problem = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
             world.fail(f"{problem}: {status}")
+
+
+def _can_run(world: World, sid: str, nodes: frozenset[str]) -> bool:
+    usable = nodes - world.obstacles.nodes(sid, world.store.files.owners[sid].node)
+    return bool(usable) if world.disks is None else world.disks.has_data_on(sid, usable)
 
 
 def _check_protection(world: World, members: frozenset[str]) -> None:

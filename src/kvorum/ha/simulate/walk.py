@@ -67,6 +67,8 @@ class Shape:
     """Whether all nodes use the short timeouts. Has no effect with a quorum device."""
     replicas: bool = False
     """Whether the guests have local disks, which replication jobs copy to other nodes."""
+    damage: bool = False
+    """Whether local disks break while their nodes stay up. Needs ``replicas``."""
     watchdogs: bool = False
     """Whether each boot gives a node other watchdogs (``watchdog.MIXED``). Otherwise it has softdog."""
     virtual: bool = False

@@ -5,13 +5,16 @@ This module also refuses to destroy a guest that has replication jobs, unless th
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.config import Disk
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import Storages
@@ -33,7 +36,7 @@ def check_storage(storages: Storages, key: str, storage: str, target: str) -> No
 
 
 class Requirements(Participant):
-    """Refuses any change that would break a guest's replication jobs."""
+    """Refuses any change that would break a guest's replication jobs, and names the guest's replicas."""
 
     def __init__(self, store: Store, storages: Storages) -> None:
         self._store = store
@@ -45,6 +48,17 @@ class Requirements(Participant):
             self.check_drives(operation.vmid, operation.drives)
         if operation.kind is Kind.DESTROY and operation.origin is Origin.USER and not operation.purge:
             self._check_no_jobs(operation.vmid)
+
+    def other_copies(self, vmid: int) -> list[str]:
+        """Returns the age of the guest's newest usable replica, and the command that starts from it."""
+        now, usable = time.time(), [each for each in FreshnessReader(self._store).of(vmid) if each.usable]
+        if (best := min(usable, key=lambda replica: replica.behind_s(now), default=None)) is None:
+            return []
+        age = "has everything" if best.has_everything else f"is {span(best.behind_s(now))} behind"
+        return [
+            f"the replica on node {best.node} {age}",
+            f"'pvesr copies {vmid}' lists it, and 'pvesr recover {vmid} COPY' starts the VM from it",
+        ]
 
     def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
         """Raise ``ParameterError`` for drives that the guest's jobs can't replicate."""

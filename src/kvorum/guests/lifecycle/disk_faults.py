@@ -1,0 +1,78 @@
+"""Finds out whether a guest's start has failed because of a local disk, and names the guest's replicas."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+from collections.abc import AsyncIterator
+
+from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.errors import DiskDamaged, GuestError
+from kvorum.guests.gate import Gate
+from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.storage import Storages
+from kvorum.storage.errors import NoSpace, NotADiskImage, UnreadableImage
+from kvorum.storage.images.inspection import inspect
+
+
+@contextlib.asynccontextmanager
+async def explaining(gate: Gate, starter: QemuStarter, config: GuestConfig) -> AsyncIterator[None]:
+    """Examine the guest's local disks if the ``with`` block fails to start its QEMU.
+
+    Raises ``DiskDamaged`` if a disk is missing or damaged on a storage that works, and the guest has no QEMU.
+    If a storage is full or inactive, the disk may be intact, so the error only gains the advice.
+    """
+    try:
+        yield
+    except KvorumError as error:
+        if error.failure is not Failure.NOT_HERE:
+            raise
+        storages = starter.storages
+        volumes = _local_volumes(storages, config)
+        try:
+            faults = [(key, await _fault(storages, volume)) for key, volume in volumes.items()]
+            is_storage = bool(volumes) and _is_out_of_space(error)
+        except (KvorumError, OSError):
+            faults, is_storage = [], True
+        advice = "".join(f"; {clause}" for clause in gate.other_copies(config.vmid))
+        if damage := next((f"{key}: volume '{volumes[key]}' {fault}" for key, fault in faults if fault), ""):
+            await starter.check_not_running(config.vmid, "")  # a QEMU can go on with a deleted file
+            raise DiskDamaged(f"VM {config.vmid}: {damage}{advice}").with_cause(error.cause) from error
+        if is_storage and advice:
+            raise GuestError(f"{str(error).rstrip('.')}{advice}").with_cause(error.cause) from error
+        raise
+
+
+def _is_out_of_space(error: KvorumError) -> bool:
+    """QEMU reports a full storage only as text."""
+    return isinstance(error, NoSpace) or os.strerror(errno.ENOSPC) in str(error)
+
+
+def _local_volumes(storages: Storages, config: GuestConfig) -> dict[str, VolumeId]:
+    local = {entry.id for entry in storages.config().entries if not entry.shared}
+    return {
+        key: disk.volume
+        for key, disk in config.disks.items()
+        if disk.volume is not None and disk.volume.storage in local and not disk.is_cdrom
+    }
+
+
+async def _fault(storages: Storages, volume: VolumeId) -> str:
+    """Returns what is wrong with a volume, as a predicate, or "". Raises if its storage can't tell."""
+    storage = storages.of(volume)
+    async with storages.volumes.opened.using(storage, volume, "a check after a failed start") as opened:
+        if not await storage.exists(volume):
+            return f"does not exist ('{opened.path}')"
+        if opened.format != "qcow2":
+            return ""
+        try:
+            details = (await inspect(opened.path, opened.format)).format_specific.get("data")
+        except (NotADiskImage, UnreadableImage) as error:
+            if isinstance(error, UnreadableImage) and not str(error).endswith(os.strerror(errno.EIO)):
+                raise
+            return f"is damaged ({str(error).rpartition(': ')[2]})"
+    is_corrupt = isinstance(details, dict) and details.get("corrupt")
+    return "is damaged (QEMU has marked the image as corrupt)" if is_corrupt else ""

@@ -1,0 +1,146 @@
+"""Tests HA's decisions for a guest whose local disk is missing or damaged while its node is up."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+
+import pytest
+
+from kvorum.ha.agent import Action, Agent, Job, finish, plan
+from kvorum.ha.manager import decide
+from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Request, Resource, Result, State, Status
+from kvorum.ha.round import Decisions, Facts, Lock, Takeover
+from kvorum.ha.status_file import parse_status, render_status
+
+SID = "vm:1"
+
+
+class Guest:
+    """A guest that runs on n1, and the manager's record of it."""
+
+    def __init__(self, **resource: object) -> None:
+        self.resource = replace(Resource(SID, node="n1", copies={"n2": 1.0, "n3": 2.0}), **resource)
+        self.nodes = {name: Node(name) for name in ("n1", "n2", "n3")}
+        entry = Status(State.STARTED, "n1", "first", seen=True, running=True)
+        self.record = ManagerStatus({SID: entry}, dict.fromkeys(self.nodes, NodeState.ONLINE))
+
+    @property
+    def status(self) -> Status:
+        return self.record.resources[SID]
+
+    def report(self, result: Result | None) -> Decisions:
+        """Let the guest's node report a result for its current order, and the manager decide."""
+        results = {self.status.uid: result} if result else {}
+        nodes = {name: replace(node, results=results) for name, node in self.nodes.items()}
+        decisions = decide(self.record, Facts(nodes, {SID: self.resource}))
+        self.record = parse_status(render_status(decisions.status, "n1", 0))
+        for takeover in decisions.takeovers:
+            self.resource = replace(self.resource, node=takeover.target)
+        return decisions
+
+    def fail(self) -> list[str]:
+        """Report the damage, and confirm that the guest is off. Returns the targets of the takeovers."""
+        assert self.report(Result.DAMAGED).takeovers == ()
+        return [takeover.target for takeover in self.report(Result.OK).takeovers]
+
+
+def test_the_damage_is_reported_after_max_restart() -> None:
+    guest, agent = Guest(max_restart=2), Agent("n1")
+    resources = {SID: guest.resource}
+    for _ in range(3):
+        assert not agent.results
+        agent, (job,) = plan(agent, guest.record, resources, ())
+        agent = finish(agent, job, False, resources, damaged=True)
+    assert plan(agent, guest.record, resources, ()) == (agent, [])
+    assert agent.results == {"first": Result.DAMAGED}
+
+
+def test_the_guest_fails_over_only_after_its_node_has_confirmed_that_it_stays_off() -> None:
+    guest = Guest()
+    assert guest.report(Result.DAMAGED).takeovers == guest.report(None).takeovers == ()
+    assert plan(Agent("n1"), guest.record, {SID: guest.resource}, ())[0].results == {
+        guest.status.uid: Result.OK
+    }
+    assert guest.report(Result.OK).takeovers == (Takeover(SID, "n1", "n3", Lock.NONE, 2.0, is_damaged=True),)
+    guest.report(Result.OK)
+    assert (guest.status.node, guest.status.running, guest.status.avoided_nodes) == ("n3", True, ("n1",))
+
+
+def test_a_start_that_a_restarted_daemon_has_begun_ends_the_failover() -> None:
+    guest = Guest()
+    guest.report(Result.DAMAGED)
+    uid, resources = guest.status.uid, {SID: guest.resource}
+    confirmed = Agent("n1", results={uid: Result.OK})
+    assert plan(confirmed, guest.record, resources, (), busy={SID}) == (Agent("n1"), [])
+    agent, jobs = plan(confirmed, guest.record, resources, {SID})
+    assert not jobs and guest.report(agent.results[uid]).takeovers == ()
+    assert (guest.status.state, guest.status.node) == (State.STARTED, "n1")
+
+
+@pytest.mark.parametrize(
+    "change", [{"request": Request.STOPPED}, {"lock": "rollback"}, {"node": "n2"}, {"copies": {}}]
+)
+def test_a_change_before_the_confirmation_ends_the_failover(change: dict[str, object]) -> None:
+    guest = Guest()
+    guest.report(Result.DAMAGED)
+    guest.resource = replace(guest.resource, **change)
+    assert guest.report(Result.OK).takeovers == ()
+
+
+@pytest.mark.parametrize(
+    ("resource", "reason"),
+    [
+        ({"copies": {}}, "No other node that is online has a complete replica"),
+        ({"lags": {"n2": 90.0, "n3": 70.0}, "max_replica_age": 60}, "on n3 is 70 s behind"),
+        ({"max_relocate": 0}, "max_relocate is 0"),
+    ],
+)
+def test_the_status_says_why_the_guest_does_not_fail_over(resource: dict[str, object], reason: str) -> None:
+    guest = Guest(**resource)
+    assert guest.fail() == [] and guest.status.state is State.ERROR
+    assert reason in guest.report(None).waiting[SID].sentence
+
+
+def test_a_guest_whose_disks_are_on_another_node_does_not_count_as_damaged() -> None:
+    """Somebody has moved its configuration, so it may still run on the node with its disks."""
+    assert Guest(copies={"n2": 1.0, "n3": math.inf}).fail() == []
+
+
+def test_the_guest_fails_over_when_the_node_with_its_replica_is_back() -> None:
+    guest = Guest(copies={})
+    assert guest.fail() == []
+    guest.resource = replace(guest.resource, copies={"n2": 1.0})
+    guest.report(None)
+    assert plan(Agent("n1"), guest.record, {SID: guest.resource}, ())[1] == [
+        Job(Action.START, SID, guest.status.uid)
+    ], "its disk may have been repaired"
+    assert guest.fail() == ["n2"]
+
+
+def test_ha_starts_the_guest_after_an_administrator_has_recovered_it() -> None:
+    guest = Guest(max_relocate=0)
+    assert guest.fail() == []
+    guest.resource = replace(guest.resource, node="n2")
+    guest.report(None)
+    assert (guest.status.state, guest.status.node) == (State.STARTED, "n2")
+
+
+def test_each_replica_is_tried_once_if_the_failovers_are_undone() -> None:
+    guest = Guest()
+    for targets in (["n3"], ["n2"], []):
+        assert guest.fail() == targets
+        guest.resource = replace(guest.resource, node="n1")
+        decisions = guest.report(Result.WRONG_NODE)
+    assert guest.status.state is State.ERROR and "n3, n2" in decisions.waiting[SID].sentence
+    guest.resource = replace(guest.resource, request=Request.DISABLED)
+    guest.report(None)
+    assert (guest.status.damaged, guest.status.tried_replicas) == (False, ())
+
+
+def test_a_node_in_maintenance_is_the_last_resort() -> None:
+    for copies, target in (({"n2": 1.0, "n3": 2.0}, "n2"), ({"n3": 2.0}, "n3")):
+        guest = Guest(copies=copies)
+        guest.nodes["n3"] = Node("n3", mode=Mode.MAINTENANCE)
+        guest.record = replace(guest.record, maintenance=frozenset({"n3"}))
+        assert guest.fail() == [target]

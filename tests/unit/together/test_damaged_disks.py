@@ -1,0 +1,136 @@
+"""Tests that a VM whose local disk breaks while its node is up continues from its replica."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import signal
+from pathlib import Path
+from typing import Any
+
+import pytest
+from three_nodes import TaskFailed, ThreeNodes, until
+
+from kvorum.core.features import Feature
+from kvorum.guests import GuestManager
+from kvorum.ha.changes import read_status
+from kvorum.ha.reports import crm_reports
+from kvorum.replication.copies import failover
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.storage.errors import StorageError
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
+
+DISK = "local:0.01,format=qcow2"
+
+
+def has_replica(cluster: ThreeNodes, vmid: int, node: str) -> bool:
+    states = FreshnessReader(cluster[node].store).of(vmid)
+    return any(state.usable and state.node == node for state in states)
+
+
+def image(cluster: ThreeNodes, vmid: int, key: str = "scsi0") -> Path:
+    volume = cluster.config(vmid).disks[key].volume
+    assert volume is not None
+    return cluster.image(cluster.node_of(vmid), volume)
+
+
+async def replicated(cluster: ThreeNodes, vmid: int, **settings: object) -> None:
+    """Run a guest under HA on n1. Its replica on n2 has the byte 7, and its first disk the byte 8."""
+    await cluster.create(vmid, scsi0=DISK, **settings)
+    await cluster.run("POST", f"/nodes/n1/qemu/{vmid}/status/start")
+    await cluster.write(vmid, 7)
+    await cluster.replicate(vmid, "n2")
+    await until(lambda: has_replica(cluster, vmid, "n2"))
+    await cluster.manage(vmid)
+    await cluster.write(vmid, 8)
+
+
+def crash(cluster: ThreeNodes, vmid: int) -> None:
+    cluster[cluster.node_of(vmid)].service(GuestManager).require_running(vmid).process.signal(signal.SIGKILL)
+
+
+def damage(path: Path) -> bytes:
+    """Overwrite an image's header, and return the image's content."""
+    with path.open("r+b") as file:
+        file.write(bytes(64 << 10))
+    return path.read_bytes()
+
+
+async def trouble(cluster: ThreeNodes, vmid: int) -> str:
+    """Returns what the status says about a guest once HA has given up."""
+    await until(lambda: cluster.ha_state(vmid) == "error")
+    await until(lambda: any(f"vm:{vmid}" in crm.waiting for crm in crm_reports(cluster["n1"].store).values()))
+    rows: list[dict[str, Any]] = await cluster.call("GET", "/cluster/ha/status/current")
+    return str(next(row for row in rows if row.get("sid") == f"vm:{vmid}")["kvorum-trouble"])
+
+
+async def test_a_guest_fails_over_keeps_its_disks_and_replicates_back(three_nodes: ThreeNodes) -> None:
+    """The disk of VM 100 is damaged, that of 101 is gone, and 102 has lost one of two disks."""
+    cluster, guests = three_nodes, (100, 101, 102)
+    await asyncio.gather(
+        replicated(cluster, 100), replicated(cluster, 101), replicated(cluster, 102, scsi1=DISK)
+    )
+    broken = damage(image(cluster, 100))
+    image(cluster, 101).unlink()
+    image(cluster, 102, "scsi1").unlink()
+    for vmid in guests:
+        crash(cluster, vmid)
+    await until(lambda: all(cluster.runs_on(vmid) == "n2" for vmid in guests))
+    assert [cluster.read(vmid) for vmid in guests] == [7, 7, 7]
+
+    for vmid in guests:
+        await cluster.write(vmid, 9)
+        await cluster.run_replication(vmid)
+    await until(lambda: all(has_replica(cluster, vmid, "n1") for vmid in guests))
+    await until(lambda: not any(failover.read(cluster.store, vmid) for vmid in guests))
+    await cluster["n2"].kill()
+    await until(lambda: all(cluster.runs_on(vmid) == "n1" for vmid in guests))
+    assert [cluster.read(vmid) for vmid in guests] == [9, 9, 9]
+    kept = {vmid: cluster["n1"].paths.state.glob(f"vz/images/{vmid}/*") for vmid in guests}
+    assert broken in [path.read_bytes() for path in kept[100]]
+    assert any(bytes([8]) * (64 << 10) in path.read_bytes() for path in kept[102])
+
+
+async def test_without_a_failover_the_errors_name_the_replica(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The replica of VM 100 is too old, the storage of 101 is inactive, and 102 is not under HA."""
+    cluster, activate = three_nodes, DirectoryStorage.activate
+    await asyncio.gather(*(replicated(cluster, vmid) for vmid in (100, 101, 102)))
+    await cluster.call("PUT", "/cluster/ha/resources/vm:100", {"max_replica_age": 0})
+    await cluster.call("PUT", "/cluster/ha/resources/vm:101", {"max_restart": 0})
+    await cluster.call("DELETE", "/cluster/ha/resources/vm:102")
+    for vmid in (100, 102):
+        damage(image(cluster, vmid))
+        crash(cluster, vmid)
+    advice = r"replica on node n2 is \d+ s behind.*pvesr recover {}"
+    await until(lambda: not cluster.runs_on(102))
+    with pytest.raises(TaskFailed, match=f"scsi0: .* is damaged.*{advice.format(102)}"):
+        await cluster.run("POST", "/nodes/n1/qemu/102/status/start")
+    said = await trouble(cluster, 100)
+    assert "max_replica_age allows 0 s" in said and "pvesr recover 100" in said
+
+    with monkeypatch.context() as patch:  # as beside a node of Kvorum 0.3
+        patch.setattr("kvorum.ha.daemons.agent.DAMAGED_DISKS", Feature("unknown", "", ""))
+        await cluster.call("POST", "/cluster/ha/resources", {"sid": "vm:102", "max_restart": 0})
+        assert re.search(advice.format(102), await trouble(cluster, 102))
+
+    async def inactive_on_n1(storage: DirectoryStorage) -> None:
+        if storage.root.is_relative_to(cluster["n1"].root):
+            raise StorageError("unable to activate storage 'local'")
+        await activate(storage)
+
+    monkeypatch.setattr(DirectoryStorage, "activate", inactive_on_n1)
+    crash(cluster, 101)
+    assert re.search(f"unable to activate.*{advice.format(101)}", await trouble(cluster, 101))
+    assert [cluster.node_of(vmid) for vmid in (100, 101, 102)] == ["n1"] * 3 and cluster.read(101) == 8
+
+
+async def test_a_guest_fails_over_to_a_node_in_maintenance(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await replicated(cluster, 100)
+    await cluster.call("POST", "/kvorum/cluster/ha/maintenance", {"node": "n2", "enable": 1})
+    await until(lambda: read_status(cluster.store).nodes["n2"] == "maintenance")
+    await cluster["n1"].kill()
+    await until(lambda: cluster.runs_on(100) == "n2")
+    assert cluster.read(100) == 7
