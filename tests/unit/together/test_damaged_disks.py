@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import signal
 from pathlib import Path
@@ -16,6 +17,7 @@ from kvorum.guests import GuestManager
 from kvorum.ha.changes import read_status
 from kvorum.ha.reports import crm_reports
 from kvorum.replication.copies import failover
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -65,14 +67,16 @@ async def trouble(cluster: ThreeNodes, vmid: int) -> str:
 
 
 async def test_a_guest_fails_over_keeps_its_disks_and_replicates_back(three_nodes: ThreeNodes) -> None:
-    """The disk of VM 100 is damaged, that of 101 is gone, and 102 has lost one of two disks."""
+    """The disk of VM 100 is damaged, that of 101 is gone, and 102 has an intact, a lost and a corrupt one."""
     cluster, guests = three_nodes, (100, 101, 102)
     await asyncio.gather(
-        replicated(cluster, 100), replicated(cluster, 101), replicated(cluster, 102, scsi1=DISK)
+        replicated(cluster, 100), replicated(cluster, 101), replicated(cluster, 102, scsi1=DISK, scsi2=DISK)
     )
     broken = damage(image(cluster, 100))
     image(cluster, 101).unlink()
     image(cluster, 102, "scsi1").unlink()
+    with image(cluster, 102, "scsi2").open("r+b") as file:
+        os.pwrite(file.fileno(), b"\2", 79)  # qcow2's flag "corrupt"
     for vmid in guests:
         crash(cluster, vmid)
     await until(lambda: all(cluster.runs_on(vmid) == "n2" for vmid in guests))
@@ -83,6 +87,11 @@ async def test_a_guest_fails_over_keeps_its_disks_and_replicates_back(three_node
         await cluster.run_replication(vmid)
     await until(lambda: all(has_replica(cluster, vmid, "n1") for vmid in guests))
     await until(lambda: not any(failover.read(cluster.store, vmid) for vmid in guests))
+    states = await cluster["n1"].service(LastStates).all()
+    assert {state.vmid: sorted({**state.volumes, **state.unchanged_volumes}) for state in states} == {
+        100: ["scsi0"],
+        102: ["scsi0", "scsi2"],
+    }
     await cluster["n2"].kill()
     await until(lambda: all(cluster.runs_on(vmid) == "n1" for vmid in guests))
     assert [cluster.read(vmid) for vmid in guests] == [9, 9, 9]

@@ -63,16 +63,15 @@ def _local_volumes(storages: Storages, config: GuestConfig) -> dict[str, VolumeI
 async def _fault(storages: Storages, volume: VolumeId) -> str:
     """Returns what is wrong with a volume, as a predicate, or "". Raises if its storage can't tell."""
     storage = storages.of(volume)
-    async with storages.volumes.opened.using(storage, volume, "a check after a failed start") as opened:
+    async with storages.volumes.open(volume, "a check after a failed start") as opened:
         if not await storage.exists(volume):
             return f"does not exist ('{opened.path}')"
         if opened.format != "qcow2":
             return ""
         try:
-            details = (await inspect(opened.path, opened.format)).format_specific.get("data")
+            info = await inspect(opened.path, opened.format)
         except (NotADiskImage, UnreadableImage) as error:
             if isinstance(error, UnreadableImage) and not str(error).endswith(os.strerror(errno.EIO)):
                 raise
             return f"is damaged ({str(error).rpartition(': ')[2]})"
-    is_corrupt = isinstance(details, dict) and details.get("corrupt")
-    return "is damaged (QEMU has marked the image as corrupt)" if is_corrupt else ""
+    return "is damaged (QEMU has marked the image as corrupt)" if info.is_corrupt else ""

@@ -41,8 +41,9 @@ from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_gu
 from kvorum.replication.transfer.replicas import KEPT, ReplicationError
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
-from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, names
+from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, UnreadableImage, convert, names
 from kvorum.storage.claims import Claim, Claimant, RecordClaimant, VolumeNeeded, names_in
+from kvorum.storage.images.inspection import inspect
 from kvorum.storage.storages import CONTENT_DEADLINE_S
 from kvorum.store import Store
 
@@ -191,7 +192,7 @@ class LastStates(Keeper):
                 await durable.in_thread(self._write_record, record, {}, left)
 
     async def _old_disks(self, record: Failover) -> dict[str, str]:
-        """Returns the existing volumes of a failover's old disks, by key.
+        """Returns the existing volumes of a failover's old disks, by key. Damaged ones count too.
 
         A disk that the VM has lost, such as an unused one, has no newer version. It is left out,
         so that the removal of the last state can't delete it.
@@ -199,7 +200,8 @@ class LastStates(Keeper):
         file = self._manager.registry.find_file(record.vmid)
         keys = Document.parse(file.text).settings().keys() if file is not None else record.volumes.keys()
         volumes = {key: name for key, name in record.volumes.items() if key in keys and is_disk_key(key)}
-        return {key: name for key, name in volumes.items() if await self._exists(VolumeId.parse(name))}
+        ids = {key: VolumeId.parse(name) for key, name in volumes.items()}
+        return {key: volumes[key] for key, id in ids.items() if await self._storages.of(id).exists(id)}
 
     async def release_used(self, vmid: int, snapshot: str) -> None:
         """Forget a last state's whole volumes, because the VM now writes to them."""
@@ -365,8 +367,8 @@ class LastStates(Keeper):
         """Returns the disks that a VM left on this node at a failover, and that its new replica can reuse.
 
         ``sizes`` maps each disk's key, such as ``scsi0``, to the size that the replica needs. A disk is
-        reusable only if it still exists, has that size and can be renamed. Each entry of the result has three
-        parts: the disk's key, its original volume id, and the volume id that it gets in the replica.
+        reusable only if it exists undamaged, has that size and can be renamed. Each entry of the result has
+        three parts: the key, its original volume id, and the volume id that it gets in the replica.
         """
         disks, number = [], record.job.partition("-")[2]
         suffix = failover.fingerprint(record)
@@ -377,6 +379,8 @@ class LastStates(Keeper):
                 new = kind.reassigned_name(old, record.vmid, f"{PREFIX}{number}-{key}-{suffix}")
             except StorageError:
                 continue  # a volume that can't be renamed is not reused
+            if await self._is_damaged(old):
+                continue
             current = old if await self._exists(old) else new
             if key in sizes and await self._exists(current) and await kind.size(current) == sizes[key]:
                 disks.append((key, old, new))
@@ -414,6 +418,16 @@ class LastStates(Keeper):
     def _supports_snapshots(self, volume: VolumeId) -> bool:
         kind = self._storages.of(volume)
         return kind.format(volume) in kind.capabilities.snapshots
+
+    async def _is_damaged(self, volume: VolumeId) -> bool:
+        kind = self._storages.of(volume)
+        if kind.format(volume) != "qcow2" or not await kind.exists(volume):
+            return False
+        try:
+            async with self._storages.volumes.open(volume, "a replication") as opened:
+                return (await inspect(opened.path, opened.format)).is_corrupt
+        except (NotADiskImage, UnreadableImage):
+            return True
 
     async def _exists(self, volume: VolumeId) -> bool:
         try:

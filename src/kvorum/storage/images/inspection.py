@@ -48,6 +48,12 @@ class ImageInfo(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
     snapshots: list[ImageSnapshot] = []
     format_specific: dict[str, object] = {}
 
+    @property
+    def is_corrupt(self) -> bool:
+        """Whether QEMU has marked a qcow2 image as corrupt. Such an image can only be read."""
+        details = self.format_specific.get("data")
+        return isinstance(details, dict) and bool(details.get("corrupt"))
+
 
 async def inspect(path: Path, format: str | None = None, *, timeout: float = INFO_TIMEOUT_S) -> ImageInfo:
     """Inspect an image file, without opening other files that it refers to.
