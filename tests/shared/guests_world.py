@@ -191,7 +191,7 @@ class DirectPeers(Peers):
         self.calls.append(method)
         if method in self.fail:
             raise self.fail[method]
-        if node not in self._nodes:
+        if node not in self._nodes or "/incoming/" not in path:
             raise Unreachable(f"node '{node}' can't be reached")
         incoming, values = self._nodes[node].incoming, parameters or {}
         if method in ("check", "prepare"):

@@ -64,9 +64,6 @@ class FakeVolumes(Volumes):
         blocks = self.blocks[volume]
         self.blocks[volume] = blocks + [0] * (size_bytes - len(blocks))
 
-    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
-        raise NotImplementedError
-
     async def free(self, volume: str, job: str) -> None:
         self.step()
         self.blocks.pop(volume, None)

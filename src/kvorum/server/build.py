@@ -96,7 +96,7 @@ from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.restoring import Restoring
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.volumes.efi_disks import EfiDisks
-from kvorum.guests.volumes.unfinished import ReassignmentClaims, Unfinished
+from kvorum.guests.volumes.unfinished import DepartureClaims, ReassignmentClaims, Unfinished
 from kvorum.ha import notices as ha_notices
 from kvorum.ha import problems as ha_problems
 from kvorum.ha import replica_age
@@ -390,6 +390,7 @@ def _claimants(store: Store, state: Path) -> list[Claimant]:
         PrimaryClaims(store),
         IncomingClaims(state / "incoming"),
         ReassignmentClaims(state / "unfinished"),
+        DepartureClaims(state / "unfinished"),
         RenameClaims(state / "renames"),
         PartialCopyClaims(state / "imports"),
     ]
@@ -427,7 +428,10 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     )
     add(GuestManager, manager)
     restore = DiskReconciler(manager, storages).restore
-    unfinished = add(Unfinished, Unfinished(manager, storages, state / "unfinished", restore))
+    unfinished = add(
+        Unfinished,
+        Unfinished(manager, storages, state / "unfinished", restore, lambda: base.services.get(Copies)),
+    )
     incomplete = add(IncompleteVolumes, IncompleteVolumes(storages, state / "half-made"))
     points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
     hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
@@ -500,7 +504,6 @@ def _replication(
         folder,
         is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
         before_run=lambda request: last_states.before_run(request),
-        on_renamed=lambda old, new: last_states.record_rename(old, new),
     )
     add(Receiver, receiver)
     last_states: LastStates = add(
@@ -523,7 +526,10 @@ def _replication(
     follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers))
     runner = add(Runner, Runner(store, follower, points, keeper, notify))
     copies = add(
-        Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run, keeper.settle)
+        Copies,
+        ReplicaCopies(
+            manager, storages, points, sender, receiver, runner.run, keeper.settle, inventory.survey
+        ),
     )
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)

@@ -20,6 +20,7 @@ from kvorum.guests.migration.copies import Copy
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.interface import TaskLog
+from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.migration import ReplicaCopies
@@ -42,9 +43,10 @@ class BothWays(Replication):
             self.at_source,
             self.run_job,
             source.services.get(CopyKeeper).settle,
+            source.services.get(Inventory).survey,
         )
 
-    async def run_job(self, id: str, log: Callable[[str], None]) -> None:
+    async def run_job(self, id: str, log: Callable[[str], None], *, extra: bool = False) -> None:
         await self.run()
 
     async def migrate(self, *, online: bool) -> None:
@@ -101,7 +103,7 @@ async def test_only_the_difference_is_sent_in_both_directions(replication: BothW
         await replication.write(7, at_mib=9)
         written = replication.run_job
 
-        async def and_write(id: str, log: Callable[[str], None]) -> None:
+        async def and_write(id: str, log: Callable[[str], None], *, extra: bool) -> None:
             await written(id, log)
             await replication.write(8, at_mib=10)  # after the last run
 
@@ -129,7 +131,7 @@ async def test_disks_that_were_used_since_the_run_are_copied_in_full(replication
     await replication.run()
     before = replication.run_job
 
-    async def and_start(id: str, log: Callable[[str], None]) -> None:
+    async def and_start(id: str, log: Callable[[str], None], *, extra: bool) -> None:
         await before(id, log)
         await replication.source.manager.start(100)
         await replication.source.manager.stop(100)
@@ -144,7 +146,7 @@ async def test_disks_that_were_used_since_the_run_are_copied_in_full(replication
 async def test_the_guest_is_busy_while_a_migration_renews_its_replica(replication: BothWays) -> None:
     gate, before, seen = replication.source.manager.gate, replication.run_job, []
 
-    async def and_ask(id: str, log: Callable[[str], None]) -> None:
+    async def and_ask(id: str, log: Callable[[str], None], *, extra: bool) -> None:
         await before(id, log)
         seen.append(busy.kind if (busy := gate.busy(100)) else None)
         for kind in (Kind.MIGRATE, Kind.SNAPSHOT, Kind.MOVE_DISK):
@@ -178,7 +180,7 @@ async def test_a_migration_that_fails_leaves_the_guest_and_its_replica(replicati
     await replication.run()
     before = replication.run_job
 
-    async def and_write(id: str, log: Callable[[str], None]) -> None:
+    async def and_write(id: str, log: Callable[[str], None], *, extra: bool) -> None:
         await before(id, log)
         await replication.write(8, at_mib=10)
 

@@ -22,6 +22,7 @@ from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.fit import offers
 from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.snapshots import tree
+from kvorum.guests.volumes.unfinished import Departure
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication.copies import failover
@@ -32,6 +33,7 @@ from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.announcement import Announcement
 from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.replication.transfer.old_disks import keep_as_replica
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
@@ -491,8 +493,12 @@ async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_agai
     await reverse.sender.close()
     before, _ = await reverse.states.find()
     await reverse.receiver.remove("100-0")  # the guest has arrived, and now leaves again
-    async with reverse.receiver.adopting("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)}, {}):
-        replica = reverse.receiver.replicas.read("100-0")
+    source, text = lost.replication.source, f"scsi0: {before.volume}\n"
+    left = Departure(job="100-0", config=text, moved_text=text, point="0" * 16, at=1.0, ids={"scsi0": ""})
+    await keep_as_replica(
+        reverse.receiver, source.storages, source.store, GuestConfig.parse(100, text), "n2", left
+    )
+    replica = reverse.receiver.replicas.read("100-0")
     after, _ = await reverse.states.find()
     assert replica is not None and after.volume == replica.volumes["scsi0"][0]
     await reverse.states.remove(100, lost.replication.log)

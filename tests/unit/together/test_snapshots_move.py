@@ -262,14 +262,19 @@ async def test_a_size_that_a_storage_has_rounded_up_stops_nothing(cluster: Three
     assert sent_bytes(await guest.migrate("n3", targetstorage="tank")) <= guest.written
 
 
-async def test_a_running_guest_is_not_paused_for_what_it_wrote_while_its_snapshots_moved(cluster: ThreeNodes):
+async def test_a_running_guest_uses_the_replica_of_one_disk_while_the_snapshots_of_another_move(
+    cluster: ThreeNodes,
+):
     guest = await Guest(cluster).create("local")
     await guest.snapshot("one")
     await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi1": f"local:{1 / 256},format=qcow2"})
     await guest.run("POST", "status/start")
     await cluster.replicate(100, "n2")
     cluster.patch.setattr(ReplicaCopies, "with_snapshots", AsyncMock(return_value={}))
-    assert "only changes are sent" not in (await guest.migrate()).log
+    await cluster.write(100, 7, "scsi1")
+    assert "already has a copy of scsi1; only changes are sent" in (await guest.migrate()).log
+    assert cluster.read(100, "scsi1") == 7
+    await guest.check()
 
 
 async def test_a_half_copied_disk_does_not_boot_with_an_old_state(cluster: ThreeNodes, monkeypatch):

@@ -273,6 +273,15 @@ async def migrating(case: Case) -> AsyncIterator[None]:
 
 
 @contextlib.asynccontextmanager
+async def departing(case: Case) -> AsyncIterator[None]:
+    """A running migration that is about to commit."""
+    unfinished, path = case.cluster["n1"].service(Unfinished), config_path("n2", OTHER)
+    async with unfinished.operation(OTHER, "migration", volumes=[case.volume], commit=path) as operation:
+        operation.record_commit(b"", 1, None)
+        yield
+
+
+@contextlib.asynccontextmanager
 async def reassigned(case: Case) -> AsyncIterator[None]:
     new = f"local:{OTHER + 1}/vm-{OTHER + 1}-disk-{case.vmid}.raw"
     note = Note(vmid=OTHER + 1, purpose="reassign disk", reassigned=((str(case.volume), new),))
@@ -356,6 +365,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
     "primary": {"it has the newest data of VM 903": left_by_its_configuration},
     "failover": {"VM 902 had it as scsi0 when this node failed": failed_over},
     "migration": {"which is migrating from 'n2'": migrating},
+    "departure": {"until node 'n2' confirms": departing},
     "reassignment": {"being reassigned to VM 901": reassigned},
     "rename": {"the rename of 'local:": being_renamed},
     "import": {"the import of '/web.vmx'": recorded(lambda case: _partial_copy(case, "/web.vmx"))},

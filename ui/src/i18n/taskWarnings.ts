@@ -29,8 +29,8 @@ const GERMAN: Readonly<Record<string, string>> = {
     "Es bleiben zwei Knoten ohne dritte Stimme. Fällt einer aus, sind keine Änderungen mehr möglich.",
   "exclude disk '{key}' '{file}': it is not on a storage, so it can't be backed up":
     "Die Festplatte {key} ({file}) liegt auf keinem Storage und fehlt daher in der Sicherung.",
-  "snapshot '{name}', a restore point from before a failover, is removed":
-    "Der Snapshot {name}, ein Wiederherstellungspunkt von vor einem Failover, wurde gelöscht.",
+  "snapshot '{name}', a restore point inside the disks on this node, is removed":
+    "Der Snapshot {name}, ein Wiederherstellungspunkt in den alten Festplatten, geht verloren.",
 };
 
 /** Returns the values that `text` has in the place of each {name} of `template`, if it matches. */

@@ -107,8 +107,10 @@ class _Case:
             message = foreign_message(ref)
             self.obstacles.append(Finding(Code.FOREIGN, message, f"{ref.remedy} first", ref.key, str(volume)))
         elif tree.is_restore_point(ref.snapshot):
-            message = f"snapshot '{ref.snapshot}' is a restore point from before a failover, and stays behind"
-            remedy = "it becomes a restore point again if the migration uses the replica, or else is removed"
+            message = f"snapshot '{ref.snapshot}' is a restore point, and stays behind"
+            remedy = (
+                "it becomes a restore point again if a replication job has this target, or else is removed"
+            )
             self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=ref.snapshot))
         elif not ref.snapshot and base_of(volume) is not None:
             message = f"{ref.key}: the linked clone '{volume}' becomes a full copy"

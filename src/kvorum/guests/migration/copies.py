@@ -7,11 +7,14 @@ If replication has already copied a guest's disks to the target, the migration s
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
+from kvorum.guests.migration.request import Request, Seeds
+from kvorum.guests.snapshots.tree import Snapshot
+from kvorum.guests.volumes.unfinished import Departure
 from kvorum.interface import TaskLog
 from kvorum.store import Edit, File
 
@@ -32,21 +35,29 @@ class Copy:
     Before a stopped guest migrates, ``Copies.is_current`` compares this number with the current count. The
     migration itself is one more use. Any further use may have changed the disks.
     """
-    ids: Mapping[str, str]
-    """The id of each replicated disk (``disk_ids``), by key."""
 
 
 @dataclass(frozen=True, slots=True)
-class Departure:
-    """Describes a guest that has migrated away from this node."""
+class Protection:
+    """What a migration to a job's target does with the guest's old disks and its restore points.
 
-    config: GuestConfig
-    """The configuration that the guest had here."""
-    moved_text: str
-    """The text of its configuration on the target."""
-    target: str
-    at: float
-    """When the guest left its disks here, in Unix seconds."""
+    A restore point is a snapshot inside a volume, so it stays on its node. Those on the target become
+    snapshots of the guest. Those that the guest has as snapshots become restore points again.
+    """
+
+    job: str
+    ids: Mapping[str, str] = field(default_factory=dict)
+    """The id of each replicated disk (``disk_ids``), by key."""
+    arriving: Sequence[Snapshot] = ()
+    """The restore points that become snapshots. They name the guest's disks on the source."""
+    seeds: Seeds = field(default_factory=dict)
+    """The states of the EFI disk and the TPM that ``arriving`` needs."""
+    staying: Sequence[str] = ()
+    """The snapshots that become restore points, the oldest first."""
+    expired: Collection[str] = ()
+    """The snapshots that exceed the job's number of restore points."""
+    extra: bool = False
+    """As in ``Departure``."""
 
 
 class Copies(ABC):
@@ -102,10 +113,22 @@ class Copies(ABC):
         """
 
     @abstractmethod
-    async def keep(self, copy: Copy, left: Departure) -> set[str]:
-        """After a guest has migrated away, keep its old disks on this node as the guest's new replica.
+    async def protection(
+        self, config: GuestConfig, request: Request, target: str, log: TaskLog
+    ) -> Protection | None:
+        """Plan how a migration keeps the guest protected, and log which restore points it can't keep.
 
-        The disks keep the guest's snapshots.
-        Returns the names of the guest's snapshots that are now restore points of that replica.
-        Raises ``KvorumError`` if the disks can't be kept. The caller may then remove them.
+        Returns ``None`` if no job replicates the guest to ``target``. The caller must hold the guest.
         """
+
+    @abstractmethod
+    async def keep(self, vmid: int, target: str, left: Departure) -> bool:
+        """Keep the old disks of a guest that has migrated to ``target`` as its replica, with its snapshots.
+
+        Returns ``False`` if no job wants a replica here. Raises ``KvorumError``. After an error or a power
+        cut, the call can be repeated.
+        """
+
+    @abstractmethod
+    async def doubt(self, vmid: int) -> str:
+        """Returns why old disks may be a guest's last copy, or "" if its node confirms its own disks."""

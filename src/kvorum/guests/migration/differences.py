@@ -6,9 +6,10 @@ import asyncio
 import contextlib
 import itertools
 import threading
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -94,21 +95,49 @@ def copy(
         writer.flush()
 
 
-@contextlib.asynccontextmanager
-async def copying(
+def copy_ranges(
+    new: Export, target: Export, ranges: Iterable[Extent], limiter: RateLimiter, progress: Progress
+) -> None:
+    """Copy these ranges of ``new`` to ``target``, whatever it has there. Blocks, and raises ``NbdError``."""
+    pieces = [
+        Extent(offset, min(PIECE_BYTES, each.offset + each.length - offset), True)
+        for each in ranges
+        for offset in range(each.offset, each.offset + each.length, PIECE_BYTES)
+    ]
+    with new.open() as disk, NbdClient(target.socket, target.name, max_writes=_WRITES) as writer:
+        for offset, data in disk.read_ahead(pieces):
+            if progress.stop.is_set():
+                return
+            if data == bytes(len(data)):
+                writer.zero_behind(offset, len(data))
+            else:
+                limiter.wait(len(data))
+                writer.write_behind(offset, data)
+                progress.sent_bytes += len(data)
+            progress.compared_bytes = offset + len(data)
+        writer.flush()
+
+
+def copying(
     new: Export,
     old: Export | None,
     target: Export,
     size: int,
     changed: Iterable[tuple[int, int]] | None,
     limiter: RateLimiter,
-) -> AsyncIterator[tuple[asyncio.Future[None], Progress]]:
-    """Run ``copy`` in a thread of its own, because it can take hours. Leaving the block tells it to stop.
+) -> contextlib.AbstractAsyncContextManager[tuple[asyncio.Future[None], Progress]]:
+    """Run ``copy`` with ``in_thread``."""
+    return in_thread(partial(copy, new, old, target, size, changed, limiter))
+
+
+@contextlib.asynccontextmanager
+async def in_thread(job: Callable[[Progress], None]) -> AsyncIterator[tuple[asyncio.Future[None], Progress]]:
+    """Run a copy in a thread of its own, because it can take hours. Leaving the block tells it to stop.
 
     The thread ends at the latest when the NBD servers are gone.
     """
     thread, progress = ThreadPoolExecutor(1, "differences"), Progress()
-    work = asyncio.wrap_future(thread.submit(copy, new, old, target, size, changed, limiter, progress))
+    work = asyncio.wrap_future(thread.submit(job, progress))
     try:
         yield work, progress
     finally:

@@ -24,6 +24,7 @@ from kvorum.interface import Peers
 from kvorum.store import Edit, Expect, File, Store, Write, edit_files
 
 PREPARE_DEADLINE_S = 60.0
+SEED_DEADLINE_S = 5.0
 CHANGE_DEADLINE_S = 3600.0
 """A rollback in Ceph takes as long as the disk is large."""
 ABORT_DEADLINE_S = 30.0
@@ -43,7 +44,8 @@ class TargetNode:
     async def prepare(self, request: Request) -> Answer:
         """Have the target create the disks and start a QEMU to receive the guest (``incoming_prepare``)."""
         parameters = {"request": msgspec.json.encode(request).decode()}
-        return msgspec.convert(await self._call("prepare", parameters, PREPARE_DEADLINE_S), Answer)
+        deadline_s = PREPARE_DEADLINE_S + SEED_DEADLINE_S * sum(map(len, request.seeds.values()))
+        return msgspec.convert(await self._call("prepare", parameters, deadline_s), Answer)
 
     async def change(self, change: Change) -> Answer:
         """Have the target get a volume ready for its next state (``incoming_change``)."""

@@ -2,13 +2,15 @@
 
 ``history`` plans the steps, and ``history_receiver`` is the other side. For each step, a qemu-storage-daemon
 opens the two states and holds the TLS connection, so that a silent target does not block this daemon.
+A running guest's changes to a replicated disk take the same way.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -18,12 +20,13 @@ from kvorum.core.errors import Failure
 from kvorum.core.ids import VolumeId
 from kvorum.guests import storage_daemon
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.errors import GuestError, QmpError
+from kvorum.guests.errors import GuestError, QmpError, QmpRefused
 from kvorum.guests.migration import differences, history, secret
-from kvorum.guests.migration.differences import Export
+from kvorum.guests.migration.differences import Export, Progress
 from kvorum.guests.migration.handover import TargetNode
 from kvorum.guests.migration.history import EMPTY, PRESENT, Step
 from kvorum.guests.migration.request import Answer, Change, DiskRequest, Request, is_mirrored
+from kvorum.guests.nbd import Extent, NbdClient
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.host_resources import PlainHostResources
@@ -36,6 +39,8 @@ from kvorum.storage import Storages
 
 _USER = "a migration"
 _REPORT_S = 5.0
+_CHANGES = "migration-changes"
+"""A frozen copy of a replica's dirty bitmap. QEMU exports no bitmap that is still recording."""
 
 
 class HistorySender:
@@ -100,18 +105,25 @@ class HistorySender:
                     taken = step.state
 
     async def send_present(
-        self, request: Request, answer: Answer, monitor: Monitor, nodes: Mapping[str, str]
+        self, request: Request, answer: Answer, monitor: Monitor, bitmap: str, nodes: Mapping[str, str]
     ) -> None:
-        """Send how a running guest's disks differ from their last snapshots. ``nodes`` has their block nodes.
+        """Send how a running guest's disks differ from their last snapshots, or from their replicas.
 
-        The guest goes on writing, so a paused mirror job must record its writes meanwhile.
+        ``nodes`` has the disks' block nodes. The dirty bitmap ``bitmap`` marks the blocks that the replicas
+        lack. The guest goes on writing, so a paused mirror job must record its writes meanwhile.
         """
-        async with self._folder(request) as folder, _exported(monitor, nodes, folder / "guest") as socket:
+        replicated = [nodes[key] for key in request.copies]
+        async with (
+            self._folder(request) as folder,
+            _frozen(monitor, replicated, bitmap),
+            _exported(monitor, nodes, replicated, folder / "guest") as socket,
+        ):
             for disk in request.disks:
-                if disk.history and is_mirrored(request, disk):
-                    await self._copy(
-                        disk, self._steps[disk.key][-1], answer, folder, Export(socket, disk.key)
-                    )
+                live = Export(socket, disk.key)
+                if disk.key in request.copies:
+                    await self._copy_changes(disk, answer, folder, live)
+                elif disk.history and is_mirrored(request, disk):
+                    await self._copy(disk, self._steps[disk.key][-1], answer, folder, live)
 
     def summary(self) -> str:
         """Returns a log line with the amount of data."""
@@ -133,9 +145,7 @@ class HistorySender:
         volume, socket = VolumeId.parse(disk.volid), folder / "nbd"
         what = f"'{volume}'" if step.state == PRESENT else f"snapshot '{step.state}' of '{volume}'"
         self._log.line(f"copying {what}")
-        server = {"type": "inet", "host": answer.address, "port": str(answer.disk_port)}
-        target = {"driver": "nbd", "server": server, "export": node_name(disk.key), "tls-creds": "tls"}
-        nodes: dict[str, Mapping[str, object]] = {"target": {**target, "discard": "unmap"}}
+        nodes = {"target": _target_node(answer, disk.key)}
         names = {} if step.base == EMPTY else {"old": step.base}
         names |= {} if live else {"new": step.state}
         async with contextlib.AsyncExitStack() as stack:
@@ -153,15 +163,76 @@ class HistorySender:
             work, progress = await stack.enter_async_context(
                 differences.copying(new, old, Export(socket, "target"), step.size, known, self._limiter)
             )
-            while not (await asyncio.wait([work], timeout=_REPORT_S))[0]:
-                self._log.line(f"{what}: sent {progress.sent_bytes / (1 << 20):.1f} MiB")
-                self._log.progress(progress.compared_bytes / step.size)
-            work.result()
+            await self._follow(what, work, progress, step.size)
         self._sent_bytes += progress.sent_bytes
+
+    async def _copy_changes(self, disk: DiskRequest, answer: Answer, folder: Path, live: Export) -> None:
+        """Copy the blocks that a running guest has written since its replica's newest restore point."""
+        size, ranges = await asyncio.to_thread(_changes, live)
+        if not ranges:
+            return
+        socket, objects = folder / "nbd", [secret.option(folder, "client")]
+        nodes, target = {"target": _target_node(answer, disk.key)}, Export(socket, "target")
+        copy = partial(differences.copy_ranges, live, target, ranges, self._limiter)
+        with storage_daemon.listening(socket) as listening:
+            async with (
+                storage_daemon.serving(listening, nodes, objects=objects),
+                differences.in_thread(copy) as (work, progress),
+            ):
+                await self._follow(disk.key, work, progress, size)
+        self._log.line(f"{disk.key}: sent {progress.sent_bytes / (1 << 20):.1f} MiB of changes")
+
+    async def _follow(self, what: str, work: asyncio.Future[None], progress: Progress, size: int) -> None:
+        """Wait for a copy, and log its progress."""
+        while not (await asyncio.wait([work], timeout=_REPORT_S))[0]:
+            self._log.line(f"{what}: sent {progress.sent_bytes / (1 << 20):.1f} MiB")
+            self._log.progress(progress.compared_bytes / size)
+        work.result()
+
+
+def _target_node(answer: Answer, key: str) -> Mapping[str, object]:
+    server = {"type": "inet", "host": answer.address, "port": str(answer.disk_port)}
+    return {
+        "driver": "nbd",
+        "server": server,
+        "export": node_name(key),
+        "tls-creds": "tls",
+        "discard": "unmap",
+    }
+
+
+def _changes(live: Export) -> tuple[int, Sequence[Extent]]:
+    """Returns a disk's size, and the ranges in its frozen bitmap. This call blocks."""
+    with NbdClient(live.socket, live.name, f"qemu:dirty-bitmap:{_CHANGES}") as disk:
+        return disk.size, [extent for extent in disk.extents() if extent.data]
 
 
 @contextlib.asynccontextmanager
-async def _exported(monitor: Monitor, nodes: Mapping[str, str], path: Path) -> AsyncIterator[Path]:
+async def _frozen(monitor: Monitor, nodes: Collection[str], bitmap: str) -> AsyncIterator[None]:
+    """Give each block node the bitmap ``_CHANGES``. ``bitmap`` itself goes on recording for the next run."""
+
+    async def remove() -> None:
+        for node in nodes:
+            with contextlib.suppress(QmpRefused):
+                await monitor.execute("block-dirty-bitmap-remove", {"node": node, "name": _CHANGES})
+
+    await remove()  # a daemon that was killed here has left the bitmaps
+    try:
+        for node in nodes:
+            new = {"node": node, "name": _CHANGES, "disabled": True}
+            await monitor.execute("block-dirty-bitmap-add", new)
+            merged = {"node": node, "target": _CHANGES, "bitmaps": [bitmap]}
+            await monitor.execute("block-dirty-bitmap-merge", merged)
+        yield
+    finally:
+        with contextlib.suppress(QmpError):
+            await asyncio.shield(remove())
+
+
+@contextlib.asynccontextmanager
+async def _exported(
+    monitor: Monitor, nodes: Mapping[str, str], with_changes: Collection[str], path: Path
+) -> AsyncIterator[Path]:
     """Have the guest's QEMU serve these block nodes for reading. Each export is named after its key."""
     with storage_daemon.listening(path) as server:
         await monitor.send_fd(server.fileno(), "getfd", {"fdname": "migration-server"})
@@ -170,7 +241,8 @@ async def _exported(monitor: Monitor, nodes: Mapping[str, str], path: Path) -> A
             await monitor.execute("nbd-server-start", {"addr": address, "max-connections": 0})
             for key, node in nodes.items():
                 export = {"type": "nbd", "id": f"migration-{key}", "node-name": node, "name": key}
-                await monitor.execute("block-export-add", export)
+                bitmaps = {"bitmaps": [_CHANGES]} if node in with_changes else {}
+                await monitor.execute("block-export-add", {**export, **bitmaps})
             yield path
         finally:
             with contextlib.suppress(QmpError):

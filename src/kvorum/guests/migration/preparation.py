@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import tempfile
+from pathlib import Path
 
 import msgspec
 import psutil
@@ -36,8 +38,9 @@ from kvorum.guests.migration.request import (
 from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.snapshots.states import copy_snapshots
 from kvorum.guests.volumes.names import claim_name
-from kvorum.storage import StorageError, Storages, names
+from kvorum.storage import StorageError, Storages, convert, names
 from kvorum.storage.renames import Renames
 from kvorum.store.node_versions import check_peers
 
@@ -117,6 +120,34 @@ class Preparation:
                 session.volumes[disk.key] = VolumeId.parse(request.copies[disk.key])
             elif not disk.shared:
                 session.volumes[disk.key] = await self._allocate(session, disk)
+
+    async def seed(self, session: Session) -> list[str]:
+        """Give the new volumes the snapshots in ``Request.seeds``. Returns these disks' keys, or none.
+
+        The volumes are empty afterwards. A failure costs only the snapshots, and not the migration.
+        """
+        request = session.request
+        seeded = [disk for disk in request.disks if disk.key in request.seeds]
+        try:
+            for disk in seeded:
+                volume = session.volumes[disk.key]
+                states = [(VolumeId.parse(name), snapshot) for name, snapshot in request.seeds[disk.key]]
+                await copy_snapshots(self._storages, states, volume, "a migration")
+                await self._clear(volume)
+        except KvorumError as error:
+            session.warnings.append(f"the restore points of '{volume}' can't be copied: {error}")
+            for disk in seeded:
+                await self._storages.volumes.remove(session.volumes[disk.key], releasing=request.token)
+                session.volumes[disk.key] = await self._allocate(session, disk)
+            return []
+        return [disk.key for disk in seeded]
+
+    async def _clear(self, volume: VolumeId) -> None:
+        """Fill a small volume with zeroes, because the source takes it for a new one."""
+        with tempfile.NamedTemporaryFile() as zeroes:
+            zeroes.truncate(await self._storages.of(volume).size(volume))
+            async with self._storages.volumes.writing(volume, "a migration") as target:
+                await convert(Path(zeroes.name), "raw", target.as_target())
 
     async def _allocate(self, session: Session, disk: DiskRequest) -> VolumeId:
         def on_reserve(volume: VolumeId | None) -> None:

@@ -6,13 +6,13 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from typing import TypeAlias
 
 import msgspec
 
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import migrates_without_copy
 from kvorum.guests.config.references import renamed, volume_references
 from kvorum.guests.fit import Guest, Node, Run, Way, judge
@@ -24,6 +24,8 @@ from kvorum.storage.model import Stamp
 
 KEPT = "kept"
 """Begins the key of a volume that only snapshots name, such as their saved memory."""
+Seeds: TypeAlias = Mapping[str, Sequence[tuple[str, str]]]
+"""Maps a disk's key to volumes on the target, each with the name of one of its snapshots."""
 
 
 class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -105,6 +107,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """What a guest that runs under KVM needs of the target's processor."""
     keeps_names: bool = False
     """Whether the target frees the disks' names for their copies. It is set if all nodes know disk ids."""
+    seeds: Seeds = {}
+    """The restore points that the copies of small disks get as snapshots. An older target ignores them."""
 
 
 def with_pending_volumes(config: GuestConfig) -> GuestConfig:
@@ -121,16 +125,23 @@ def with_pending_volumes(config: GuestConfig) -> GuestConfig:
     return config
 
 
-def moved_text(request: Request, text: str, new_volumes: Mapping[str, str]) -> str:
+def moved_text(
+    request: Request, text: str, new_volumes: Mapping[str, str], added: Sequence[tree.Snapshot] = ()
+) -> str:
     """Returns a migrating guest's configuration ``text``, rewritten for the target node.
 
     ``new_volumes`` maps the key of each copied disk to its volume id on the target. These ids replace the old
     ones. The setting ``lock`` is removed, and so are the restore points that the request leaves out.
+    The snapshots in ``added`` are new, and name the old volumes.
     """
     config = GuestConfig.parse(request.vmid, text)
     if points := tree.restore_points(config):
         sent = tree.snapshots(GuestConfig.parse(request.vmid, request.config))
         config = functools.reduce(tree.deleted, sorted(points.keys() - sent.keys()), config)
+    for each in added:
+        config = config.with_document(
+            config.document.with_section(each.name, each.settings, each.description)
+        )
     names = new_names(request, new_volumes)
     config = tree.with_volumes_renamed(renamed(config, names), names)
     return config.edit({}, frozenset({"lock"})).document.render()
@@ -149,8 +160,6 @@ def using_replica(request: Request, copies: Mapping[str, str], whole: Mapping[st
         for disk in request.disks
         if disk.volid not in arrived
     ]
-    if request.online and any(disk.history and disk.key not in STATE_DISKS for disk in disks):
-        return request  # the guest would be paused for all that it writes while the snapshots move
     return msgspec.structs.replace(request, disks=disks, copies=copies, arrived=arrived)
 
 
@@ -200,6 +209,8 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     """The volume ids of the copied disks, by key."""
     warnings: list[str] = []
     """A sentence for each disk that can't keep its name."""
+    seeded: list[str] = []
+    """The keys of the disks whose copies have got their ``Request.seeds``."""
 
 
 class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):

@@ -32,7 +32,7 @@ from kvorum.guests.config.references import renamed
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
-from kvorum.guests.migration.copies import Copies, Copy, Departure
+from kvorum.guests.migration.copies import Copies, Copy, Protection
 from kvorum.guests.migration.departure import end_soon
 from kvorum.guests.migration.handover import TargetNode, move_configuration, settle
 from kvorum.guests.migration.history_sender import HistorySender
@@ -57,17 +57,14 @@ from kvorum.guests.migration.transfer import (
     finish_disks,
     mirror_disks,
     nbd_targets,
-    open_copies,
-    send_changes,
 )
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
-from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.guests.volumes.unfinished import Departure, Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages
-from kvorum.storage.claims import VolumeNeeded
 from kvorum.store import Edit, File, Write
 
 RESUME_DEADLINE_S = 10.0
@@ -116,8 +113,9 @@ class Migration:
         """The kind of failure of the first step that has failed."""
         self._cause: Cause | None = None
         self._started_at = time.monotonic()
-        self._left_at = 0.0
-        """When the commit began, in Unix seconds."""
+        self._protection: Protection | None = None
+        self._moved = ""
+        """The guest's configuration on the target. It is rendered early, to keep the guest's pause short."""
         self._request = self._outgoing.request(self._guest, self._token)
 
     async def run(self) -> None:
@@ -236,6 +234,7 @@ class Migration:
             case Do.SNAPSHOTS:
                 await self._target.while_online(self._history.send(self._request))
                 self._answer = await self._target.listen()
+                await self._record_commit()  # a template's volumes have other names now
             case Do.MIRROR | Do.COPY:
                 await (self._mirror() if action is Do.MIRROR else self._copy())
             case Do.SEND:
@@ -301,6 +300,7 @@ class Migration:
                 config = GuestConfig.parse(self._options.vmid, self._config_text)
                 copies = await self._services.copies.name(config, self._replica, keys, self._log)
                 self._request = msgspec.structs.replace(self._request, copies=copies)
+        await self._plan_protection()
         setup = asyncio.create_task(self._set_up())
         try:
             answer = await self._target.prepare(self._request)
@@ -313,10 +313,45 @@ class Migration:
         for key, volume in self._request.copies.items():
             if self._answer.volumes.get(key) != volume:
                 raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
-        if self._operation is not None and self._operation.needs_cleanup:
-            await durable.in_thread(self._operation.record_commit, self._target_write().data)
+        if self._protection is not None and self._request.seeds.keys() - answer.seeded:
+            self._log.warn(
+                f"the restore points of job {self._protection.job} on node '{self._options.target}' are "
+                f"lost, because that node has not copied their {' and '.join(self._request.seeds)}; "
+                "this needs Kvorum 0.4 and a storage with snapshots"
+            )
+            self._protection = replace(self._protection, arriving=())
+        await self._record_commit()
         if network := self._request.network:
             self._log.line(f"memory and disks are sent to {self._answer.address}, in the network {network}")
+
+    async def _plan_protection(self) -> None:
+        """Decide what becomes of the old disks and of the restore points, and warn about each loss."""
+        vmid, request = self._options.vmid, self._request
+        if all(disk.shared for disk in request.disks):
+            return
+        config, kept = GuestConfig.parse(vmid, self._config_text), set[str]()
+        plan = await self._services.copies.protection(config, request, self._options.target, self._log)
+        if plan is not None:
+            self._protection, kept = plan, {*plan.staying, *plan.expired}
+            self._request = msgspec.structs.replace(request, seeds=plan.seeds)
+        kept |= tree.snapshots(GuestConfig.parse(vmid, request.config)).keys()
+        for name in sorted(tree.snapshots(config).keys() - kept):
+            self._log.warn(f"snapshot '{name}', a restore point inside the disks on this node, is removed")
+
+    async def _record_commit(self) -> None:
+        """Record on disk what a restarted node needs to finish the migration, if the commit has happened."""
+        assert self._answer is not None and self._operation is not None
+        plan, left = self._protection, None
+        added = plan.arriving if plan is not None else ()
+        self._moved = moved_text(self._request, self._config_text, self._answer.volumes, added)
+        if plan is not None:
+            left = Departure(
+                job=plan.job, config=self._config_text, moved_text=self._moved, point=secrets.token_hex(8),
+                at=time.time(), ids=plan.ids, earlier=tuple(plan.staying), extra=plan.extra,
+            )  # fmt: skip
+        if self._operation.needs_cleanup:
+            data = self._target_write().data
+            await durable.in_thread(self._operation.record_commit, data, self._version, left)
 
     async def _set_up(self) -> None:
         """Give this node's QEMU the TLS key, and set the parameters of the transfer."""
@@ -342,10 +377,13 @@ class Migration:
     async def _mirror(self) -> None:
         guest, answer = self._need_guest_and_answer()
         await self._copy_unused()
-        await open_copies(guest.monitor, nbd_targets(answer, list(self._request.copies)))
-        targets = nbd_targets(answer, copied_attached(self._request))
-        seeded = [disk.key for disk in self._request.disks if disk.history and disk.key in targets]
-        seed = partial(self._history.send_present, self._request, answer, guest.monitor)
+        targets, copies = nbd_targets(answer, self._sent_keys()), self._request.copies
+        seeded = [
+            *(disk.key for disk in self._request.disks if disk.history and disk.key in targets),
+            *copies,
+        ]
+        bitmap = self._replica.record if self._replica is not None else ""
+        seed = partial(self._history.send_present, self._request, answer, guest.monitor, bitmap)
         check, rate_kib_s = self._target.check_online, self._options.rate_kib_s
         await self._target.while_online(
             mirror_disks(guest.monitor, targets, check, self._log, rate_kib_s, seeded, seed)
@@ -388,12 +426,9 @@ class Migration:
 
     async def _finish_disks(self) -> None:
         guest, _ = self._need_guest_and_answer()
-        await finish_disks(guest.monitor, copied_attached(self._request))
-        if self._replica is not None:
-            await send_changes(guest.monitor, self._request.copies, self._replica.record)
+        await finish_disks(guest.monitor, self._sent_keys())
 
     async def _commit(self) -> None:
-        self._left_at = time.time()
         store, options, copies = self._manager.store, self._options, self._services.copies
         before, after = (
             GuestConfig.parse(options.vmid, text) for text in (self._config_text, self._moved_text())
@@ -413,7 +448,7 @@ class Migration:
         return Write.of(config_path(self._options.target, self._options.vmid), self._moved_text())
 
     def _moved_text(self) -> str:
-        return moved_text(self._request, self._config_text, self._answer.volumes if self._answer else {})
+        return self._moved or moved_text(self._request, self._config_text, {})
 
     async def _settle(self) -> None:
         """Find out whether the commit has succeeded."""
@@ -425,27 +460,9 @@ class Migration:
             self._memory.resumed()
 
     async def _free_disks(self) -> None:
-        if self._guest is not None and not self._guest.process.ended.is_set():
-            raise GuestError("its QEMU is still running; its disks are removed when QEMU has ended")
-        config, moved = GuestConfig.parse(self._options.vmid, self._config_text), self._moved_text()
-        dropped = tree.snapshots(config).keys() - tree.snapshots(GuestConfig.parse(config.vmid, moved)).keys()
-        if self._replica is not None:
-            left = Departure(config, moved, self._options.target, self._left_at)
-            try:
-                kept = await self._services.copies.keep(self._replica, left)
-            except KvorumError as error:
-                self._log.warn(f"no copy of the disks is kept on this node: {error}")
-            else:
-                self._log.line("the disks on this node are now the VM's replica")
-                for name in sorted(kept):
-                    self._log.line(f"snapshot '{name}' is now a restore point of job {self._replica.job}")
-                dropped -= kept
-        for name in sorted(dropped):
-            self._log.warn(f"snapshot '{name}', a restore point from before a failover, is removed")
         assert self._operation is not None
-        for volume in self._outgoing.volumes_to_remove(self._request):
-            with contextlib.suppress(VolumeNeeded):  # the operation's clean-up reports who needs the volume
-                await self._services.storages.volumes.remove(volume, releasing=self._operation.holder)
+        confirmed = Do.RESUME_TARGET in dict(self._ended_at)
+        await self._services.unfinished.finish_migration(self._operation, self._log, confirmed=confirmed)
 
     async def _undo(self, action: Do) -> None:
         guest = self._guest

@@ -123,6 +123,7 @@ class Incoming:
         async with session.preparing:
             try:
                 await self._preparation.make_disks(session)
+                seeded = await self._preparation.seed(session)
                 if any(disk.history for disk in request.disks):
                     volumes = {key: str(volume) for key, volume in session.volumes.items()}
                     answer = Answer(address=self._preparation.address(request), volumes=volumes)
@@ -132,7 +133,7 @@ class Incoming:
             except BaseException:
                 await asyncio.shield(self._roll_back(session, source_has_disks=True))
                 raise
-        return msgspec.structs.replace(answer, warnings=session.warnings)
+        return msgspec.structs.replace(answer, warnings=session.warnings, seeded=seeded)
 
     async def change(self, vmid: int, token: str, change: Change) -> Answer:
         """Get a volume ready for its next state. Raises ``KvorumError``; the source then aborts."""

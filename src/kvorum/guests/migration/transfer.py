@@ -317,39 +317,6 @@ async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
         await monitor.execute("blockdev-del", {"node-name": _job(key)})
 
 
-async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, object]]) -> None:
-    """Connect QEMU to the guest's replicated disks on the target node, for use by ``send_changes``.
-
-    ``targets`` maps each disk's key to the ``blockdev-add`` options of its replica. Raises ``QmpError``.
-    """
-    if {_job(key) for key in targets} & (await block_nodes.query_nodes(monitor)).keys():
-        await cancel_disk_jobs(monitor, list(targets))
-    for key, target in targets.items():
-        await monitor.execute("blockdev-add", {**target, "node-name": _job(key)})
-
-
-async def send_changes(monitor: Monitor, keys: Collection[str], bitmap: str) -> None:
-    """Send the changed blocks of each replicated disk to the target, while the guest is paused.
-
-    ``bitmap`` is the name of the dirty bitmap that marks these blocks on each disk. The bitmaps are not
-    cleared. Raises ``MigrationFailed``.
-    """
-    waiting = {_job(key) for key in keys}
-    async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
-        for key in keys:
-            job = {"job-id": _job(key), "target": _job(key), "sync": "bitmap", "bitmap": bitmap}
-            node = await block_nodes.current(monitor, key)
-            await monitor.execute("blockdev-backup", {**job, "device": node, "bitmap-mode": "never"})
-        while waiting:
-            event = await events.until(lambda event: event.data["device"] in waiting, SWITCH_DEADLINE_S)
-            if "error" in event.data:
-                drive, reason = _drive(event.data["device"]), event.data["error"]
-                raise MigrationFailed(f"the last writes of {drive} did not reach the target: {reason}")
-            waiting.discard(event.data["device"])
-    for key in keys:
-        await monitor.execute("blockdev-del", {"node-name": _job(key)})
-
-
 async def disconnect_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
     """Close the NBD connections to the target, so that a lost target can't block the guest's writes.
 

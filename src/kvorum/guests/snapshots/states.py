@@ -12,7 +12,7 @@ from pathlib import Path
 from kvorum.core.ids import VolumeId
 from kvorum.guests import storage_daemon
 from kvorum.guests.snapshots.tree import CURRENT
-from kvorum.storage import Source, StorageError, Storages, inspect
+from kvorum.storage import Source, StorageError, Storages, convert, inspect
 from kvorum.storage.images import qcow2_snapshots
 
 
@@ -54,6 +54,19 @@ async def open_state(storages: Storages, volume: VolumeId, name: str, user: str)
         except OSError as error:
             raise StorageError(f"'{volume}' can't be read: {error.strerror}") from None
         yield State(source, inner, backing)
+
+
+async def copy_snapshots(
+    storages: Storages, snapshots: Iterable[tuple[VolumeId, str]], target: VolumeId, user: str
+) -> None:
+    """Give a small volume these snapshots of other volumes, by copying each in full."""
+    for volume, name in snapshots:
+        async with (
+            storages.volumes.reading(volume, user, name) as source,
+            storages.volumes.writing(target, user) as written,
+        ):
+            await convert(source.path, source.format, written.as_target(), snapshot=source.snapshot)
+        await storages.of(target).snapshot(target, name)
 
 
 def known_changes(first: State | None, second: State | None) -> Iterable[tuple[int, int]] | None:

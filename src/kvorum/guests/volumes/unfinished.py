@@ -9,6 +9,9 @@ This rule covers every outcome. If the operation fails, is cancelled or is kille
 volumes are removed. If the operation has committed, the obsolete volumes are removed, such as those of a
 destroyed guest. If the clean-up is impossible for now (no quorum, or a storage does not answer), the record
 stays and the clean-up is retried.
+
+A migration's old disks may be the guest's last copy. So after its commit, the clean-up first turns them into
+the guest's replica if there is a job. It removes the rest only when the guest's node has confirmed its disks.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 
@@ -37,12 +41,43 @@ from kvorum.interface import TaskLog
 from kvorum.storage import Storages, names
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, RecordClaimant, VolumeNeeded
 from kvorum.storage.names import is_own
+from kvorum.store import Revision
 
 log = logging.getLogger(__name__)
 
 FREE_DEADLINE_S = 30.0
 CREATE_LOCK = "create"
 RestoreCallback = Callable[[int, list[VolumeId]], Awaitable[None]]
+
+
+class Departure(msgspec.Struct, frozen=True, kw_only=True):
+    """Says how the disks that a migration leaves behind become a replica. It is stored in a ``Note``."""
+
+    job: str
+    config: str
+    """The text of the configuration that the guest had here."""
+    moved_text: str
+    """The text of its configuration on the target."""
+    point: str
+    """The id of the restore point that has the disks as the guest left them."""
+    at: float
+    """When the guest left its disks, in Unix seconds. Until the commit, when the migration began."""
+    ids: Mapping[str, str] = {}
+    """The id of each replicated disk (``disk_ids``), by key."""
+    earlier: tuple[str, ...] = ()
+    """The guest's snapshots that become earlier restore points, the oldest first."""
+    extra: bool = False
+    """Whether the restore point lasts only until the next one."""
+
+
+class OldDisks(Protocol):
+    """Looks after the disks that a migration leaves behind."""
+
+    async def keep(self, vmid: int, target: str, left: Departure) -> bool:
+        """Make the disks the guest's replica. Returns ``False`` without a job. Raises ``KvorumError``."""
+
+    async def doubt(self, vmid: int) -> str:
+        """Returns why the disks may be the guest's last copy, or "" if its node confirms its own disks."""
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,6 +105,44 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the operation creates or clones a guest. The clean-up removes a half-created guest."""
     is_elsewhere: bool = False
     """Whether the guest was on another node when the operation began, as it is in a take-over."""
+    since: int = 0
+    """The store's version before a migration's commit. It is 0 in a record of Kvorum 0.3."""
+    departure: Departure | None = None
+    """Set while a migration's old disks have yet to become a replica."""
+    is_confirmed: bool = False
+    """Whether a migration's target has confirmed that it has the complete disks."""
+
+    @property
+    def target(self) -> str:
+        """The target node of a migration."""
+        return self.commit[0].split("/")[1]
+
+    @property
+    def may_have_left(self) -> bool:
+        """Whether this is a migration that has come far enough to commit."""
+        return bool(self.commit[1])
+
+
+class DepartureClaims(RecordClaimant[Note]):
+    """The claims of migrations on the disks that they leave behind."""
+
+    label = "departure"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, Note)
+
+    def claims_of(self, record: Note) -> Iterator[Claim]:
+        for name in record.volumes if record.may_have_left else ():
+            yield Claim(
+                name=name, type=self.label, holder=_departure_holder(record),
+                reason=f"it may be the last copy of VM {record.vmid}, until node '{record.target}' confirms "
+                "that the migration is complete",
+                remedy="run 'qm disk cleanup' when the VM's node is online",
+            )  # fmt: skip
+
+
+def _departure_holder(note: Note) -> str:
+    return f"departure of {note.vmid}" if note.may_have_left else ""
 
 
 class ReassignmentClaims(RecordClaimant[Note]):
@@ -113,11 +186,13 @@ class VolumeOperation:
         self._check_name = check_name
         self.holder = ""
         """The holder of the operation's claims on its volumes (see ``Volumes.remove``)."""
+        self.is_finished = False
 
     @property
     def needs_cleanup(self) -> bool:
         """Whether the operation has recorded anything that may need cleaning up."""
-        return bool(self.note.volumes or self.note.reassigned) or self.note.creates_guest
+        note = self.note
+        return not self.is_finished and (bool(note.volumes or note.reassigned) or note.creates_guest)
 
     def record_volume(self, volume: VolumeId | None) -> None:
         """Add a volume to the record before the volume is created. This call blocks.
@@ -132,14 +207,14 @@ class VolumeOperation:
         volumes = recorded[:-1] if volume is None else (*recorded, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
 
-    def record_commit(self, data: bytes) -> None:
+    def record_commit(self, data: bytes, since: int, departure: Departure | None) -> None:
         """Record the digest of ``data``, the configuration that a migration will write for its target node.
 
-        If the migration is interrupted, the clean-up looks for this digest in the store. A match proves that
-        the guest has left this node. This call blocks.
+        If the migration is interrupted, the clean-up looks for this digest in the store, after the version
+        ``since``. A match proves that the guest has left this node. This call blocks.
         """
-        path, _ = self.note.commit
-        self.write(msgspec.structs.replace(self.note, commit=(path, _digest(data))))
+        commit = self.note.commit[0], _digest(data)
+        self.write(msgspec.structs.replace(self.note, commit=commit, since=since, departure=departure))
 
     def write(self, note: Note) -> None:
         """Replace the record durably.
@@ -160,7 +235,12 @@ class Unfinished:
     """Tracks this node's operations on guests' volumes, and cleans up after the interrupted ones."""
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, directory: Path, restore: RestoreCallback
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        directory: Path,
+        restore: RestoreCallback,
+        old_disks: Callable[[], OldDisks],
     ) -> None:
         """``restore`` runs before the volumes of a failed operation are removed.
 
@@ -179,6 +259,7 @@ class Unfinished:
             Urgency.BEFORE_REQUESTS,
         )
         self._restore = restore
+        self._old_disks = old_disks
         self._warned: set[Path] = set()
         """The paths of the records whose clean-up has failed. Their warnings are not logged again."""
 
@@ -222,7 +303,8 @@ class Unfinished:
                 await durable.in_thread(operation.write, note)
             try:
                 with self._storages.volumes.claiming(
-                    f"the operation '{purpose}' of VM {vmid}", lambda: operation.note.volumes
+                    f"the operation '{purpose}' of VM {vmid}",
+                    lambda: () if operation.note.may_have_left else operation.note.volumes,  # see the record
                 ) as operation.holder:
                     yield operation
             except BaseException:
@@ -231,6 +313,15 @@ class Unfinished:
                 raise
             if operation.needs_cleanup:
                 await self._clean_up(intent, operation.note, task_log, committed=True)
+
+    async def finish_migration(
+        self, operation: VolumeOperation, task_log: TaskLog, *, confirmed: bool
+    ) -> None:
+        """Clean up after a committed migration. ``confirmed`` says that the target has the guest."""
+        note = msgspec.structs.replace(operation.note, is_confirmed=confirmed)
+        if operation.needs_cleanup:
+            await self._clean_up(operation.intent, note, task_log, committed=True)
+            operation.is_finished = True
 
     async def interrupted(self) -> list[tuple[Intent[Note], Note | str]]:
         """Returns the record of each interrupted operation, paired with the ``Intent`` that stores it.
@@ -294,8 +385,12 @@ class Unfinished:
                 # The operation's final write may still be in flight. The store acknowledges this empty
                 # transaction after all earlier ones, so if that write isn't visible then, it has failed.
                 await self._store.transact((), who="root@pam")
-            if note.commit[0] and not await self._was_committed(*note.commit):
-                return None  # the guest has not left, so the volumes still belong to it
+            if note.commit[0]:
+                if not await self._was_committed(note):
+                    return None  # the guest has not left, so the volumes still belong to it
+                note = await self._keep_old_disks(note, task_log)
+                if not await self._may_remove_old_disks(note, task_log):
+                    return None
             if not committed:
                 if note.creates_guest and self._is_being_created(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
@@ -317,13 +412,62 @@ class Unfinished:
             name
             for name in note.volumes
             if name not in kept
-            if is_own(note.vmid, VolumeId.parse(name)) and not await self._remove(prefix, name, task_log)
+            if is_own(note.vmid, VolumeId.parse(name)) and not await self._remove(note, name, task_log)
         ]
         if not (unremoved or unrenamed):
             return None
         return msgspec.structs.replace(
             note, volumes=tuple(unremoved), reassigned=tuple(unrenamed), creates_guest=False
         )
+
+    async def _keep_old_disks(self, note: Note, task_log: TaskLog) -> Note:
+        """Turn a committed migration's old disks into a replica. Returns the record of what is left to do."""
+        vmid, registry, left = note.vmid, self._manager.registry, note.departure
+        if (guest := self._manager.running(vmid)) is not None and not registry.exists(vmid):
+            if guest.record.incoming or await guest.refresh() != "postmigrate":
+                raise GuestError("a QEMU of the VM is still running on this node")
+            await self._manager.end(vmid, f"migrated to '{note.target}'")
+        if left is None or registry.exists(vmid):  # a guest that is back may be using its old disks again
+            return msgspec.structs.replace(note, departure=None)
+        if (commit := await self._arrival(note)) is not None and commit.node == self._store.node:
+            left = msgspec.structs.replace(left, at=max(left.at, commit.time))
+        try:
+            is_kept = await self._old_disks().keep(vmid, note.target, left)
+        except KvorumError as error:
+            lost = f", nor are the restore points {', '.join(left.earlier)}" if left.earlier else ""
+            task_log.warn(f"VM {vmid}: its old disks are not kept as its replica{lost}: {error}")
+            return note
+        if is_kept:
+            task_log.line(f"VM {vmid}: the disks on this node are now the VM's replica")
+        for name in left.earlier:
+            if is_kept:
+                task_log.line(f"snapshot '{name}' is now a restore point of job {left.job}")
+            else:
+                task_log.warn(f"snapshot '{name}', a restore point, is removed with job {left.job}")
+        return msgspec.structs.replace(note, departure=None)
+
+    async def _may_remove_old_disks(self, note: Note, task_log: TaskLog) -> bool:
+        """Returns whether a committed migration has left volumes that may be removed now.
+
+        Raises ``KvorumError`` if they must wait, because they may be the guest's last copy.
+        """
+        vmid, membership = note.vmid, self._store.membership
+        volumes = map(VolumeId.parse, note.volumes)
+        if not (present := [str(each) for each in volumes if await self._storages.of(each).exists(each)]):
+            return False
+        node = self._manager.registry.owner(vmid) or note.target
+        if node not in membership.nodes:
+            task_log.warn(
+                f"VM {vmid}: keeping {', '.join(present)}, because node '{node}' has left the cluster"
+            )
+            return False
+        if not membership.is_online(node):
+            doubt = f"node '{node}' is offline"
+        else:
+            doubt = "" if note.is_confirmed and node == note.target else await self._old_disks().doubt(vmid)
+        if doubt:
+            raise GuestError(f"{', '.join(present)} may be the VM's last copy, because {doubt}")
+        return True
 
     def _is_elsewhere(self, vmid: int) -> bool:
         return self._manager.registry.owner(vmid) not in (None, self._store.node)
@@ -338,11 +482,14 @@ class Unfinished:
         shared = {entry.id for entry in self._storages.config().entries if entry.shared}
         return [name for name in note.volumes if VolumeId.parse(name).storage not in shared]
 
-    async def _remove(self, prefix: str, name: str, task_log: TaskLog) -> bool:
+    async def _remove(self, note: Note, name: str, task_log: TaskLog) -> bool:
         """Remove a volume unless somebody keeps it. Returns ``False`` if the removal must be retried."""
+        prefix = f"VM {note.vmid}: {note.purpose}"
         try:
             async with asyncio.timeout(FREE_DEADLINE_S):
-                if await self._storages.volumes.remove(VolumeId.parse(name)):
+                if await self._storages.volumes.remove(
+                    VolumeId.parse(name), releasing=_departure_holder(note)
+                ):
                     task_log.line(f"{prefix}: removed '{name}'")
         except (KvorumError, TimeoutError) as error:
             if isinstance(error, VolumeNeeded) and error.is_kept:
@@ -392,12 +539,25 @@ class Unfinished:
         file = self._store.read(self._manager.registry.path(vmid))
         return file is not None and bool(re.search(r"^lock:\s*(create|clone)\s*$", file.text, re.MULTILINE))
 
-    async def _was_committed(self, path: str, digest: str) -> bool:
-        """Returns whether the current or an earlier version of the file at ``path`` has this digest."""
+    async def _arrival(self, note: Note) -> Revision | None:
+        """Returns the change that brought a migrating guest to its target, if the store's history has it."""
+        changes = await self._store.history(note.commit[0]) if note.since else ()
+        return next(
+            (each for each in reversed(changes) if each.version > note.since and each.size is None), None
+        )
+
+    async def _was_committed(self, note: Note) -> bool:
+        """Returns whether a migration has written its configuration for the target.
+
+        An earlier migration may have written the same text, and so may a failover on another node.
+        """
+        path, digest = note.commit
+        if not digest or ((first := await self._arrival(note)) and first.node not in ("", self._store.node)):
+            return False
         file = self._store.read(path)
         if file is not None and file.digest == digest:
             return True
-        for change in await self._store.history(path) if digest else ():
+        for change in (each for each in await self._store.history(path) if each.version > note.since):
             before = (await self._store.revision(path, change.number)).before
             if before is not None and _digest(before) == digest:
                 return True

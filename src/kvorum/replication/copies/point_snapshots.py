@@ -1,22 +1,35 @@
-"""Turns the restore points of a promoted replica into snapshots of its guest, or deletes them."""
+"""Turns the restore points of a promoted replica into snapshots of its guest, or deletes them.
+
+A restore point is a snapshot inside a volume, so it can't follow the guest's replica to another node. After a
+failover, the snapshots stay until the user deletes them. After a migration, they still count as the job's
+restore points, and expire like the others.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
+from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.state import awake
+from kvorum.guests.migration.copies import Protection
+from kvorum.guests.migration.request import Request
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
+from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.storage import Storages
 from kvorum.store import Store
+
+MAX_SNAPSHOTS = 100
+"""The most restore points that a migration turns into snapshots. Each enlarges the guest's configuration."""
 
 
 class CopyJudge:
@@ -62,6 +75,135 @@ def with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica)
         document = config.document.with_section(point.snapshot, section, text)
         config, parent = config.with_document(document), point.snapshot
     return config.edit({"parent": parent}) if parent and not is_apart else config
+
+
+# Migrations
+
+
+def _note(job: str) -> str:
+    return f"Restore point of replication job {job}. It expires, unless you change this note."
+
+
+def expiring(config: GuestConfig, job: str) -> list[tree.Snapshot]:
+    """Returns the snapshots that a migration has made of a job's restore points, the oldest first."""
+    snapshots = _oldest_first(tree.restore_points(config))
+    return [each for each in snapshots if each.description.strip() == _note(job)]
+
+
+def _oldest_first(snapshots: Mapping[str, tree.Snapshot]) -> list[tree.Snapshot]:
+    """Sorts snapshots by their times. Within one second, a parent comes before its child."""
+
+    def age(snapshot: tree.Snapshot) -> tuple[int, int]:
+        ancestors, parent = 0, snapshot.parent
+        while parent in snapshots and ancestors < len(snapshots):
+            ancestors, parent = ancestors + 1, snapshots[parent].parent
+        return snapshot.taken_at, ancestors
+
+    return sorted(snapshots.values(), key=age)
+
+
+def across_migration(
+    job: Job,
+    config: GuestConfig,
+    request: Request,
+    keys: Collection[str],
+    replica: Replica | None,
+    log: TaskLog,
+) -> Protection:
+    """Decide which restore points survive a migration to a job's target, and log the others.
+
+    ``keys`` are the disks that become the new replica, and ``replica`` is the one on the target. The newest
+    ``job.points`` stay. A job with one restore point keeps no history, so the moment of the move replaces it.
+    """
+    files = {config.disks[key].file for key in keys}
+    here = [
+        each
+        for each in _oldest_first(tree.restore_points(config))
+        if each.disks and files >= {disk.file for disk in each.disks.values()}
+    ]
+    there = [each for each in replica.points if not each.extra] if replica and job.points > 1 else []
+    times = {each.name: each.taken_at for each in here} | {each.snapshot: int(each.at) for each in there}
+    newest = sorted(times, key=times.__getitem__)[-job.points :] if job.points > 1 else []
+    own = {each.snapshot for each in there} | {each.name for each in expiring(config, job.id)}
+    expired = own.intersection(times).difference(newest)
+    for name in sorted(expired):
+        log.line(f"restore point '{name}' has expired, because job {job.id} keeps {job.points}")
+    arriving: list[tree.Snapshot] = []
+    seeds: dict[str, list[tuple[str, str]]] = {}
+    wanted = [each for each in there if each.snapshot in newest]
+    usable = [each for each in wanted if replica and _can_arrive(each, replica, config, request)][
+        -MAX_SNAPSHOTS:
+    ]
+    for point in usable:
+        arriving.append(_as_snapshot(point, config, job.id, arriving[-1].name if arriving else ""))
+        for key in sorted(point.disks.keys() & config.disks.keys() & {*STATE_DISKS}):
+            seeds.setdefault(key, []).append((point.disks[key], point.snapshot))
+        for key in sorted(point.disks.keys() - config.disks.keys()):
+            log.warn(f"restore point {point.id} loses {key}, because the VM no longer has that disk")
+    if lost := [each.id for each in wanted if each not in usable]:
+        why = "the VM does not use the volumes that hold them"
+        why = f"a VM keeps only {MAX_SNAPSHOTS} as snapshots" if len(usable) == MAX_SNAPSHOTS else why
+        log.warn(f"the restore points of job {job.id} with the ids {', '.join(lost)} are lost, because {why}")
+    staying = [each.name for each in here if each.name in newest]
+    return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1)
+
+
+def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Request) -> bool:
+    """Returns whether the guest's disks on the target will have a restore point's snapshot."""
+    newest = replica.newest.disks if replica.newest is not None else {}
+    then, keys = GuestConfig.parse(config.vmid, point.config).disks, point.disks.keys() & config.disks.keys()
+    copied = {disk.key for disk in request.disks if not disk.shared}
+
+    def has(key: str) -> bool:
+        if key in STATE_DISKS and key in copied:  # a new volume, to which the target copies the snapshot
+            return key in then and then[key].options.get("efitype") == config.disks[key].options.get(
+                "efitype"
+            )
+        return key in request.copies and point.disks[key] == newest.get(key)
+
+    return bool(keys) and all(map(has, keys))
+
+
+def _as_snapshot(point: Point, config: GuestConfig, job: str, parent: str) -> tree.Snapshot:
+    """Returns a restore point as a snapshot of the guest's present disks. It leaves out all other disks."""
+    then = GuestConfig.parse(config.vmid, point.config)
+    disks = {
+        key: str(Disk(config.disks[key].file, {k: v for k, v in disk.options.items() if k != "format"}))
+        for key, disk in then.disks.items()
+        if key in point.disks and key in config.disks
+    }
+    then = then.edit(disks, frozenset({*tree.disks(then), *point.disks} - disks.keys()))
+    section = tree.snapshot(tree.begun(then, point.snapshot, int(point.at), ""), point.snapshot).settings
+    settings = {key: value for key, value in section.items() if key not in ("snapstate", "parent")}
+    settings |= {"parent": parent} if parent else {}
+    return tree.Snapshot(config.vmid, point.snapshot, dict(sorted(settings.items())), _note(job))
+
+
+async def expire(
+    manager: GuestManager, storages: Storages, job: Job, times: Sequence[int], log: TaskLog
+) -> None:
+    """Delete the ``expiring`` snapshots that are not among a job's newest restore points.
+
+    ``times`` are those of the restore points on the target. Raises ``KvorumError``; the next call goes on.
+    """
+    vmid, registry = job.vmid, manager.registry
+
+    def oldest() -> tree.Snapshot | None:
+        config = registry.config(vmid)
+        if config.lock or config.template or not (kept := expiring(config, job.id)):
+            return None
+        newer = len(kept) - 1 + sum(at >= kept[0].taken_at for at in times)
+        return kept[0] if newer >= job.points else None
+
+    # A migration that has just renewed the replica would take this operation for a change of the disks.
+    if oldest() is None or manager.gate.busy(vmid) is not None:
+        return
+    async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
+        while (snapshot := oldest()) is not None:
+            await Disks(storages, vmid, manager.running(vmid)).delete(snapshot.disks, snapshot.name, log)
+            config = registry.config(vmid)
+            await registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
+            log.line(f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}")
 
 
 async def delete_point_snapshots(

@@ -10,7 +10,9 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Collection, Iterator, Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
@@ -19,6 +21,7 @@ from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.point_in_time import Interrupted
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
+from kvorum.replication.copies import point_snapshots
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.jobs.freshness import Unusable
@@ -148,6 +151,8 @@ class Follower:
             if verification:
                 verification.gave_way = True
             raise
+        if not extra:
+            await self._expire_snapshots(job, log)
         marked = False
         if look.stopped is not None and self._manager.running(job.vmid) is None:
             marked = await self._marks.set(job.vmid, job.id, sent.at, look.stopped)
@@ -158,6 +163,16 @@ class Follower:
             await self.until_announced(job, sent.at)
         self._was_usable[job.id] = self._is_usable(job)
         return sent
+
+    async def _expire_snapshots(self, job: Job, log: TaskLog) -> None:
+        """Let a new restore point displace one that a migration has turned into a snapshot."""
+        try:
+            if point_snapshots.expiring(self._manager.registry.config(job.vmid), job.id):
+                rows = msgspec.convert(await self._sender.call(job, "points"), list[dict[str, Any]])
+                times = [int(row["time"]) for row in rows]
+                await point_snapshots.expire(self._manager, self._storages, job, times, log)
+        except KvorumError as error:
+            log.warn(f"an expired restore point stays until the next run: {error}")
 
     async def until_announced(self, job: Job, at: float) -> bool:
         """Wait until the cluster knows a restore point. Returns ``False`` after ``ANNOUNCEMENT_S``."""

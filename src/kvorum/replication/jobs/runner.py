@@ -112,6 +112,8 @@ class Runner:
         """Maps each job id to a future for its next run. A future yields ``None`` if its job is removed."""
         self._reachable = frozenset[str]()
         """The nodes that were reachable at the last call of ``_retry_returned_targets``."""
+        self._away = set[str]()
+        """The jobs that have last run on another node."""
         self._bitmap_jobs = set[str]()
         """The jobs for which a guest on this node may have dirty bitmaps."""
         self._unsettled: dict[str, str] = {}
@@ -145,7 +147,7 @@ class Runner:
         """Returns the log lines of a job's last run."""
         return self._logs[id].lines if id in self._logs else []
 
-    def run_now(self, id: str) -> None:
+    def run_now(self, id: str, *, extra: bool = False) -> None:
         """Start a job as soon as possible.
 
         Raises ``KvorumError`` if the job is disabled, or if its guest is on another node.
@@ -155,21 +157,23 @@ class Runner:
         if id not in self._state.jobs or self._state.jobs[id].removed:
             raise self._not_enabled(id)
         if self._runs.get(id) is before:  # otherwise the job is new, and has just started
-            self._handle_event(Requested(id))
+            self._handle_event(Requested(id, extra))
 
-    async def run(self, id: str, on_line: Callable[[str], None], *, announced: bool = False) -> None:
+    async def run(
+        self, id: str, on_line: Callable[[str], None], *, announced: bool = False, extra: bool = False
+    ) -> None:
         """Make a restore point of the guest's disks as they are now, and pass the job's log to ``on_line``.
 
         If the job is already running, this call waits for the next run, because the current run copies an
-        older state. With ``announced``, it also waits until the cluster knows the new restore point. Raises
-        ``KvorumError``.
+        older state. With ``announced``, it also waits until the cluster knows the new restore point. With
+        ``extra``, that point displaces no other. Raises ``KvorumError``.
         """
-        ended = await self._run_once(id, on_line)
+        ended = await self._run_once(id, on_line, extra)
         # The scheduler lets a failing job run beside the guest's other jobs, but only one can read the disks.
         while ended.busy and (others := self._other_runs(id)):
             on_line(f"{id}: waiting for another job of the VM")
             await asyncio.wait(others)
-            ended = await self._run_once(id, on_line)
+            ended = await self._run_once(id, on_line, extra)
         if ended.error:
             raise KvorumError(ended.error)
         job = jobs(self._store).get(id)
@@ -179,9 +183,9 @@ class Runner:
                 "so HA can't use it yet; check pvedaemon on that node"
             )
 
-    async def _run_once(self, id: str, on_line: Callable[[str], None]) -> Ended:
+    async def _run_once(self, id: str, on_line: Callable[[str], None], extra: bool) -> Ended:
         next_run = self._next_runs.setdefault(id, asyncio.get_running_loop().create_future())
-        self.run_now(id)
+        self.run_now(id, extra=extra)
         if not next_run.done() and id in self._runs:
             on_line(f"{id}: waiting for the current run to end")
             await _Run(self._runs[id], self._logs[id]).follow(on_line)
@@ -245,7 +249,13 @@ class Runner:
             if job.event and not (job.disabled or job.removing) and job.target != self._store.node
             and self._is_local(job)
         }  # fmt: skip
-        self._handle_event(Configured(schedules, {id: job.target for id, job in jobs(self._store).items()}))
+        all_jobs = jobs(self._store)
+        arrived = [id for id in schedules if id in self._away and all_jobs[id].points > 1]
+        self._away = {
+            id for id, job in all_jobs.items()
+            if id not in schedules and (id in self._away or job.source not in ("", self._store.node))
+        }  # fmt: skip
+        self._handle_event(Configured(schedules, {id: job.target for id, job in all_jobs.items()}, arrived))
 
     async def _follow_guests(self) -> None:
         local = {id: job for id, job in jobs(self._store).items() if id in self._state.jobs}

@@ -76,6 +76,8 @@ class Configured:
 
     jobs: Mapping[str, CalendarEvent]
     targets: Mapping[str, str] = field(default_factory=dict)
+    arrived: Collection[str] = ()
+    """The jobs whose first run here only follows their guest, and so counts as caused by a change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +90,8 @@ class Requested:
     """A request to run a job at once. If the job is running, it runs again afterwards."""
 
     id: str
+    extra: bool = False
+    """Whether the run counts as caused by a change, unless the job is due anyway."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +134,7 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     if isinstance(event, Configured):
         jobs = _configured(jobs, event, now)
     elif isinstance(event, Requested) and event.id in jobs:
-        jobs[event.id] = replace(jobs[event.id], due=now, requested=True)
+        jobs[event.id] = _requested(jobs[event.id], event, now)
     elif isinstance(event, Changed):
         jobs |= {id: _changed(job, now) for id, job in jobs.items() if id in event.ids}
     elif isinstance(event, TargetBack):
@@ -149,7 +153,7 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
         job, due = jobs[id], _next_due(jobs[id].event, now)
         jobs[id] = replace(
             job, running=True, requested=False, on_request=job.requested, last_try=now, due=due,
-            changed=False, on_change=job.changed and not job.requested,
+            changed=False, on_change=job.changed,
         )  # fmt: skip
     return State(MappingProxyType(jobs)), started
 
@@ -182,7 +186,8 @@ def _configured(jobs: Mapping[str, Job], configured: Configured, now: float) -> 
     for id, event in schedules.items():
         target = configured.targets.get(id, "")
         if id not in updated:
-            updated[id] = Job(event, now, target=target)  # due at once, to get its first restore point
+            # It is due at once, to get its first restore point.
+            updated[id] = Job(event, now, target=target, changed=id in configured.arrived)
         elif (job := updated[id]).target != target:
             job = replace(job, event=event, target=target)
             updated[id] = replace(job, retargeted=True) if job.running else _afresh(job, now)
@@ -195,6 +200,11 @@ def _configured(jobs: Mapping[str, Job], configured: Configured, now: float) -> 
 def _afresh(job: Job, now: float) -> Job:
     """Returns a job without the results that it had with its former target."""
     return Job(job.event, now, requested=job.requested, target=job.target)
+
+
+def _requested(job: Job, event: Requested, now: float) -> Job:
+    is_due = job.due is not None and job.due <= now and not job.changed
+    return replace(job, due=now, requested=True, changed=event.extra and not is_due)
 
 
 def _changed(job: Job, now: float) -> Job:

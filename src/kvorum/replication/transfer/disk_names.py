@@ -18,8 +18,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig
 from kvorum.guests.volumes.names import claim_name
 from kvorum.replication.transfer.carried import TPM
-from kvorum.replication.transfer.replica import Replica
-from kvorum.replication.transfer.replicas import Replicas, ReplicationError, name_suffix
+from kvorum.replication.transfer.replica import PREFIX, Replica
+from kvorum.replication.transfer.replicas import KEPT, Replicas, ReplicationError, name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 
@@ -90,7 +90,8 @@ class DiskNames:
         if replica is None or not replica.lent:
             return
         replica = await self.settled(job)
-        keys = {v: key for point in replica.points for key, v in point.disks.items()}
+        keys = {name: KEPT for name in replica.kept if f"-{PREFIX}" not in name}
+        keys |= {v: key for point in replica.points for key, v in point.disks.items()}
         for name, key in keys.items():
             volume = VolumeId.parse(name)
             kind = self._storages.of(volume)

@@ -5,55 +5,44 @@ After the migration, the guest's disks on its old node become the new replica.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import replace
+from typing import Protocol
 
 import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.core.features import COPY_RECORDS
+from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.disk_ids import Ids
-from kvorum.guests.migration.copies import Copies, Copy, Departure
+from kvorum.guests.migration.copies import Copies, Copy, Protection
+from kvorum.guests.migration.request import Request
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots import tree
+from kvorum.guests.volumes.unfinished import Departure
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import primary
+from kvorum.replication.copies.point_snapshots import across_migration
 from kvorum.replication.copies.record import Promotion
+from kvorum.replication.copies.survey import Survey
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import read_shared_storages
 from kvorum.replication.transfer.old_disks import keep_as_replica
 from kvorum.replication.transfer.replica import Replica
-from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix
+from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
 from kvorum.replication.transfer.target import Lent, Receiver
 from kvorum.storage import Storages
 from kvorum.store import Edit, File
+from kvorum.store.node_versions import node_versions
 
-RUNS = 3
-FEW_BYTES = 16 * MIB
-"""A migration can start once the guest has at most this many bytes of unreplicated changes.
 
-Before a migration, the guest's replication job runs. If more than this is left afterwards, the job runs
-again, up to ``RUNS`` times in total.
-"""
-MAX_BYTES = 64 * MIB
-"""A migration reuses the replica only if it expects at most this many bytes of unreplicated changes.
+class Run(Protocol):
+    """Runs a job and waits until it ends. With ``extra``, the restore point displaces no other."""
 
-The limit exists because the guest is paused while these changes are sent.
-"""
-MEMORY_MIB_S = 100
-"""The assumed speed at which a migration copies memory, in MiB/s.
-
-It is used to estimate how much the guest will write to its disks during the migration.
-"""
-
-STATE_S = 0.5
-"""The assumed time in which a migration copies one snapshot of an EFI disk or a TPM."""
-
-Run = Callable[[str, Callable[[str], None]], Awaitable[None]]
-"""A function that runs a job and waits until it ends. It takes the job's id and a callback for log lines."""
+    async def __call__(self, id: str, on_line: Callable[[str], None], /, *, extra: bool) -> None: ...
 
 
 class ReplicaCopies(Copies):
@@ -68,6 +57,7 @@ class ReplicaCopies(Copies):
         receiver: Receiver,
         run: Run,
         settle: Callable[[int], Awaitable[None]],
+        survey: Callable[[int], Awaitable[Survey]],
     ) -> None:
         """``settle`` completes a guest's last move to this node."""
         self._settle = settle
@@ -77,12 +67,11 @@ class ReplicaCopies(Copies):
         self._sender = sender
         self._receiver = receiver
         self._run = run
+        self._survey = survey
 
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
         await self._settle(vmid)
-        all_jobs = jobs(self._manager.store).values()
-        job = next((job for job in all_jobs if (job.vmid, job.target) == (vmid, target)), None)
-        if job is None or job.disabled or job.removing:
+        if (job := self._job(vmid, target)) is None or job.disabled:
             return None
         try:
             return await self._renew(job, log)
@@ -90,36 +79,23 @@ class ReplicaCopies(Copies):
             log.line(f"the disks are copied completely, because their replication failed: {error}")
             return None
 
+    def _job(self, vmid: int, target: str) -> Job | None:
+        wanted = (job for job in jobs(self._manager.store).values() if not job.removing)
+        return next((job for job in wanted if (job.vmid, job.target) == (vmid, target)), None)
+
     async def _renew(self, job: Job, log: TaskLog) -> Copy | None:
-        uses, guest = self._manager.gate.use_count(job.vmid), self._manager.running(job.vmid)
-        written, point_time, copy = 0, 0.0, None
-        for _ in range(RUNS):
-            await self._run(job.id, log.line)
-            replica = msgspec.convert(await self._sender.call(job, "record"), Replica | None, strict=False)
-            point = replica.newest if replica is not None else None
-            if point is None:
-                return None
-            volumes = {key: volume for key, volume in point.disks.items() if key not in STATE_DISKS}
-            copy = Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", uses, point.ids)
-            if guest is None:
-                return copy
-            dirty = await self._points.dirty_bytes(job.vmid, copy.record, volumes)
-            if dirty is None:
-                return None
-            written, point_time = dirty, point.at
-            if written <= FEW_BYTES:
-                break
-        assert guest is not None
-        config = self._manager.registry.config(job.vmid)
-        states = len(tree.snapshots(config)) * len(config.disks.keys() & STATE_DISKS)
-        seconds = 2 + guest.config.memory_mib / MEMORY_MIB_S + states * STATE_S
-        expected = written + written / max(0.1, time.time() - point_time) * seconds
-        if expected > MAX_BYTES:
-            log.line(
-                "the VM writes too much data for an incremental copy, so its disks are copied completely"
-            )
+        uses = self._manager.gate.use_count(job.vmid)
+        await self._run(job.id, log.line, extra=job.points > 1)
+        replica = await self._replica(job)
+        if replica is None or (point := replica.newest) is None:
             return None
-        return copy
+        volumes = {key: volume for key, volume in point.disks.items() if key not in STATE_DISKS}
+        return Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", uses)
+
+    async def _replica(self, job: Job) -> Replica | None:
+        """Returns the record of a job's replica. The target closes the replica's volumes."""
+        answer = await self._sender.call(job, "record")
+        return None if answer is None else msgspec.convert(answer, Replica, strict=False)
 
     async def is_current(self, vmid: int, copy: Copy) -> bool:
         if self._manager.running(vmid) is None:
@@ -141,7 +117,7 @@ class ReplicaCopies(Copies):
         store = self._manager.store
         if (job := jobs(store).get(copy.job)) is None or tree.unsettled(config):
             return {}
-        replica = msgspec.convert(await self._sender.call(job, "record"), Replica | None, strict=False)
+        replica = await self._replica(job)
         if replica is None or replica.detoured:
             return {}
         attached, whole = {disk.file: key for key, disk in config.disks.items()}, {}
@@ -175,5 +151,46 @@ class ReplicaCopies(Copies):
     ) -> None:
         primary.promote(edit, file, primary.Move(target, moved, ids, epoch))
 
-    async def keep(self, copy: Copy, left: Departure) -> set[str]:
-        return await keep_as_replica(self._receiver, self._storages, copy, left)
+    async def protection(
+        self, config: GuestConfig, request: Request, target: str, log: TaskLog
+    ) -> Protection | None:
+        store, vmid = self._manager.store, config.vmid
+        if (job := self._job(vmid, target)) is None:
+            return None
+        shared = read_shared_storages(store)
+        local = {
+            disk.key for disk in request.disks if disk.storage not in shared or disk.key in request.copies
+        }
+        disks = {key: disk.file for key, disk in replicated(config, self._storages).items() if key in local}
+        try:
+            replica = await self._replica(job)
+        except KvorumError as error:
+            log.warn(f"the restore points of job {job.id} are lost, because they can't be read: {error}")
+            replica = None
+        is_unused = replica is not None and replica.points and not (request.copies or request.arrived)
+        if is_unused and node_versions(store).has(target, COPY_RECORDS):  # see ``CopyKeeper.settle``
+            log.warn(
+                f"the replica of job {job.id} on node '{target}' is not used, and is set aside with its "
+                f"restore points; it takes space until you delete it (see 'pvesr copies {vmid}')"
+            )
+            replica = None
+        plan = across_migration(job, config, request, disks, replica, log)
+        known = await disk_ids.assign(store, self._manager.registry.file(vmid), disks.values())
+        ids = {key: disk_ids.of(known, volume).id for key, volume in disks.items()}
+        return replace(plan, ids=ids) if disks else None
+
+    async def keep(self, vmid: int, target: str, left: Departure) -> bool:
+        store = self._manager.store
+        job = jobs(store).get(left.job)
+        if job is None or job.removing or job.target not in (store.node, target):
+            return False
+        if primary.node_of(store, vmid) == store.node:
+            raise KvorumError("they are its present disks again")
+        await keep_as_replica(
+            self._receiver, self._storages, store, GuestConfig.parse(vmid, left.config), target, left
+        )
+        return True
+
+    async def doubt(self, vmid: int) -> str:
+        survey = await self._survey(vmid)
+        return f"node '{survey.owner}' does not answer" if survey.owner in survey.silent else survey.doubt()

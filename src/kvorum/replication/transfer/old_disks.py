@@ -2,66 +2,119 @@
 
 The old disks hold the guest's exact state at the moment of the move. So they get a restore point at once, and
 the guest can fail back before the job has run in its new direction.
+
+The old disks may be the guest's last copy, and a replica's clean-up removes each volume without a restore
+point. So the replica's record lists the disks only together with their restore points. The disks still have
+their own names then, and are renamed last.
 """
 
 from __future__ import annotations
 
-import secrets
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig
-from kvorum.guests.migration.copies import Copy, Departure
 from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.states import copy_snapshots, open_state
+from kvorum.guests.volumes.unfinished import Departure
 from kvorum.replication.transfer import carried
-from kvorum.replication.transfer.contents import identity, uuid_of
+from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.replica import PREFIX, Labels, Point, Replica
-from kvorum.replication.transfer.replicas import Disk, Replicas, Snapshots
-from kvorum.replication.transfer.source import replicated
+from kvorum.replication.transfer.replicas import ReplicationError, name_suffix
+from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, convert
+from kvorum.store import Store
+
+_USER = "a replication"
 
 
-async def keep_as_replica(receiver: Receiver, storages: Storages, copy: Copy, left: Departure) -> set[str]:
-    """Make the replica, and return the guest's snapshots that have become its earlier restore points.
+async def keep_as_replica(
+    receiver: Receiver, storages: Storages, store: Store, config: GuestConfig, target: str, left: Departure
+) -> None:
+    """Make the replica of a guest that had ``config`` here. Raises ``KvorumError``, and can be repeated."""
+    replicas, job = receiver.replicas, left.job
+    async with receiver.exclusive(job):
+        stored = await replicas.current(job)
+        if stored is not None and stored.points and (stored.abandoned or receiver.is_earlier(stored)):
+            await replicas.set_aside(job)
+            stored = None
+        if stored is None or not stored.points:
+            await replicas.remove(job)  # what an interrupted call or a first run has begun
+            blank = Replica(
+                job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=target,
+                identity=receiver.identity(config.vmid),
+            )  # fmt: skip
+            await _NewReplica(receiver, storages, store, blank).make(config, left)
+        elif all(point.id != left.point for point in stored.points):
+            raise ReplicationError(f"replication job {job} already has a replica on this node")
+        await receiver.names.take_back(job)
 
-    A disk that can have snapshots is renamed, and any other disk is copied. Raises ``KvorumError``.
-    """
-    config, replicas, job = left.config, receiver.replicas, copy.job
-    old = {key: disk.volume for key, disk in replicated(config, storages).items() if disk.volume is not None}
-    sizes = {key: await storages.of(volume).size(volume) for key, volume in old.items()}
-    reused = {
-        key: (str(volume), sizes[key]) for key, volume in old.items() if _has_snapshots(storages, volume)
-    }
-    blank = Replica(
-        job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=left.target,
-        identity=receiver.identity(config.vmid),
-    )  # fmt: skip
-    disks = {
-        key: Disk(key=key, size=sizes[key], storage=volume.storage, id=copy.ids.get(key, ""))
-        for key, volume in old.items()
-    }
-    shared = {entry.id for entry in storages.config().entries if entry.shared}
-    wanted = carried.wanted(config, shared, old)
-    held = await _held(
-        storages, wanted, old, {volume for volume, _ in reused.values()}, tree.snapshots(config)
-    )
-    async with receiver.adopting(job, blank.vmid, blank.guest, blank.uuid, reused, held):
-        earlier = await _add_earlier_points(replicas, job, config)
-        replica, fresh = await replicas.begin(blank, disks, Snapshots(wanted=wanted))
-        for key in sorted(fresh):
-            async with (
-                storages.volumes.open(old[key], "a replication") as source,
-                storages.volumes.writing(VolumeId.parse(replica.volumes[key][0]), "a replication") as target,
-            ):
-                await convert(source.path, source.format, target.as_target())
-        point = Point(id=secrets.token_hex(8), at=left.at, disks={}, config=left.moved_text)
-        await replicas.complete(job, point, keep=len(earlier) + 1)
-        await replicas.clean_up(job)
-    return {point.snapshot for point in earlier}
+
+class _NewReplica:
+    """A replica that is being made. A disk that can have snapshots is used, and any other disk is copied."""
+
+    def __init__(self, receiver: Receiver, storages: Storages, store: Store, blank: Replica) -> None:
+        self._replicas, self._storages, self._record = receiver.replicas, storages, blank
+        self._volumes, self._shared = StorageVolumes(storages, store), read_shared_storages(store)
+
+    async def make(self, config: GuestConfig, left: Departure) -> None:
+        old = {key: VolumeId.parse(config.disks[key].file) for key in left.ids}
+        earlier, name = [tree.snapshot(config, each) for each in left.earlier], PREFIX + left.point
+        reused = {str(volume) for volume in old.values() if _has_snapshots(self._storages, volume)}
+        new = {}
+        for key, volume in old.items():
+            names = [each.name for each in earlier if str(volume) in (d.file for d in each.disks.values())]
+            new[key] = str(volume) if str(volume) in reused else await self._converted(key, volume, names)
+            found = await self._volumes.snapshots(new[key])
+            for unwanted in found.intersection(tree.restore_points(config)).difference(left.earlier):
+                await self._volumes.delete_snapshot(new[key], unwanted)
+            if name not in found:
+                await self._volumes.snapshot(new[key], name)
+        wanted = carried.wanted(config, self._shared, old)
+        held = await _held(self._storages, wanted, old, reused, tree.snapshots(config))
+        renamed = {str(volume): new[key] for key, volume in old.items()}
+        ids = {key: id for key, id in left.ids.items() if id}
+        last = Point(id=left.point, at=left.at, disks=new, config=left.moved_text, ids=ids, extra=left.extra)
+        replica = msgspec.structs.replace(
+            self._record,
+            volumes={key: (volume, await self._volumes.size(volume)) for key, volume in new.items()},
+            all_volumes=tuple(dict.fromkeys((*new.values(), *held))),
+            points=(*(_point(each, renamed) for each in earlier), last),
+            snapshots={volume: labels for volume, labels in held.items() if labels},
+            kept=tuple(volume for volume in held if volume not in reused),
+            lent=True,
+        )
+        await durable.in_thread(self._replicas.register, replica)
+        self._replicas.changed.set()
+
+    async def _converted(self, key: str, volume: VolumeId, snapshots: Sequence[str]) -> str:
+        """Returns a copy of a volume in a format with snapshots. Only a small volume has ``snapshots``."""
+
+        def reserve(name: str) -> None:
+            self._record = msgspec.structs.replace(
+                self._record, all_volumes=(*self._record.all_volumes, name)
+            )
+            self._replicas.register(self._record)
+
+        size = await self._volumes.size(str(volume))
+        for name in snapshots:  # swtpm truncates its file, so an earlier state may be larger
+            async with open_state(self._storages, volume, name, _USER) as state:
+                size = max(size, await state.size())
+        suffix = name_suffix(self._record.job, key)
+        copy = VolumeId.parse(
+            await self._volumes.make(self._record.vmid, volume.storage, suffix, size, reserve)
+        )
+        await copy_snapshots(self._storages, [(volume, name) for name in snapshots], copy, _USER)
+        async with (
+            self._storages.volumes.open(volume, _USER) as source,
+            self._storages.volumes.writing(copy, _USER) as target,
+        ):
+            await convert(source.path, source.format, target.as_target())
+        return str(copy)
 
 
 async def _held(
@@ -89,34 +142,6 @@ async def _held(
 def _has_snapshots(storages: Storages, volume: VolumeId) -> bool:
     kind = storages.of(volume)
     return kind.format(volume) in kind.capabilities.snapshots
-
-
-async def _add_earlier_points(replicas: Replicas, job: str, config: GuestConfig) -> tuple[Point, ...]:
-    """Record the restore points that the guest has had as snapshots since a failover, and return them."""
-    replica = await replicas.current(job)
-    assert replica is not None
-    renamed = {config.disks[key].file: volume for key, (volume, _) in replica.volumes.items()}
-    snapshots = _oldest_first(tree.restore_points(config))
-    points = tuple(
-        _point(snapshot, renamed)
-        for snapshot in snapshots
-        if snapshot.disks and all(disk.file in renamed for disk in snapshot.disks.values())
-    )
-    if points:
-        await durable.in_thread(replicas.register, msgspec.structs.replace(replica, points=points))
-    return points
-
-
-def _oldest_first(snapshots: Mapping[str, tree.Snapshot]) -> list[tree.Snapshot]:
-    """Sorts snapshots by their times. Within one second, a parent comes before its child."""
-
-    def age(snapshot: tree.Snapshot) -> tuple[int, int]:
-        ancestors, parent = 0, snapshot.parent
-        while parent in snapshots and ancestors < len(snapshots):
-            ancestors, parent = ancestors + 1, snapshots[parent].parent
-        return snapshot.taken_at, ancestors
-
-    return sorted(snapshots.values(), key=age)
 
 
 def _point(snapshot: tree.Snapshot, renamed: Mapping[str, str]) -> Point:

@@ -11,9 +11,8 @@ import contextlib
 import itertools
 import secrets
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
-from types import MappingProxyType
 
 import msgspec
 
@@ -487,41 +486,9 @@ class Replicas:
 
         This call blocks. Raises ``KvorumError``.
         """
+        self._receiving.pop(replica.job, None)  # a run that has begun knows other volumes
+        self._tidied.discard(replica.job)
         self._write_blocking(replica)
-
-    async def adopt(
-        self,
-        job: str,
-        vmid: int,
-        guest: str,
-        uuid: str,
-        volumes: Mapping[str, tuple[str, int]],
-        on_renamed: Callable[[str, str], None] = lambda old, new: None,
-        snapshots: Mapping[str, Labels] = MappingProxyType({}),
-    ) -> None:
-        """Make a new replica from a guest's old disks, which stayed on this node when the guest moved away.
-
-        ``volumes`` maps each disk's key to its volume id and size. ``on_renamed`` is called with each
-        volume's old and new name, and may block. ``snapshots`` has the guest's snapshots on these and on
-        other volumes. The next run of the job compares the volumes with the disks. Raises ``KvorumError``.
-        """
-        if await self.current(job) is not None:
-            raise ReplicationError(f"replication job {job} already has a replica on this node")
-        replica = Replica(job=job, vmid=vmid, guest=guest, uuid=uuid)
-
-        def reserve(volume: str) -> None:
-            nonlocal replica
-            replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
-            self._write_blocking(replica)
-
-        keys, new = dict.fromkeys(snapshots, KEPT) | {volume: key for key, (volume, _) in volumes.items()}, {}
-        for volume, key in keys.items():
-            new[volume] = await self._volumes.rename(volume, vmid, name_suffix(job, key), reserve)
-            await asyncio.to_thread(on_renamed, volume, new[volume])
-        self._tidied.discard(job)
-        kept = tuple(volume for volume, key in keys.items() if key == KEPT)
-        adopted = msgspec.structs.replace(replica, volumes=volumes, snapshots=snapshots, kept=kept)
-        await self._write(core.renamed(adopted, lambda volume: new.get(volume, volume)))
 
     async def set_lent(self, job: str, lent: bool) -> None:
         """Record whether a replica's volumes may have the names of the guest's disks."""

@@ -91,11 +91,6 @@ class StorageVolumes(Volumes):
         if await kind.size(id) < size_bytes:
             await kind.grow(id, size_bytes)
 
-    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
-        kind, old = self._storage_of(volume), VolumeId.parse(volume)
-        await asyncio.to_thread(reserve, str(kind.reassigned_name(old, vmid, suffix)))
-        return str(await kind.hand_over(old, vmid, suffix))
-
     async def free(self, volume: str, job: str) -> None:
         id = VolumeId.parse(volume)
         if vmids := await guests_naming(self._storages, id):  # the volume is now a guest's disk

@@ -30,7 +30,7 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.disk_names import DiskNames
-from kvorum.replication.transfer.replica import Labels, Point, Replica
+from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.replication.transfer.replicas import (
     NO_SNAPSHOTS,
     Change,
@@ -115,7 +115,6 @@ class Receiver:
         *,
         is_busy: Callable[[int], bool],
         before_run: Callable[[Request], Awaitable[None]],
-        on_renamed: Callable[[str, str], None],
     ) -> None:
         self.replicas = replicas
         self.names = DiskNames(storages, replicas, renames)
@@ -139,11 +138,6 @@ class Receiver:
         self._locks: dict[str, asyncio.Lock] = {}
         self._before_run = before_run
         """Called before each run to secure the guest's kept data on this node. May raise ``KvorumError``."""
-        self._on_renamed = on_renamed
-        """Called with the old and the new volume id when a disk becomes part of a replica.
-
-        The callback is allowed to block.
-        """
 
     async def begin(self, request: Request) -> Ready:
         """Prepare the replica's volumes for a new run. Raises ``KvorumError``.
@@ -415,24 +409,6 @@ class Receiver:
         self._completed_at[job] = time.monotonic()
         self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
         return replica
-
-    @contextlib.asynccontextmanager
-    async def adopting(
-        self,
-        job: str,
-        vmid: int,
-        guest: str,
-        uuid: str,
-        volumes: Mapping[str, tuple[str, int]],
-        snapshots: Mapping[str, Labels],
-    ) -> AsyncIterator[None]:
-        """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``.
-
-        No run can change the replica while the context is open.
-        """
-        async with self.exclusive(job):
-            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self._on_renamed, snapshots)
-            yield
 
     async def lend(self, job: str, config: str, keys: str) -> Lent:
         """Give a replica's volumes the names of the disks ``keys`` of a guest that is migrating to them.

@@ -42,13 +42,6 @@ class Volumes(ABC):
         """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
 
     @abstractmethod
-    async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
-        """Rename a volume, and return its new name, which ends with ``suffix``.
-
-        ``reserve`` is called with the new name before the volume is renamed, and may block.
-        """
-
-    @abstractmethod
     async def free(self, volume: str, job: str) -> None:
         """Remove a volume of a job's replica, if it exists and nothing else claims it."""
 
