@@ -10,14 +10,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from depth import soak_only
+from guest_copies import recover
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.features import Feature
 from kvorum.guests import GuestManager
 from kvorum.ha.changes import read_status
 from kvorum.ha.reports import crm_reports
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, failover_disks, failover_steps
 from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.promotion import Switch
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -143,3 +146,29 @@ async def test_a_guest_fails_over_to_a_node_in_maintenance(three_nodes: ThreeNod
     await cluster["n1"].kill()
     await until(lambda: cluster.runs_on(100) == "n2")
     assert cluster.read(100) == 7
+
+
+@soak_only("the unit tests cover HA's decisions")
+async def test_an_undone_failover_is_not_repeated_and_the_named_remedy_works(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = three_nodes
+    for module, name in ((failover_disks, "PAUSE_S"), (failover_steps, "FIRST_PAUSE_S")):
+        monkeypatch.setattr(module, name, 0.05)
+
+    async def fail(*_: object, **__: object) -> None:
+        raise StorageError("a test")
+
+    await replicated(cluster, 100)
+    broken = damage(image(cluster, 100))
+    with monkeypatch.context() as patch:
+        patch.setattr(Switch, "run", fail)
+        crash(cluster, 100)
+        assert "did not start from its replica on n2" in await trouble(cluster, 100)
+    await until(lambda: has_replica(cluster, 100, "n2"))
+    assert (cluster.ha_state(100), cluster.node_of(100), cluster.config(100).lock) == ("error", "n1", None)
+    rows = await cluster.call("GET", "/kvorum/copies/100")
+    await recover(cluster, next(row for row in rows if row["node"] == "n2"))
+    await until(lambda: cluster.runs_on(100) == "n2")
+    assert cluster.read(100) == 7
+    assert broken in [path.read_bytes() for path in cluster["n1"].paths.state.glob("vz/images/100/*")]
