@@ -26,10 +26,14 @@ import urllib3
 from lab_cluster import Cluster, GuestFactory, form, roots_of
 from store_face import MountedStore, mounted_store
 
+from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab, LabError, needs
 from kvorum.lab.plan import Plan
 from kvorum.lab.vm import PROGRAM, Vm, image_of
 from kvorum.lab.vm_image import VmImage
+
+_REPAIR = pytest.StashKey[Callable[[], None]]()
+"""Makes the shared lab healthy again. It is set while that lab is up."""
 
 
 def pytest_configure() -> None:
@@ -50,10 +54,14 @@ def lab_host() -> None:
 
 
 @pytest.fixture(scope="session")
-def session_lab(lab_host: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+def session_lab(
+    lab_host: None, tmp_path_factory: pytest.TempPathFactory, pytestconfig: pytest.Config
+) -> Iterator[Lab]:
     lab = Lab(tmp_path_factory.mktemp("lab"))
     lab.up(Plan(3), roots_of(Plan(3)), page_port=None)
+    pytestconfig.stash[_REPAIR] = lab.recover
     yield lab
+    del pytestconfig.stash[_REPAIR]
     lab.down()
 
 
@@ -65,9 +73,21 @@ def lab(session_lab: Lab) -> Iterator[Lab]:
 
 
 @pytest.fixture(scope="session")
-def session_cluster(session_lab: Lab) -> Cluster:
+def session_cluster(session_lab: Lab, pytestconfig: pytest.Config) -> Cluster:
     """The three nodes as one cluster, for the whole run."""
-    return form(session_lab)
+    cluster = form(session_lab)
+    pytestconfig.stash[_REPAIR] = cluster.repair
+    return cluster
+
+
+@pytest.hookimpl(trylast=True)  # after pytest-timeout has stopped the test's timer
+def pytest_exception_interact(node: pytest.Item | pytest.Collector, report: pytest.TestReport) -> None:
+    """Repairs the shared lab after a failure, so that the clean-up and the next tests don't fail too."""
+    if node.get_closest_marker("shared_lab") and (repair := node.config.stash.get(_REPAIR, None)):
+        try:
+            repair()
+        except (AssertionError, KvorumError) as error:
+            report.sections.append(("The shared lab could not be repaired", str(error)))
 
 
 @pytest.fixture

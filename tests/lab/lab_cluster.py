@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab, LabError
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.plan import Plan
@@ -96,6 +97,18 @@ class Cluster:
                 strict=True,
             ):
                 assert done.returncode == 0, f"{name}: {done.stderr}"
+
+    def repair(self) -> None:
+        """Ends all faults and waits for the cluster. If that is not enough, boots all nodes anew."""
+        self.lab.recover()
+        try:
+            self.settled(timeout_s=30)
+        except (AssertionError, KvorumError):
+            for node in NODES:
+                with contextlib.suppress(LabError):  # its watchdog may have cut it just now
+                    self.lab.cut(node)
+            self.lab.recover()
+            self.settled(timeout_s=120)
 
     def wait_for_no_quorum(self, node: str, timeout_s: float = 60.0) -> None:
         """Wait until a node knows that it has no quorum."""

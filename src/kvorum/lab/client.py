@@ -405,13 +405,26 @@ class Lab:
         self.exec(machine, ["systemctl", "try-restart", *patterns], check=True)
 
     def recover(self) -> None:
-        """End every fault: heal the network, thaw frozen machines, and switch on those that are off."""
+        """End every fault: heal the network, thaw frozen machines, and switch on those that are off.
+
+        Returns when all machines run, including those that were just booting.
+        """
         self.heal()
-        for machine, state in self.states().items():
-            if state == "frozen":
-                self.thaw(machine)
-            elif state in ("cut", "off"):
-                self.power(machine)
+        failure, deadline = "", time.monotonic() + _UP_S
+        while faulty := {name: state for name, state in self.states().items() if state != "running"}:
+            if time.monotonic() > deadline:
+                raise DeadlineExceeded(f"These machines don't run after {_UP_S:g} s: {faulty}. {failure}")
+            for machine, state in faulty.items():
+                try:
+                    if state == "frozen":
+                        self.thaw(machine)
+                    elif state != "booting":
+                        self.power(machine)
+                    elif self.server(machine):
+                        self.wait_until_up(machine)
+                except LabError as error:  # a watchdog or a fence agent may have been faster
+                    failure = str(error)
+            time.sleep(0.1)  # poll: the supervisor has no event for the end of a boot
 
     # --- the supervisor ------------------------------------------------------------------------------------
 

@@ -131,7 +131,10 @@ class MachineRuntime:
         try:
             await self._boot()
         except BaseException:
-            self.state = "off"
+            try:
+                await self._remove_power()  # a machine that boots too slowly is still running
+            finally:
+                self.state = "off"
             raise
         self.state = "running"
 
@@ -173,9 +176,11 @@ class MachineRuntime:
             async with asyncio.timeout(_BOOT_S):
                 while True:
                     notification = asyncio.create_task(loop.sock_recv(notify_socket, 4096))
-                    await asyncio.wait({notification, exited}, return_when=asyncio.FIRST_COMPLETED)
-                    if not notification.done():
-                        notification.cancel()
+                    try:
+                        await asyncio.wait({notification, exited}, return_when=asyncio.FIRST_COMPLETED)
+                    finally:
+                        is_notified = not notification.cancel()
+                    if not is_notified:
                         raise KvorumError(f"{self.machine.name} did not boot: {self._console_tail()}")
                     for line in notification.result().decode(errors="replace").splitlines():
                         if line.startswith("X_NSPAWN_LEADER_PID="):
@@ -220,6 +225,10 @@ class MachineRuntime:
             with suppress(asyncio.CancelledError):
                 await self._exit_watcher
             self._exit_watcher = None
+        await self._remove_power()
+        self.state = "cut"
+
+    async def _remove_power(self) -> None:
         for network in self.machine.networks:
             with suppress(KvorumError):  # it was off, or went down just now
                 await run("ip", "link", "set", self.machine.port(network), "down")
@@ -232,7 +241,6 @@ class MachineRuntime:
         if not await asyncio.to_thread(self._cgroup.wait_empty, _KILL_S):
             raise DeadlineExceeded(f"the processes of {self.machine.name} did not end within {_KILL_S:g} s")
         self.leader = None
-        self.state = "cut"
         await self._unplug()
 
     async def freeze(self, frozen: bool) -> None:

@@ -88,7 +88,7 @@ class Supervisor:
                     group.create_task(
                         self._first_boot(name, self._roots[runtime.machine.kind], password_hash)
                     )
-        except* (KvorumError, OSError) as errors:
+        except ExceptionGroup as errors:  # not `except*`, where Python 3.11.2 wraps the raised error again
             raise errors.exceptions[0] from None
 
     async def _first_boot(self, name: str, root: Path, password_hash: str) -> None:

@@ -1,4 +1,4 @@
-"""Tests the lab's client when the supervisor dies during a request."""
+"""Tests the lab's client without a real supervisor."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import socket
 import tempfile
 import threading
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -29,3 +30,11 @@ def test_a_supervisor_that_is_killed_before_it_reads_has_ended() -> None:
         with pytest.raises(LabError, match="supervisor ended during 'down'"):
             lab._request("down")
         dying.join(10)
+
+
+def test_recover_waits_for_a_booting_machine_and_for_a_watchdog_that_was_faster(tmp_path: Path) -> None:
+    states = [{"n1": "cut"}, {"n1": "booting"}, {"n1": "off"}, {"n1": "running"}]
+    power = Mock(side_effect=[LabError("n1 is booting"), None])
+    with patch.multiple(Lab, heal=Mock(), states=Mock(side_effect=states), power=power):
+        Lab(tmp_path).recover()
+    assert power.call_count == 2
