@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 import pytest
+from depth import soak_only
 from lab_cluster import NODES, SHARED, Cluster
 
 from kvorum.lab import LabError
@@ -14,6 +16,7 @@ from kvorum.lab import LabError
 pytestmark = pytest.mark.timeout(600)
 VMID = 880
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
+SIMILAR = soak_only("a similar fault runs in CI")
 EXPIRE_REPORTS = """
 import asyncio
 from kvorum.core.paths import Paths
@@ -64,6 +67,12 @@ def ha(session_cluster: Cluster) -> Iterator[Cluster]:
         for node in NODES:
             cluster.run_ok(node, "/usr/lib/kvorum/bin/python", "-c", EXPIRE_REPORTS)
         cluster.until("n1", "test \"$(ha-manager status)\" = 'quorum OK'", timeout_s=60)
+
+
+@pytest.fixture(autouse=True)
+def recovered(ha: Cluster) -> None:
+    """Waits for the end of any failover that an earlier test has left unfinished."""
+    wait_for_recovery(ha)
 
 
 def assigned_node(cluster: Cluster) -> str:
@@ -152,6 +161,73 @@ def test_daemon_restarts_and_a_hung_guest_cause_no_guest_restart_or_reset(ha: Cl
         ha.until(node, f"ha-manager status | grep -q 'lrm {node} (active, watchdog active'")
     assert ha.pid(node, VMID) == pid
     assert (runs_on(ha), resets(ha, node)) == ([node], before)
+
+
+@contextmanager
+def slow_start(cluster: Cluster, node: str, unit: str, seconds: int) -> Iterator[None]:
+    """Delays each start of a unit."""
+    folder = f"/run/systemd/system/{unit}.service.d"
+    cluster.run_ok(node, "mkdir", "-p", folder)
+    cluster.run_ok(node, "tee", f"{folder}/slow.conf", input=f"[Service]\nExecStartPre=sleep {seconds}\n")
+    cluster.run_ok(node, "sh", "-c", "systemctl daemon-reload && systemctl reset-failed")
+    try:
+        yield
+    finally:
+        with suppress(LabError):  # after a reset, the file is gone
+            cluster.run_ok(node, "sh", "-c", f"rm -f {folder}/slow.conf && systemctl daemon-reload")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "kill -s KILL pvedaemon pve-ha-crm pve-ha-lrm",
+        pytest.param("kill -s KILL pve-cluster pvedaemon pve-ha-crm pve-ha-lrm", marks=SIMILAR),
+        pytest.param("restart pve-ha-lrm pve-ha-crm pvedaemon pve-cluster", marks=SIMILAR),
+        "restart pve-cluster pvedaemon pve-ha-crm pve-ha-lrm",
+        pytest.param("restart corosync pve-cluster pvedaemon pve-ha-crm pve-ha-lrm", marks=SIMILAR),
+    ],
+)
+def test_a_pvedaemon_that_starts_slowly_causes_no_reset(ha: Cluster, command: str) -> None:
+    node = "n2"
+    move_guest_to(ha, node)
+    pid, before = ha.pid(node, VMID), resets(ha, node)
+    old = ha.run_ok(node, "systemctl", "show", "-P", "MainPID", "pvedaemon").strip()
+    with slow_start(ha, node, "pvedaemon", 10):
+        ha.run_ok(node, "systemctl", *command.split())
+        ha.until(node, f"! kill -0 {old} && systemctl -q is-active pvedaemon", timeout_s=90)
+        ha.until(node, f"ha-manager status | grep -q 'lrm {node} (active, watchdog active'", timeout_s=60)
+    assert (ha.pid(node, VMID), resets(ha, node)) == (pid, before)
+
+
+def test_the_lrm_ends_first_when_all_daemons_are_stopped(ha: Cluster) -> None:
+    node, units = "n2", (*DAEMONS, "pvedaemon", "pve-cluster")
+    move_guest_to(ha, node)
+    pid, before = ha.pid(node, VMID), resets(ha, node)
+    ha.run_ok(node, "systemctl", "stop", *units)
+
+    def moment(unit: str, event: str) -> int:
+        return int(ha.run_ok(node, "systemctl", "show", "-P", f"{event}TimestampMonotonic", unit))
+
+    ended, stopping = moment("pve-ha-lrm", "InactiveEnter"), [moment(u, "ActiveExit") for u in units[1:]]
+    ha.run_ok(node, "systemctl", "start", *units)
+    ha.until(node, f"ha-manager status | grep -q 'lrm {node} (active, watchdog active'", timeout_s=60)
+    assert ended <= min(stopping)
+    assert (ha.pid(node, VMID), resets(ha, node)) == (pid, before)
+
+
+@SIMILAR
+def test_a_node_whose_lrm_restarts_without_a_lease_is_reset_before_its_guest_runs_elsewhere(
+    ha: Cluster,
+) -> None:
+    move_guest_to(ha, "n3")
+    before = resets(ha, "n3")
+    ha.lab.partition("n1,n2|n3")
+    crashes = "while sleep 1; do systemctl kill -s KILL pve-ha-lrm; done"
+    ha.run_ok("n3", "systemd-run", "sh", "-c", crashes)
+    wait_for_failover(ha, "n3")
+    assert resets(ha, "n3") > before
+    ha.lab.heal()
+    wait_for_recovery(ha)
 
 
 def test_a_new_heartbeat_key_causes_no_guest_restart_or_reset(ha: Cluster) -> None:

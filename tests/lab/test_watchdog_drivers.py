@@ -102,10 +102,10 @@ units=$XDG_RUNTIME_DIR/systemd/user
 mkdir -p /run/systemd/system $units/pve-ha-lrm.service.d
 mount -t cgroup2 cgroup /sys/fs/cgroup
 cd /usr/lib/systemd/system
-cp pve-ha-lrm.service $units
+cp pve-ha-lrm.service pve-ha-lrm-pre.target $units
 printf '[Service]\\nStandardOutput=file:/dev/console\\nExecStart=\\nExecStart={PYTHON} /tmp/service.py\\n' \\
     >$units/pve-ha-lrm.service.d/test.conf
-printf '[Unit]\\n%s\\n[Service]\\nExecStart=sleep 600\\n' "$(grep ^Before= pve-cluster.service)" \\
+printf '[Unit]\\n%s\\n[Service]\\nExecStart=sleep 600\\n' "$(grep ^Wants=pve-ha pve-cluster.service)" \\
     >$units/pve-cluster.service
 /usr/lib/systemd/systemd --user </dev/null >/dev/console 2>&1 &
 until systemctl --user start --no-block pve-ha-lrm; do sleep 1; done

@@ -10,6 +10,7 @@ import asyncio
 import errno
 import os
 import struct
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,7 +20,15 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.ha.daemons import measurements, module_options, watchdog, watchdog_devices
+from kvorum.ha.daemons import (
+    early_feeding,
+    measurements,
+    module_options,
+    run_state,
+    watchdog,
+    watchdog_devices,
+)
+from kvorum.ha.daemons.early_feeding import EarlyFeeding
 from kvorum.ha.daemons.guard import Guard
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
@@ -382,3 +391,53 @@ async def test_an_interrupted_test_disarms_the_watchdog_and_leaves_no_result(
     with pytest.raises(type(end)):
         await Measurements(machine.root).measure("watchdog0", 5, Mock(side_effect=[None, None, end]))
     assert (machine.reset_at, Measurements(machine.root).read()) == (None, {})
+
+
+def crash(machine: Machine, clock: Callable[[], float] | None = None) -> EarlyFeeding:
+    """Kills a daemon whose lease ends at 105 s, and returns the early feeding of its next run."""
+    machine.add(softdog(), itco())
+    guard = machine.start()
+    guard.protect(machine.lease(), needed=True, stored_s=0)
+    run_state.save_run(machine.root, run_state.Run(1, 1, machine.lease().until, True, 5.0))
+    machine.kill(guard)
+    return EarlyFeeding(machine.stored, machine.root, clock or (lambda: machine.now))
+
+
+@pytest.mark.parametrize(
+    ("now", "fed_at"), [(101, 101), (104.5, 104.5), (104.9, 100), (105, 100), (200, 100)]
+)
+def test_a_restarted_daemon_feeds_early_only_within_its_saved_lease(
+    machine: Machine, now: float, fed_at: float
+) -> None:
+    feeding = crash(machine)
+    machine.now = now
+    feeding.start()
+    feeding.stop()
+    assert [chip.fed_at for chip in machine.chips] == [fed_at, fed_at]
+    assert not machine.sysrq.exists() and len(machine.start().armed) == 2
+
+
+def test_early_feeding_goes_on_until_the_saved_lease_ends(machine: Machine, monkeypatch: Patch) -> None:
+    def clock() -> float:
+        machine.now += 0.25
+        return machine.now
+
+    monkeypatch.setattr(early_feeding, "INTERVAL_S", 0.001)
+    feeding = crash(machine, clock)
+    machine.now += 0.25
+    feeding.start()
+    feeding._thread.join()
+    assert machine.reset_at == 104.5 + 5 and not machine.sysrq.exists()
+
+
+def test_a_pause_during_an_early_feeding_resets_the_node(machine: Machine) -> None:
+    assert not crash(machine, iter([104.0, 105.0]).__next__).feed()
+    assert machine.sysrq.read_bytes() == b"b"
+
+
+def test_nothing_is_fed_early_without_a_saved_lease(machine: Machine) -> None:
+    crash(machine)
+    (machine.root / run_state.RUN).unlink()
+    machine.now += 1
+    assert not EarlyFeeding(machine.stored, machine.root, lambda: machine.now).feed()
+    assert machine.reset_at == 105

@@ -1,28 +1,36 @@
 """Tests the process of pve-ha-lrm."""
 
 import asyncio
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from kvorum.core.paths import Paths
-from kvorum.ha.daemons import watchdog_devices
+from kvorum.ha.daemons import leaving, watchdog_devices
+from kvorum.ha.daemons.early_feeding import EarlyFeeding
 from kvorum.ha.daemons.lrm import Lrm
 from kvorum.ha.daemons.watchdog import Watchdog
 from kvorum.ha.watchdogs import Driver
 from kvorum.server import ha_lrm
 from kvorum.store.memory import MemoryStore
+from kvorum.systemd.descriptors import DescriptorStore
 
 
 @pytest.fixture
 def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
     for name in ("SYS", "DEV"):  # so that the test machine's watchdogs are never opened
         monkeypatch.setattr(watchdog_devices, name, tmp_path)
+    monkeypatch.setattr(leaving, "_systemctl", AsyncMock(return_value=b""))
     paths = Paths.under(tmp_path)
     for folder in (paths.run, paths.state):
         folder.mkdir(parents=True, exist_ok=True)
     return paths
+
+
+def running(paths: Paths) -> AbstractAsyncContextManager[None]:
+    return ha_lrm.running(DescriptorStore("", {}), EarlyFeeding({}, paths.run), MemoryStore("n1"), paths)
 
 
 async def test_the_daemon_ends_with_an_armed_watchdog_when_its_work_fails(
@@ -37,7 +45,7 @@ async def test_the_daemon_ends_with_an_armed_watchdog_when_its_work_fails(
     monkeypatch.setattr(Lrm, "_needs_heartbeats", fail)
     monkeypatch.setattr(Lrm, "leave", leave)
     with pytest.raises(ExceptionGroup) as caught:
-        async with asyncio.timeout(5), ha_lrm.running(MemoryStore("n1"), paths):
+        async with asyncio.timeout(5), running(paths):
             await asyncio.Event().wait()
     assert caught.group_contains(RuntimeError)
     assert [name for name, *_ in watchdog.method_calls] == ["leave_armed"]
@@ -55,6 +63,17 @@ async def test_the_daemon_leaves_in_order_when_it_is_stopped(
 
     monkeypatch.setattr(Lrm, "run", work)
     monkeypatch.setattr(Lrm, "leave", leave)
-    async with ha_lrm.running(MemoryStore("n1"), paths):
+    async with running(paths):
         await working.wait()
     leave.assert_awaited_once()
+
+
+def test_only_needed_units_that_have_begun_their_restart_are_started_out_of_order() -> None:
+    jobs = b"""
+        1 corosync.service    start   waiting
+        2 pve-cluster.service restart running
+        3 pvedaemon.service   restart waiting
+        4 pve-ha-crm.service  stop    running
+        5 pve-guests.service  start   waiting
+    """
+    assert leaving.units_held_back(jobs) == ["corosync.service", "pve-cluster.service"]

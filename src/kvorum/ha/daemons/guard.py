@@ -18,6 +18,7 @@ import contextlib
 import errno
 import logging
 import math
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -187,6 +188,8 @@ class Guard:
                 watchdog = inherited_watchdog(descriptor, round(self._usual.watchdog))
             except OSError as error:
                 log.error("can't take over the watchdog '%s': %s", path, error)
+                with contextlib.suppress(OSError):
+                    os.close(descriptor)
                 self._forget(path)
                 continue
             driver = Driver(path, watchdog.identity, watchdog.timeout, round(FAST.watchdog), armed=True)

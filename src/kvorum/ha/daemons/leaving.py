@@ -17,20 +17,52 @@ LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.
 The LRM waits until each of its resources has stopped, has moved, or is in the state ``freeze``.
 """
 _REBOOTS = frozenset({b"reboot.target", b"kexec.target", b"soft-reboot.target"})
+_NEEDED = (b"corosync.service", b"pve-cluster.service", b"pvedaemon.service", b"pve-ha-crm.service")
+"""The units without which the LRM can't have its resources frozen."""
 
 
 async def detect_exit_reason() -> Leaving:
     """Ask systemd whether the node is rebooting or powering off, or whether only this daemon is exiting."""
-    argv = ("systemctl", "list-jobs", "--no-legend", "--full")
-    try:
-        while True:
-            process = await asyncio.create_subprocess_exec(*argv, stdout=PIPE, stderr=DEVNULL)
-            jobs, _ = await process.communicate()
-            # Try again if the SIGTERM that stops this daemon has also killed systemctl.
-            if process.returncode != -signal.SIGTERM:
-                break
-    except OSError:
-        return Leaving.RESTART
+    jobs = await _list_jobs()
     if _REBOOTS & set(jobs.split()):
         return Leaving.REBOOT
     return Leaving.POWER_OFF if b"shutdown.target" in jobs else Leaving.RESTART
+
+
+async def hasten_needed_units() -> None:
+    """Let systemd start the restarting units that the exiting LRM needs, regardless of their order.
+
+    ``systemctl restart pve-cluster pve-ha-lrm`` stops the store at once, but would start it only after the
+    LRM has ended. Without the store, the LRM would end with an armed watchdog.
+    """
+    if units := units_held_back(await _list_jobs()):
+        await _systemctl("start", "--no-block", "--job-mode=ignore-dependencies", *units)
+
+
+def units_held_back(jobs: bytes) -> list[str]:
+    """Returns the needed units that are stopping or stopped, and whose start is already queued.
+
+    ``jobs`` is the output of ``systemctl list-jobs``.
+    """
+    rows = (line.split()[1:] for line in jobs.splitlines())
+    states = ([b"restart", b"running"], [b"start", b"waiting"])
+    return [row[0].decode() for row in rows if row[1:] in states and row[0] in _NEEDED]
+
+
+async def _list_jobs() -> bytes:
+    return await _systemctl("list-jobs", "--no-legend", "--full")
+
+
+async def _systemctl(*arguments: str) -> bytes:
+    """Returns systemctl's output, which is empty if systemctl can't be run."""
+    try:
+        while True:
+            process = await asyncio.create_subprocess_exec(
+                "systemctl", *arguments, stdout=PIPE, stderr=DEVNULL
+            )
+            output, _ = await process.communicate()
+            # Try again if the SIGTERM that stops this daemon has also killed systemctl.
+            if process.returncode != -signal.SIGTERM:
+                return output
+    except OSError:
+        return b""

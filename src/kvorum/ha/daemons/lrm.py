@@ -371,8 +371,17 @@ class Lrm:
         self._received.append(data)
         beat = wire.decode(data)
         if beat is not None:
+            until = self._liveness.lease.until
             self._liveness.receive_beat(beat, self._clock())
             self._forward(beat)
+            self._use_lease(self._liveness, until)
+
+    def _use_lease(self, liveness: Liveness, previous_end: float) -> None:
+        """Save a renewed lease for the next run. If the old one had ended, feed the watchdog at once."""
+        if liveness.lease.until > previous_end and not self._ended:
+            self._save_run(liveness)
+            if previous_end <= self._clock():
+                self._protect()
 
     def _forward(self, beat: Beat) -> None:
         for link in self._crm_links:
@@ -511,7 +520,9 @@ class Lrm:
         if liveness is not None and question is not None:
             expected = [Expect(records.path(self._store.node), None)] if question.beat else []
             version = await self._store.transact((), expected, who="root@pam")
+            until = liveness.lease.until
             liveness.answer(question, version)
+            self._use_lease(liveness, until)
             self._background.pop("question", None)  # so that the next transaction can start at once
             self._protect()
             self._send_grants()

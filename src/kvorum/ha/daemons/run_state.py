@@ -65,7 +65,7 @@ def begin(state_dir: Path, run_dir: Path) -> Run:
     After a reboot, the run gets a new boot number, which is at least the time of the boot in Unix seconds.
     This keeps the boot numbers growing even if the disk is read-only or was replaced.
     """
-    previous = _read(run_dir / RUN, Run)
+    previous = previous_run(run_dir)
     if previous is None:
         boots = _read(state_dir / BOOTS, Boots) or Boots(0)
         booted = int(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
@@ -77,6 +77,11 @@ def begin(state_dir: Path, run_dir: Path) -> Run:
     )
     save_run(run_dir, current)
     return current
+
+
+def previous_run(run_dir: Path) -> Run | None:
+    """Returns the record that was saved last, or ``None`` if the daemon has not run since the boot."""
+    return _read(run_dir / RUN, Run)
 
 
 def save_run(run_dir: Path, record: Run) -> None:

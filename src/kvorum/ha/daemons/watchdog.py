@@ -115,7 +115,8 @@ class _Device(Watchdog):
             if not inherited and error.errno != errno.ENOTTY:
                 with contextlib.suppress(OSError):
                     self.disarm_at_close()
-            os.close(descriptor)
+            if not inherited:  # an inherited descriptor belongs to the caller
+                os.close(descriptor)
             raise
 
     def set_timeout(self, seconds: int) -> None:
