@@ -6,7 +6,7 @@ import shutil
 import subprocess
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import guests_world
 import pytest
@@ -185,7 +185,7 @@ async def test_a_migration_that_fails_leaves_the_guest_and_its_replica(replicati
         await replication.write(8, at_mib=10)
 
     replication.copies._run = and_write
-    replication.source.store.failures = [None, Conflict("somebody else was first")]
+    replication.copies.promote = Mock(side_effect=Conflict("somebody else was first"))
     with pytest.raises(MigrationFailed, match="somebody else was first"):
         await replication.migrate(online=True)
     assert "only changes are sent" in replication.log.text

@@ -27,6 +27,7 @@ from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication.copies import failover
 from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Switch
 from kvorum.replication.jobs.config import jobs
@@ -417,6 +418,7 @@ async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lo
     # The guest has migrated back to these volumes, and one of them is now unused.
     await lost.node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
     await lost.node.store.write(config_path("n1", 100), f"unused0: {last_state.volume}\n")
+    await accept_disks(lost.node.store, 100, "n1", "root@pam")
     await reverse.receiver.remove("100-0")
     await reverse.states.remove(100, lost.replication.log)
     volume = VolumeId.parse(last_state.volume)

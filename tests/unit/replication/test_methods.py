@@ -6,7 +6,7 @@ import asyncio
 import time
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import declared_files
 import msgspec
@@ -17,8 +17,10 @@ from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.registry import Registry
 from kvorum.interface import Context, Identity, NoParameters
 from kvorum.notifications import Event
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs.config import FILE
 from kvorum.replication.jobs.notice import NOTIFY_AT_FAILURES
 from kvorum.replication.jobs.requirements import Requirements
@@ -132,6 +134,7 @@ class Receiver:
 
     def __init__(self) -> None:
         self.removed: list[str] = []
+        self.replicas = SimpleNamespace(all=list)
 
     async def remove(self, job: str) -> None:
         self.removed.append(job)
@@ -148,14 +151,9 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
     async def notify(event: Event) -> None:
         events.append(event)
 
-    runner = Runner(
-        ctx.store,
-        sender,
-        receiver,
-        SimpleNamespace(forget=forget),
-        lambda job: receiver.remove(job.id),
-        notify,
-    )
+    manager = Mock(store=ctx.store, registry=Registry(ctx.store))
+    keeper = CopyKeeper(manager, receiver, Mock(), Mock(has_all_names=AsyncMock(return_value=True)), Mock())
+    runner = Runner(ctx.store, sender, SimpleNamespace(forget=forget), keeper, notify)
     work = asyncio.create_task(runner.run_forever())
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     output: list[str] = []
@@ -174,7 +172,7 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
     # The guest has come from n2, so the replica goes there now.
     await ctx.store.write(FILE, "local: 100-0\n\ttarget n1\n\tsource n2\n")
     await runner._reconcile()
-    assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n" and receiver.removed == ["100-0"]
+    assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n"
     await ctx.store.write(FILE, "local: 7777-0\n\ttarget n1\n\tremove_job full\n")
     await runner._reconcile()
     assert text(ctx) == "" and receiver.removed[-1] == "7777-0" and "replication-100-0" in forgotten
@@ -195,7 +193,7 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
     The earlier run's restore point lacks the guest's later writes, and a migration needs these writes.
     """
     sender = Sender()
-    runner = Runner(ctx.store, sender, Receiver(), SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(ctx.store, sender, SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
     runner.run_now("100-0")
@@ -219,7 +217,7 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
 
 async def test_a_run_ends_as_soon_as_its_target_leaves_the_cluster(ctx: Context) -> None:
     store, sender = ctx.store, Sender()
-    runner = Runner(store, sender, Receiver(), SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(store, sender, SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
     members_left = tuple(
@@ -240,7 +238,7 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
     store = ctx.store
     assert isinstance(store, MemoryStore)
     sender = Sender()
-    runner = Runner(store, sender, Receiver(), SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(store, sender, SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     published: dict[str, bytes] = {"n1": b""}
     monkeypatch.setattr(store, "published", lambda key: published if key == NODE_RECORD_KEY else {})
@@ -311,7 +309,7 @@ async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> N
         forgotten.append((vmid, tracker))
 
     forgotten: list[tuple[int, str]] = []
-    runner = Runner(ctx.store, Sender(), Receiver(), SimpleNamespace(forget=forget), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(ctx.store, Sender(), SimpleNamespace(forget=forget), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     await runner.run("100-0", lambda line: None)
     await jobs.delete(ctx, DeleteParameters(id="100-0"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -16,8 +17,10 @@ from kvorum.core.paths import Paths
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.interface import Context, Identity, Peers
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.keeper import CopyKeeper
+from kvorum.replication.copies.record import Record
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import points
 from kvorum.replication.methods.jobs import ReplicationId
@@ -31,6 +34,14 @@ from kvorum.store import Write
 from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
+
+
+@pytest.fixture(autouse=True)
+def replicates_to_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The only node is both ends of the job, which the record of copies would forbid."""
+    monkeypatch.setattr(legacy, "is_over", lambda store: False)
+    monkeypatch.setattr(Record, "check_run", Mock())
+    monkeypatch.setattr(CopyKeeper, "settle", AsyncMock())
 
 
 @pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
@@ -106,6 +117,6 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
         try:
             disk = services.get(GuestManager).require_running(100).config.disks["scsi0"]
             assert "replica" in str(disk.volume)
-            assert jobs(store)["100-0"].target == "n2"
+            assert jobs(store)["100-0"].source == "n1" and not failover.pending(store, 100)
         finally:
             await services.get(GuestManager).stop(100)
