@@ -92,8 +92,8 @@ The names lack the prefix ``test_``.
 
 TOGETHER = "tests/unit/together/"
 """CI runs the first case of each parametrized test in this folder."""
-EVERY_CASE = ("operations", "volume_claims", "crossing_judge")
-"""The files in ``TOGETHER`` whose cases all run: the two tables, and tests that start no daemons."""
+EVERY_CASE = ("operations", "volume_claims", "crossing_judge", "primary")
+"""The files in ``TOGETHER`` whose cases all run: the tables, and tests that start no daemons."""
 
 
 def files_of(area: str) -> list[str]:
