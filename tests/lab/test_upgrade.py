@@ -1,4 +1,4 @@
-"""Tests that a rolling upgrade from the released version disturbs no guest and loses no stored data.
+"""Tests that an upgrade from the oldest or the previous release disturbs no guest and loses no data.
 
 Three nodes run the released package. While guests run and files are written, one node after the other
 installs the package built from this checkout, as docs/upgrade.md describes. The tests then check what was
@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 import pytest
+from depth import soak_only
 from lab_cluster import NODES, address, form
 from test_migration import qmp_status, wait_count
 from test_move_disk import path_of
@@ -44,19 +45,20 @@ from kvorum.lab.demo_figures import Audit, audit, counts, longest_gap_s
 from kvorum.lab.plan import Plan
 from kvorum.store.cluster_log import MAX_LOG_ENTRIES
 
-RELEASE = "kvorum_0.1.0_amd64.deb"
+OLDEST, PREVIOUS = "0.1.0", "0.3.0"
 SILENCE_S = 5.0
 """The longest time that a guest may take to answer, with room for a busy machine.
 
 It is also the time limit for a write to /etc/pve, unless the writer's node is being upgraded.
 """
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [soak_only("two whole upgrades"), pytest.mark.timeout(1800)]
 
 
 @dataclass
 class UpgradeRecord:
     """The upgraded cluster, and the observations made during the upgrade."""
 
+    release: str
     world: World
     counter: Demonstration
     before: dict[str, dict[str, object]]
@@ -71,21 +73,31 @@ class UpgradeRecord:
     interrupted_migration: tuple[bool, bool] = (False, False)
 
 
+@pytest.fixture(scope="module", params=[OLDEST, PREVIOUS])
+def release(request: pytest.FixtureRequest) -> str:
+    """The version from which the cluster is upgraded."""
+    return str(request.param)
+
+
 @pytest.fixture(scope="module")
-def old(make_module_lab: Callable[..., Lab]) -> World:
+def old(release: str, make_module_lab: Callable[..., Lab]) -> Iterator[World]:
     """A cluster of the released version, with typical user data."""
-    return populate(form(make_module_lab(Plan(4), roots=released_roots(RELEASE))))
+    lab = make_module_lab(Plan(4), roots=released_roots(f"kvorum_{release}_amd64.deb"))
+    try:
+        yield populate(form(lab))
+    finally:
+        lab.down()
 
 
 @pytest.fixture(scope="module")
-def upgraded(old: World, tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradeRecord]:
+def upgraded(release: str, old: World, tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradeRecord]:
     """The cluster after the rolling upgrade."""
     cluster, counter = old.cluster, make_counting_guest(old.cluster)
     with counter.watched(echo_interval_s=0.2) as watches:
         counter.start(watches)
         start = time.monotonic()
         take_snapshots(old, counter.vmid, watches)
-        record = UpgradeRecord(old, counter, read_stored_data(old))
+        record = UpgradeRecord(release, old, counter, read_stored_data(old))
         with writing(cluster, tmp_path_factory.mktemp("written")) as written:
             upgrade_all(record, watches)
         record.written, record.after = written, read_stored_data(old)
@@ -105,18 +117,25 @@ def take_snapshots(world: World, vmid: int, watches: Watches) -> None:
 
 
 def upgrade_all(record: UpgradeRecord, watches: Watches) -> None:
-    """Upgrades one node after the other, and migrates guests between old and new nodes in both directions."""
+    """Upgrades one node after the other, and migrates guests in both directions if the release allows."""
     counter = record.counter
     upgrade(record, "n1", counter.vmid)
     downgrade(record, "n1")
     upgrade(record, "n1", counter.vmid)
+    if record.release == OLDEST:
+        refusal = record.world.cluster.fails("n1", "qm", "migrate", str(counter.vmid), "n2", "--online", "1")
+        assert f"n2 and n3 have {OLDEST}. Upgrade n2 and n3." in refusal
+        upgrade_during_migration(record, INTERRUPTED)  # two old nodes still migrate between themselves
+        upgrade(record, "n2", DISKS)
+        move_disks(record, "n2", "n3")
+        return
     move(record, "n1", "n2", watches)  # from new to old
     move_disks(record, "n2", "n1")  # from old to new
     upgrade(record, "n2", counter.vmid)
     move_disks(record, "n1", "n3")  # from new to old
     move(record, "n2", "n3", watches)
     move(record, "n3", "n1", watches)  # from old to new
-    upgrade_during_migration(record)
+    upgrade_during_migration(record, DISKS)
 
 
 def upgrade(record: UpgradeRecord, node: str, vmid: int) -> None:
@@ -132,7 +151,7 @@ def upgrade(record: UpgradeRecord, node: str, vmid: int) -> None:
 
 def downgrade(record: UpgradeRecord, node: str) -> None:
     """Take a node back to the released version while the others have not been upgraded yet."""
-    package = released(RELEASE)
+    package = released(f"kvorum_{record.release}_amd64.deb")
     assert package is not None
     record.upgrades[node].append(install(record.world.cluster, node, package, "--allow-downgrades"))
     record.world.cluster.settled()
@@ -162,14 +181,14 @@ def move_disks(record: UpgradeRecord, source: str, target: str) -> None:
     assert qmp_status(record.world.cluster, target, DISKS) == "running"
 
 
-def upgrade_during_migration(record: UpgradeRecord) -> None:
-    """Upgrades n3 in the middle of a migration. Its new daemon has to clean up."""
+def upgrade_during_migration(record: UpgradeRecord, vmid: int) -> None:
+    """Upgrades n3, which runs ``vmid``, in the middle of a migration. Its new daemon has to clean up."""
     cluster = record.world.cluster
     pid = cluster.pid("n3", INTERRUPTED)
     command = ("qm", "migrate", str(INTERRUPTED), "n2", "--online", "1", "--with-local-disks", "1")
     with cluster.following("n3", *command, "--bwlimit", "256") as migration:
         migration.until("disks: transferred")
-        upgrade(record, "n3", DISKS)
+        upgrade(record, "n3", vmid)
         ended = migration.end() != 0
     cluster.until("n3", f"! grep -q lock /etc/pve/nodes/n3/qemu-server/{INTERRUPTED}.conf", 60)
     cluster.until_gone(
@@ -220,7 +239,7 @@ def test_the_newest_entries_of_the_clusters_log_are_kept(upgraded: UpgradeRecord
     """Check that the cluster log still has its entries from before the upgrade.
 
     Each node keeps only its newest ``MAX_LOG_ENTRIES`` entries, so the upgrade may have pushed older ones
-    out. n1 is not checked, because the test downgraded it, and the released version loses its entries at each
+    out. n1 is not checked, because the test downgraded it, and 0.1.0 loses its entries at each
     restart.
     """
     for node in ("n2", "n3"):
@@ -283,16 +302,15 @@ def test_old_tickets_tokens_and_second_factors_stay_valid(upgraded: UpgradeRecor
     assert world.send("n1", "GET", "/api2/json/version", **headers(login))[0] == 200
 
 
-def test_a_node_of_the_released_version_joins_by_an_old_token_and_is_reported_as_outdated(
+def test_a_node_of_the_released_version_joins_by_an_old_token_only_after_its_upgrade(
     upgraded: UpgradeRecord,
 ) -> None:
     cluster = upgraded.world.cluster
     cluster.until("n2", "! pvecm status | grep 'different versions'")
     link = ("--link0", address(cluster.lab, "n4", 0), "--link1", address(cluster.lab, "n4", 1))
     peer = address(cluster.lab, "n1", 0)
-    cluster.run_ok("n4", "pvecm", "add", peer, "--token", upgraded.world.join_token, *link)
+    join = ("pvecm", "add", peer, "--token", upgraded.world.join_token, *link)
+    assert "upgrade the older" in cluster.fails("n4", *join)
+    install(cluster, "n4", checkout())
+    cluster.run_ok("n4", *join)
     cluster.settled((*NODES, "n4"))
-    cluster.until("n2", "pvecm status | grep -q 'n4 has 0.1.0. Upgrade n4 to '")
-    rows = cluster.get("n2", "/cluster/status")
-    assert isinstance(rows, list)
-    assert {row["name"]: row["pveversion"] for row in rows if row["type"] == "node"}["n4"] == "kvorum/0.1.0"

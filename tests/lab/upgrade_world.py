@@ -357,11 +357,16 @@ def writing(cluster: Cluster, folder: Path) -> Iterator[dict[str, list[TimedWrit
             writes[node] = [TimedWrite(*json.loads(line)) for line in lines]
 
 
-def install(cluster: Cluster, node: str, package: Path, *options: str) -> tuple[float, float]:
-    """Installs a package as the manual describes. Returns the start and end time in seconds."""
+def install_command(cluster: Cluster, package: Path, *options: str) -> tuple[str, ...]:
+    """Gives a package to the nodes, and returns the command that installs it as the manual describes."""
     shutil.copyfile(package, cluster.lab.places.shared / package.name)
-    start = time.monotonic()
     argv = ("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "install", "--yes", "--quiet", *options)
-    output = cluster.run_ok(node, *argv, f"/mnt/shared/{package.name}", timeout_s=300)
+    return (*argv, f"/mnt/shared/{package.name}")
+
+
+def install(cluster: Cluster, node: str, package: Path, *options: str) -> tuple[float, float]:
+    """Installs a package. Returns the start and end time in seconds."""
+    argv, start = install_command(cluster, package, *options), time.monotonic()
+    output = cluster.run_ok(node, *argv, timeout_s=300)
     assert "did not start" not in output, output
     return start, time.monotonic()
