@@ -64,6 +64,16 @@ async def recover(cluster: ThreeNodes, row: Any, **options: object) -> Task:
     return await cluster.run("POST", path, {"copy": row["copy"], **options})
 
 
+async def delete(cluster: ThreeNodes, row: Any, **options: object) -> Task:
+    return await cluster.run("DELETE", "/kvorum/copies/100", {"copy": row["copy"], **options})
+
+
+async def cloned(cluster: ThreeNodes, row: Any, newid: int, **options: object) -> int:
+    """Clone a copy, and return the byte that the new VM has."""
+    await cluster.run("POST", "/kvorum/copies/100/clone", {"copy": row["copy"], "newid": newid, **options})
+    return cluster.read(newid)
+
+
 async def advice(cluster: ThreeNodes, node: str) -> str:
     return "\n".join(row["why"] for row in await cluster.call("GET", f"/kvorum/nodes/{node}/leftovers"))
 

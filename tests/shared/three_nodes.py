@@ -40,7 +40,7 @@ from stream_server import unix_server
 
 import kvorum
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, Unreachable
+from kvorum.core.errors import DeadlineExceeded, HandledBy, KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import (
     own_advertised,
     render_version_file,
@@ -407,7 +407,24 @@ class ThreeNodes:
 
         The request goes to the node ``on``, or to the first node that is up. That node forwards it as usual.
         """
-        return await self.node_for(verb, path, on).answer(Identity(user), verb, path, parameters, DEADLINE_S)
+        return await self.answer(Identity(user), verb, path, parameters, on)
+
+    async def answer(
+        self,
+        identity: Identity,
+        verb: str,
+        path: str,
+        parameters: Parameters,
+        on: str = "",
+        warnings: list[str] | None = None,
+    ) -> Any:
+        """Like ``call``. The answer's warnings are appended to ``warnings``."""
+        node = self.node_for(verb, path, on)
+        try:
+            return await node.answer(identity, verb, path, parameters, DEADLINE_S, warnings)
+        except HandledBy as other:
+            node, path = self[other.node], other.path or path
+        return await node.answer(identity, verb, path, parameters, DEADLINE_S, warnings)
 
     def node_for(self, verb: str, path: str, on: str = "") -> Node:
         """Returns the node that runs a request which arrives at ``on``, or at the first node that is up."""

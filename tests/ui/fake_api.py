@@ -174,7 +174,8 @@ def application(world: World) -> web.Application:
         (f"{api}/cluster/ha/resources/{{sid}}", fake_ha.resource),
         (f"{api}/cluster/replication", fake_replication.all_jobs),
         (f"{api}/nodes/{{node}}/replication", fake_replication.jobs),
-        (f"{api}/kvorum/replication/{{id}}/points", fake_replication.points),
+        (f"{api}/kvorum/orphaned-copies", fake_replication.removed_guests),
+        (f"{api}/kvorum/copies/{{vmid}}", fake_replication.copies),
         (f"{api}/nodes/{{node}}/network", fake_node.network),
         (f"{api}/nodes/{{node}}/status", fake_node.node_status),
         (f"{guest}/status/current", fake_vms.guest_status),
@@ -231,7 +232,8 @@ def application(world: World) -> web.Application:
     app.router.add_post(f"{api}/nodes/{{node}}/replication/{{id}}/schedule_now", fake_replication.run)
     kvorum_node = f"{api}/kvorum/nodes/{{node}}"
     app.router.add_post(f"{kvorum_node}/replication/{{id}}/{{kind:rollback}}", fake_replication.begin)
-    app.router.add_post(f"{kvorum_node}/replicas/{{id}}/{{kind:clone}}", fake_replication.begin)
+    app.router.add_post(f"{api}/kvorum/copies/{{vmid}}/{{kind:clone|recover}}", fake_replication.begin)
+    app.router.add_delete(f"{api}/kvorum/copies/{{vmid}}", fake_replication.delete_copy)
     app.router.add_post(f"{api}/cluster/ha/resources", fake_ha.add)
     app.router.add_post(f"{api}/kvorum/cluster/ha/fence-confirm", fake_ha.confirm_off)
     app.router.add_put(f"{api}/cluster/ha/resources/{{sid}}", fake_ha.change)

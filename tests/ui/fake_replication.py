@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from urllib.parse import parse_qsl
 
 from aiohttp import web
 from fake_digest import digest_of, expect_digest
@@ -73,17 +74,36 @@ async def run(request: web.Request) -> web.Response:
     return data(request.match_info["id"])
 
 
-async def points(request: web.Request) -> web.Response:
-    now = int(time.time())
-    return data([
-        {"point": f"{number:016x}", "time": now - 3600 * number, "size": number << 20, "disks": "scsi0"}
-        for number in range(2)
-    ])  # fmt: skip
+async def copies(request: web.Request) -> web.Response:
+    """Lists the world's copies of a VM, its primary, and the offline nodes."""
+    world, vmid = request.app[WORLD], int(request.match_info["vmid"])
+    rows = [row for row in world.copies.get(vmid, []) if row["node"] in world.online]
+    if guest := world.guests.get(vmid):
+        rows.append({"kind": "primary", "node": guest["node"], "origin": "primary", "primary": 1})
+    offline = {each["node"] for each in world.guests.values()} - world.online
+    return data(rows + [{"kind": "unknown", "node": node, "note": "offline"} for node in sorted(offline)])
+
+
+async def removed_guests(request: web.Request) -> web.Response:
+    world = request.app[WORLD]
+    return data([{"vmid": vmid} for vmid, rows in world.copies.items() if rows and vmid not in world.guests])
+
+
+async def delete_copy(request: web.Request) -> web.Response:
+    world, vmid = request.app[WORLD], int(request.match_info["vmid"])
+    form = dict(parse_qsl(await request.text()))  # aiohttp reads no form of a DELETE
+
+    def delete() -> None:
+        world.copies[vmid] = [row for row in world.copies[vmid] if row["copy"] != form["copy"]]
+
+    return data(world.begin(form["node"], "copydelete", vmid, ["done"], delete))
 
 
 async def begin(request: web.Request) -> web.Response:
-    """Starts a task that ends at once."""
-    await request.post()
-    node, vmid = request.match_info["node"], request.match_info["id"].partition("-")[0]
-    kind = f"replica{request.match_info['kind']}"
-    return data(request.app[WORLD].begin(node, kind, vmid, ["done"], lambda: None))
+    """Starts a task that uses a copy, and ends at once."""
+    values = {**await request.post(), **request.match_info}
+    vmid = str(values.get("vmid") or values["id"]).partition("-")[0]
+    kind = {"rollback": "replicarollback", "clone": "replicaclone", "recover": "takeover"}[
+        str(values["kind"])
+    ]
+    return data(request.app[WORLD].begin(str(values["node"]), kind, vmid, ["done"], lambda: None))

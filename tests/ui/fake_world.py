@@ -232,6 +232,7 @@ class World:
     backup_jobs: dict[str, Json] = field(default_factory=dict)
     """The settings of backup jobs, by their ids."""
     replication: list[Json] = field(default_factory=list)
+    copies: dict[int, list[Json]] = field(default_factory=dict)
     """Replication jobs with their state."""
     consoles: Consoles = field(default_factory=Consoles)
     volumes: list[Json] = field(default_factory=_volumes)

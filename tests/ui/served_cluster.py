@@ -62,8 +62,7 @@ def _application(nodes: ThreeNodes, retouch: Retouch) -> web.Application:
             return replies.failure(KvorumError("HA already runs on all nodes."), "json")
         try:
             warnings: list[str] = []
-            node, root = nodes.node_for(request.method, path), Identity("root@pam")
-            answer = await node.answer(root, request.method, path, parameters, DEADLINE_S, warnings)
+            answer = await nodes.answer(Identity("root@pam"), request.method, path, parameters, "", warnings)
             answer = retouch(path, parameters, answer)
             return replies.reply({"data": answer} | replies.warning_fields(warnings))
         except KvorumError as error:

@@ -196,7 +196,7 @@ def test_replicas_are_described_truly_while_either_node_is_offline(page: Page, s
     off = {"replica_state": "unusable", "replica_unusable": "target-off", "error": "node pve2 is offline"}
     server.world.replication += [{"id": "100-0", "target": "pve2", **off}, {"id": "110-0", "target": "pve"}]
     copy = {"kind": "replica", "node": "pve", "job": "110-0", "copy": "a", "time": 1_773_435_604}
-    page.route("**/kvorum/copies/110", lambda route: route.fulfill(json={"data": [copy]}))
+    server.world.copies[110] = [copy]
     page.reload()
     visit(page, "110")
     protection = page.get_by_role("region", name="Protection")

@@ -333,31 +333,6 @@ class TestReplication:
         press(page, "Remove")
         expect(page.get_by_text("This VM is not replicated.")).to_be_visible()
 
-    def test_a_restore_point_is_rolled_back_to_and_tested(self, page: Page, server: Any) -> None:
-        server.world.replication.append({"id": "100-0", "target": "pve2", "points": 2, "last_sync": 1_000})
-        visit(page, "100/replication")
-        listed = page.get_by_role("button", name="Restore points on pve2")
-        listed.click()
-        oldest = page.get_by_role("dialog").get_by_role("row").last
-        expect(oldest).to_contain_text("1h 00m")
-        expect(oldest).to_contain_text("1 MiB")
-        oldest.get_by_role("button", name="Roll back").click()
-        expect(page.get_by_role("dialog")).to_contain_text("The VM must be off.")
-        press(page, "Roll back")
-        expect(page.get_by_role("dialog")).to_have_count(0)
-        point = f"{1:016x}"
-        assert last_request(server) == (
-            "POST",
-            "/kvorum/nodes/pve/replication/100-0/rollback",
-            {"point": point},
-        )
-        listed.click()
-        oldest.get_by_role("button", name="Test").click()
-        press(page, "Test")
-        expect(page.get_by_role("dialog")).to_have_count(0)
-        form = {"point": point, "newid": "103", "start": "1"}
-        assert last_request(server) == ("POST", "/kvorum/nodes/pve2/replicas/100-0/clone", form)
-
     def test_each_job_shows_the_state_of_its_replica(self, page: Page, server: Any) -> None:
         lacking = {"replica_state": "unusable", "replica_unusable": "lacks-disk", "error": "no copy of scsi1"}
         server.world.replication += [

@@ -184,6 +184,10 @@ class Table:
             if not names:
                 hint = did_you_mean(word, sorted(choices), " ".join([program, *words[:depth], ""]))
                 raise UsageFailure(f"unknown command '{program} {' '.join(words[: depth + 1])}'{hint}")
+            shortest = min((parts[depth] for parts in names), key=len)
+            if all(f"{parts[depth]}-".startswith(f"{shortest}-") for parts in names):
+                # ``del`` means ``delete``, although ``delete-copy`` exists.
+                names = {parts: target for parts, target in names.items() if parts[depth] == shortest}
             if len(heads := {p[depth] for p in names}) > 1 and len(set(names.values())) > 1:
                 raise UsageFailure(
                     f"command '{program} {' '.join(words[: depth + 1])}' is ambiguous: "

@@ -169,6 +169,15 @@ class DeadlineExceeded(KvorumError):
     code = 596
 
 
+class HandledBy(KvorumError):
+    """Another node must handle this request, so the API forwards it. Raise it before changing anything."""
+
+    def __init__(self, node: str, path: str = "") -> None:
+        """``path`` replaces the request's path, without ``/api2/json``. The parameters stay the same."""
+        super().__init__(f"node '{node}' must handle this request")
+        self.node, self.path = node, path
+
+
 def unknown_node(node: str, nodes: Collection[str]) -> str:
     """Returns the error message for a node name that is not among the cluster's ``nodes``."""
     return f"the cluster has no node '{node}', only {', '.join(nodes)}"

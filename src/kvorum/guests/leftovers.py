@@ -18,13 +18,14 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Pending, Recovery
+from kvorum.guests.config.document import Document
+from kvorum.guests.config.drives import parse_drives
 from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.registry import SUSPENDED, owners
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Volume
-from kvorum.storage.claims import names_in
 from kvorum.storage.names import is_generated, suffix
 
 LogLine = Callable[[str], None]
@@ -57,6 +58,11 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     """The volume's id or the file's path. Empty for other leftovers, such as locks."""
     why: str
     """A sentence that tells the user where the leftover comes from and what to do about it."""
+
+
+def about_copies(vmid: int) -> str:
+    """Returns the ``Leftover.why`` of all copies of a guest. A list shows equal sentences only once."""
+    return f"this node keeps copies of VM {vmid}; to use or delete them, see 'pvesr copies {vmid}'"
 
 
 class Keeper(ABC):
@@ -111,10 +117,12 @@ class Leftovers:
         """
         self._manager.gate.check_quorum()
         await self._recovery.finish_now(log)
+        said = set[str]()
         for leftover in await self._find(log.warn):
             if leftover.kind == "orphan" and orphans:
                 await self._remove(leftover, log)
-            else:
+            elif leftover.why not in said:
+                said.add(leftover.why)
                 log.line(leftover.why)
 
     async def forget(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
@@ -156,7 +164,7 @@ class Leftovers:
         busy = {guest.vmid for guest in self._manager.all_running() if not guests.get(guest.vmid)}
         busy |= {vmid for vmid in nodes if self._manager.gate.busy(vmid)} | self._containers()
         files = map(self._manager.registry.find_file, {volume.vmid for volume in volumes if volume.vmid})
-        named = {name for file in files if file is not None for name in names_in(file.text)}
+        named = {name for file in files if file is not None for name in _drives(file.text)}
         leftovers += strays(volumes, guests, known, local, busy, named)
         return leftovers + self._locks({item.vmid for item in pending})
 
@@ -184,6 +192,12 @@ class Leftovers:
         return leftovers
 
 
+def _drives(text: str) -> set[str]:
+    """Returns the volumes that a configuration has as drives, without unused disks and snapshots."""
+    settings = {key: setting.value for key, setting in Document.parse(text).settings().items()}
+    return {disk.file for disk in parse_drives(settings).values()}
+
+
 def _noted(item: Pending) -> Leftover:
     why = f"{item.text}; {_CLEANUP_HINT}" if item.automatic else item.text
     return Leftover(kind="noted", vmid=item.vmid, volume=item.volume, why=why)
@@ -203,7 +217,7 @@ def strays(
     - ``known`` contains the volumes that somebody claims, or that are listed as leftovers already.
     - ``local`` contains the storages that are not shared.
     - ``busy`` contains guests to skip, because they may use volumes that are not in their configurations yet.
-    - ``named`` contains the volumes that their guests' configurations name, on whichever node.
+    - ``named`` contains the volumes that their guests have as drives, on whichever node.
 
     Such a volume may hold data that exists nowhere else, so the advice says how to use it again.
     """
@@ -225,10 +239,10 @@ def strays(
         elif guests[vmid]:
             detail = "which does not name it"
         elif volid.partition(":")[0] in local and volid in named:
-            detail = "which is on another node, but names this volume and may have no other copy of it"
-            remedy = f"see 'pvesr copies {vmid}'; to bring the VM here, run: pvesr recover {vmid} disks"
+            leftovers.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=about_copies(vmid)))
+            continue
         elif volid.partition(":")[0] in local:
-            detail = "which is on another node and does not name it, so its data may exist nowhere else"
+            detail = "which is on another node and does not use it, so its data may exist nowhere else"
             remedy = f"to attach it again, migrate the VM to this node and {remedy}"
         else:
             continue  # the storage is shared, so the guest's own node checks this volume

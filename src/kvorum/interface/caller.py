@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple, Protocol
 
 from kvorum.core import ids
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.errors import HandledBy, KvorumError, ParameterError, PermissionDenied
 from kvorum.interface.declare import (
     Authority,
     Context,
@@ -138,6 +138,8 @@ class Caller:
         """
         try:
             answer = await self._call(match, identity, pairs, upload)
+        except HandledBy:
+            raise  # that node records the call
         except ParameterError as error:
             invalid_names = ", ".join(error.errors)  # only the names: the messages may quote a password
             self._audit(match, identity, pairs, error.code, f"{error.args[0]} ({invalid_names})")

@@ -19,7 +19,7 @@ from aiohttp import hdrs, web
 from kvorum.access import Authentication, Credentials, NodeCall
 from kvorum.cluster.rename.names import FORMER, present_name
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import AuthenticationError, KvorumError, NotImplementedHere, ParameterError
+from kvorum.core.errors import AuthenticationError, HandledBy, KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import SIGNED_PARAMETERS
 from kvorum.core.ids import Upid
 from kvorum.interface import (
@@ -185,7 +185,28 @@ class Api:
             return await serve_websocket(
                 request, handler, self._access_rechecker(creds, match, identity, parameters)
             )
-        answer = await self._caller.answer(match, identity, parameters)
+        return await self._call(request, match, creds, identity, parameters, response_format)
+
+    async def _call(
+        self,
+        request: web.BaseRequest,
+        match: Match,
+        creds: Credentials,
+        identity: Identity | None,
+        parameters: Pairs,
+        response_format: str,
+    ) -> web.StreamResponse:
+        """Call a method. If it finds that another node must handle the request, forward the request."""
+        try:
+            answer = await self._caller.answer(match, identity, parameters)
+        except HandledBy as other:
+            self._check_not_forwarded(request, other.node)
+            _, mark, query = request.raw_path.partition("?")
+            return await self._nodes.forward(
+                request, other.node, self._local_command_headers(creds, identity),
+                body=await request.read() or None,
+                raw_path=f"{PREFIX}{response_format}{other.path}{mark}{query}" if other.path else "",
+            )  # fmt: skip
         return replies.result(answer.result, response_format, answer.warnings)
 
     async def _forward_token_request(

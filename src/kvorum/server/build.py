@@ -142,6 +142,7 @@ from kvorum.notifications.states import TargetStates
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.replication import service as replication_service
+from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.failover_disks import Failovers
 from kvorum.replication.copies.guard import PrimaryGuard
 from kvorum.replication.copies.inventory import Inventory
@@ -542,7 +543,8 @@ def _replication(
     )
     outdated = OutdatedReplicas(store, reader)
     notifications.conditions.add("replica-outdated", outdated.find, outdated.event)
-    keepers = [last_states, add(JoblessReplicas, JoblessReplicas(store, receiver, inventory))]
+    add(Deletion, Deletion(manager, storages, receiver, inventory, last_states))
+    keepers = [last_states, JoblessReplicas(store, replicas)]
     finishers = [keeper.finisher, failovers.finisher, rollback.finisher, tests.finisher]
     return _Replication(
         runner, copies, failovers, PrimaryGuard(manager, keeper, takeovers), keepers, finishers, part

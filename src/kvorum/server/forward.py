@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import partial
 from pathlib import Path
 from ssl import SSLContext, SSLError
 
@@ -127,15 +128,27 @@ class NodeForwarder:
         self._liveness = LivenessProbe(self._probe)
 
     async def forward(
-        self, request: web.BaseRequest, node: str, extra_headers: Mapping[str, str]
+        self,
+        request: web.BaseRequest,
+        node: str,
+        extra_headers: Mapping[str, str],
+        *,
+        body: bytes | None = None,
+        raw_path: str = "",
     ) -> web.StreamResponse:
         """Forward a request to ``node`` with ``extra_headers`` added.
+
+        Pass ``body`` if the request's body was already read. ``raw_path`` replaces its path and query.
 
         If the node dies, raises ``Unreachable`` (595) within 3 s, even in the middle of the request. Raises
         ``DeadlineExceeded`` (596) if the node answers too slowly, and ``KvorumError`` if the node is unknown.
         """
         base, address = self.address(node)
-        relay = _relay_websocket if is_websocket_request(request) else _relay
+        relay = (
+            _relay_websocket
+            if is_websocket_request(request)
+            else partial(_relay, body=body, raw_path=raw_path)
+        )
         try:
             return await relay(
                 self.session(),
@@ -255,6 +268,7 @@ async def _relay(
     ssl: SSLContext | bool = True,
     server_hostname: str | None = None,
     body: bytes | None = None,
+    raw_path: str = "",
 ) -> web.StreamResponse:
     """Send a request on to the server at ``base``, and stream its response back to the client.
 
@@ -266,7 +280,7 @@ async def _relay(
         liveness_check,
         session.request(
             request.method,
-            URL(base + request.raw_path, encoded=True),
+            URL(base + (raw_path or request.raw_path), encoded=True),
             headers=_end_to_end(request.headers, extra_headers),
             data=body if body is not None else request.content if request.body_exists else None,
             allow_redirects=False,

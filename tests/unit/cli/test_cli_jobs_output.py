@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 
 from kvorum.cli.arguments import Presentation
-from kvorum.cli.output import jobs
+from kvorum.cli.output import guests, jobs
+from kvorum.cli.table import Table
 
 PRESENTATION = Presentation()
 
@@ -45,3 +46,27 @@ def test_pvesr_status_shows_how_the_last_run_ended() -> None:
     assert lines[2].endswith("2 no space")
     assert lines[3].split()[1] == "No"
     assert lines[3].endswith("SYNCING")
+
+
+def test_pvesr_copies_names_each_origin_and_the_primary() -> None:
+    rows = [
+        {"copy": "disks", "kind": "disks", "node": "n2", "origin": "left", "lacks": "scsi1", "last": 1},
+        {"kind": "primary", "node": "n1", "origin": "primary", "primary": 1},
+        {"kind": "unknown", "node": "n1", "note": "offline", "recorded": "100-1"},
+    ]
+    assert [" ".join(line.split()) for line in jobs.copies(rows, PRESENTATION).splitlines()] == [
+        "Copy Kind Node Age Origin Remarks",
+        "disks disks n2 - left on the node lacks scsi1; may be the last copy",
+        "- primary n1 - the VM's disks",
+        "- unknown n1 - - offline; has 100-1",
+    ]
+
+
+def test_leftovers_have_one_line_for_all_copies_of_a_vm() -> None:
+    rows = [{"why": why} for why in ("copies of 100", "a lock", "copies of 100")]
+    assert guests.leftovers(rows, PRESENTATION) == "copies of 100\na lock\n"
+
+
+def test_a_short_form_of_a_command_survives_a_longer_command() -> None:
+    names = [Table.load().find("pvesr", [word])[0].name for word in ("del", "clo", "delete-")]
+    assert names == ["delete", "clone", "delete-copy"]

@@ -366,7 +366,7 @@ async def test_only_the_removal_of_the_last_state_removes_an_old_raw_disk(lost: 
     path = node.storages.of(volume).path(volume)
     leftovers = await leftovers_after_failover(lost)
     [listed] = [item for item in await leftovers.find() if item.volume == str(volume)]
-    assert listed.kind == "last-state" and "--last-state 100" in listed.why
+    assert listed.kind == "last-state" and "pvesr copies 100" in listed.why
     # The guest migrates back, and is destroyed.
     await node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
     await node.store.write(config_path("n1", 100), "memory: 32\n")

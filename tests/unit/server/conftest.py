@@ -6,7 +6,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import aiohttp
@@ -17,7 +17,7 @@ from pydantic import Field
 from kvorum.access import Authentication, GeneratedPassword
 from kvorum.cluster.certificates import make_rsa
 from kvorum.cluster.node_files import ensure_node_files
-from kvorum.core.errors import Conflict, PermissionDenied
+from kvorum.core.errors import Conflict, HandledBy, PermissionDenied
 from kvorum.core.paths import Paths
 from kvorum.interface import (
     Anyone,
@@ -74,6 +74,13 @@ async def echo(ctx: Context, p: Echo) -> dict[str, object]:
         "address": ctx.identity.address,
         "node": ctx.identity.node,
     }
+
+
+async def echo_elsewhere(ctx: Context, p: Echo) -> dict[str, object]:
+    """Hands the request over to n2. With ``flag``, another method answers there."""
+    if ctx.store.node != "n2":
+        raise HandledBy("n2", f"/nodes/{p.node}/echo" if p.flag else "")
+    return await echo(ctx, p) | {"method": "elsewhere"}
 
 
 async def die(ctx: Context, p: OnlyNode) -> None:
@@ -218,6 +225,7 @@ TEST_METHODS = (
     _method("GET", "/nodes/{node}/echo-here", echo, Echo, protected=False),
     _method("POST", "/nodes/{node}/echo", echo, Echo),
     _method("DELETE", "/nodes/{node}/echo", echo, Echo),
+    replace(_method("POST", "/nodes/{node}/elsewhere", echo_elsewhere, Echo), where=Where.ANY),
     _method("GET", "/kvorum/{node}/secret", echo, Echo, permission=NodeOnly()),
     _method("POST", "/kvorum/{node}/secret", echo, Echo, permission=NodeOnly()),
     _method("GET", "/nodes/{node}/die", die, protected=False),

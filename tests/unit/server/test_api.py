@@ -187,6 +187,20 @@ async def test_another_nodes_business_is_forwarded_to_it(cluster: "Cluster", pat
         assert (await answer.json())["data"]["text"] == "b"
 
 
+@pytest.mark.parametrize("form", ["data", "json", "params"])
+@pytest.mark.parametrize(("flag", "method"), [("0", "elsewhere"), ("1", None)])
+async def test_a_method_hands_its_request_over_to_another_node_once(
+    cluster: "Cluster", form: str, flag: str, method: str | None
+) -> None:
+    headers, sent = await cluster.login(), {form: {"text": "a b", "flag": flag}}
+    url = f"{cluster.n1.url}/api2/json/nodes/n2/elsewhere"
+    async with cluster.client.post(url, headers=headers, **sent) as answer:
+        data = (await answer.json())["data"]
+    assert (data["here"], data["text"], data["user"], data.get("method")) == ("n2", "a b", "root@pam", method)
+    async with cluster.client.post(url, headers=headers | {"Kvorum-Forwarded": "n3"}, **sent) as answer:
+        assert answer.status == 599
+
+
 async def test_a_large_answer_is_streamed_through_both_hops(cluster: "Cluster") -> None:
     headers = await cluster.login()
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/nodes/n2/many", headers=headers) as answer:

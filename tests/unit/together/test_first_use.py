@@ -68,7 +68,7 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
     await three_nodes.create(100, scsi0=LOCAL)
     await three_nodes.replicate(100, "n2")
     await three_nodes["n1"].kill()
-    assert "run on node 'n2': pvesr take-over 100-0" in refusal(three_nodes, "n1", "n3")
+    assert "VM 100 has a replica on node 'n2'" in refusal(three_nodes, "n1", "n3")
     with pytest.raises(KvorumError, match="'100-0' is not the ID of a copy; 'pvesr copies"):
         await three_nodes.run("POST", "/kvorum/nodes/n2/copies/100/recover", {"copy": "100-0"})
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
@@ -76,7 +76,7 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
     await three_nodes["n1"].boot()
     await until(lambda: three_nodes["n1"].service(LastStates)._read())
     said = refusal(three_nodes, "n2", "n3")
-    assert "take-over" not in said and "pvesr copies 100" in said and "100.conf" not in said
+    assert "has a replica" not in said and "pvesr copies 100" in said and "100.conf" not in said
 
     async def kinds() -> list[str]:
         return [row["kind"] for row in await three_nodes.call("GET", "/kvorum/copies/100")]
@@ -86,7 +86,8 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
     assert await kinds() == ["unknown"]
     (row,) = await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
     assert "no longer exists" in row["why"] and "recover" not in row["why"]
-    await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100, "force": 1})
+    *_, name, _, node = row["why"].split()
+    await three_nodes.run("DELETE", "/kvorum/copies/100", {"copy": name, "node": node})
     assert not await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
 
 

@@ -142,17 +142,19 @@ async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(thr
     (row,) = await cluster.call("GET", "/kvorum/nodes/n2/replicas")
     assert row["replica_neglect"] == Neglect.NO_JOB and "now replicates to node n3" in row["replica_text"]
     (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
-    assert leftover["why"].endswith("pvesr remove-replica 100-0")
+    assert leftover["why"].endswith("'pvesr copies 100'")
 
     await cluster["n3"].service(Receiver).remove("100-0")  # as when the job is deleted and created again
     await until(lambda: not state(cluster, "n3").usable)
     await until(lambda: state(cluster, "n3").has_everything)
 
     await cluster["n1"].kill()
-    with pytest.raises(KvorumError, match="may be the last copy of VM 100, because its node 'n1' is offline"):
+    with pytest.raises(
+        KvorumError, match=r"may be the last copy of VM 100, because .* 'n1', which is offline"
+    ):
         await cluster.call("DELETE", replica)
     (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
-    assert "remove" not in leftover["why"]
+    assert "delete-copy" not in leftover["why"]
     await cluster["n1"].boot()
     await cluster.call("DELETE", replica)
     assert cluster["n2"].images() == []

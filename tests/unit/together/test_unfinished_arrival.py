@@ -116,7 +116,7 @@ async def test_a_configuration_that_is_moved_just_after_an_arrival_gets_its_newe
     await until(lambda: not any(each.lent for each in three_nodes[lost].service(Receiver).replicas.all()))
     with pytest.raises(KvorumError, match="without its present disks"):
         await three_nodes.run_replication(100)
-    with pytest.raises(KvorumError, match=f"on node '{lost}': pvesr recover 100 disks"):
+    with pytest.raises(KvorumError, match=f"(?s)Node '{lost}' has.*run: pvesr recover 100 disks"):
         await power(three_nodes, "start")
     await recover(three_nodes, {"node": lost, "copy": "disks"})
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == (lost, 9)

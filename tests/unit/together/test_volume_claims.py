@@ -21,6 +21,7 @@ import kvorum
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests import config_path
 from kvorum.guests.importing.partial import PartialCopies, PartialCopy, PartialDisk
 from kvorum.guests.migration.request import Request
@@ -28,7 +29,9 @@ from kvorum.guests.migration.target import Incoming
 from kvorum.guests.status.statistics import read_records
 from kvorum.guests.volumes.unfinished import Note, Unfinished
 from kvorum.replication.copies import failover, primary
+from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.last_state import LastState
+from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import IncompleteVolumes, StorageKind, Storages
@@ -197,6 +200,12 @@ async def remove_last_state(case: Case) -> None:
     await case.cluster.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": case.vmid})
 
 
+async def delete_left_disks(case: Case) -> None:
+    await case.cluster.store.write(f"nodes/n2/qemu-server/{case.vmid}.conf", f"scsi0: {case.volume}\n")
+    copy = KeptCopy(id="disks", kind="disks", node="n1", volumes={"scsi0": (str(case.volume), "")})
+    await case.cluster["n1"].service(Deletion)._delete_disks(copy, DaemonLog())
+
+
 async def discard_import(case: Case) -> None:
     source = f"/vms/{case.vmid}.vmx"
     _partial_copy(case, source)
@@ -220,6 +229,7 @@ COMMANDS: dict[str, list[Command]] = {
     "guests/migration/source.py": [migrate],
     "guests/migration/target.py": [abort_incoming_migration],
     "replication/transfer/storages.py": [remove_replica],
+    "replication/copies/deletion.py": [delete_left_disks],
     "replication/copies/last_state.py": [remove_last_state],
 }
 """The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""

@@ -87,6 +87,7 @@ const CLUSTER_KEYS: KeyPrefix[] = [
 ];
 /** The data that may be outdated when a task ends. */
 const TASK_KEYS: KeyPrefix[] = [
+  ["replication", "copies"],
   ["volumes"],
   ["storages"],
   ["history"],

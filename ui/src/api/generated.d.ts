@@ -1346,18 +1346,26 @@ export interface Answers {
   };
   "POST /kvorum/cluster/votes": { data: string };
   "GET /kvorum/copies": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /kvorum/copies/{}": { data: string };
   "GET /kvorum/copies/{}": {
     data: Array<{
       copy?: string;
-      kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown";
+      kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown" | "primary";
       node: string;
       time?: number;
       disks?: string;
       lacks?: string;
       note?: string;
       job?: string;
+      origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
+      primary?: 0 | 1;
+      last?: 0 | 1;
+      size?: number;
+      recorded?: string;
     }>;
   };
+  "POST /kvorum/copies/{}/clone": { data: string };
+  "POST /kvorum/copies/{}/recover": { data: string };
   "GET /kvorum/links": {
     data: {
       links: Array<{
@@ -1511,6 +1519,7 @@ export interface Answers {
   };
   "POST /kvorum/nodes/{}/updates": { data: string };
   "GET /kvorum/nodes/{}/volume-path": { data: string };
+  "GET /kvorum/orphaned-copies": { data: Array<{ vmid: number }> };
   "GET /kvorum/quorum": {
     data: {
       quorate: 0 | 1;

@@ -142,6 +142,7 @@ export const useVersion = () =>
 
 interface LiveOptions<Missing> {
   missing: Missing;
+  parameters?: Parameters;
   polled?: boolean;
   enabled?: boolean;
 }
@@ -172,7 +173,7 @@ export function useLive<Path extends string>(
     enabled: options?.enabled ?? true,
     queryFn: async () => {
       try {
-        const answer: Promise<unknown> = call<"GET", Path>("GET", path);
+        const answer: Promise<unknown> = call<"GET", Path>("GET", path, options?.parameters);
         return await answer;
       } catch (error) {
         if (options && error instanceof ApiError && UNAVAILABLE_STATUSES.has(error.status))

@@ -17,33 +17,6 @@ async function readJobs(node: string, guest?: number): Promise<ReplicationRow[]>
   return rows.map((row) => ({ target: "", ...row }));
 }
 
-/** A restore point of a job. */
-export type PointRow = Row<"/kvorum/replication/{}/points">;
-
-export const usePoints = (id: string) =>
-  useQuery({
-    queryKey: ["replication", "points", id],
-    queryFn: () => call("GET", `/kvorum/replication/${encodeURIComponent(id)}/points`),
-    refetchInterval: POLL_MS,
-  });
-
-/** Rolls a stopped guest's disks back to a restore point. Returns the task's UPID. */
-export const rollBackTo = (node: string, id: string, point: string): Promise<string> =>
-  call("POST", `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`, {
-    point,
-  });
-
-/**
- * Creates and starts a new VM from a restore point, on the node that stores the point.
- * Returns the task's UPID.
- */
-export const clonePoint = (target: string, id: string, point: string, newid: string): Promise<string> =>
-  call("POST", `/kvorum/nodes/${encodeURIComponent(target)}/replicas/${encodeURIComponent(id)}/clone`, {
-    point,
-    newid,
-    start: 1,
-  });
-
 export const useReplication = (node: string, guest: number) =>
   useQuery({
     queryKey: ["replication", node, guest],
@@ -74,19 +47,35 @@ export function useJobStates(nodes: readonly string[]) {
 /** A row of GET /kvorum/copies/ID. The kind `unknown` stands for a node that did not answer. */
 export type CopyRow = Row<"/kvorum/copies/{}">;
 
-/** Returns the copies of a guest's disks on all nodes, the newest first. */
+/** Returns the copies of a guest's disks on all nodes, the newest first, and then its primary. */
 export const useCopies = (vmid: number) =>
   useLive(["replication", "copies", vmid], `/kvorum/copies/${vmid}`, {
+    parameters: { primary: 1 },
     missing: null,
     polled: true,
   });
 
-/** Starts a guest from a copy on `node`, and confirms that the lost nodes are off. Returns the task's UPID. */
-export const recoverFrom = (node: string, vmid: number, copy: string): Promise<string> =>
-  callAndRefresh("POST", `/kvorum/nodes/${encodeURIComponent(node)}/copies/${vmid}/recover`, {
-    copy,
-    "source-is-off": 1,
+/** Returns the ids of the VMs that no longer exist, but have copies. */
+export const useRemovedGuests = () =>
+  useLive(["replication", "copies"], "/kvorum/orphaned-copies", { missing: null, polled: true });
+
+// Each of the following requests returns its task's UPID.
+
+/** Starts a guest from a copy. `areOff` confirms that the lost nodes are off. */
+export const recoverFrom = (vmid: number, { node, copy }: CopyRow, areOff: boolean): Promise<string> =>
+  callAndRefresh("POST", `/kvorum/copies/${vmid}/recover`, { node, copy, "source-is-off": areOff ? 1 : 0 });
+
+/** Rolls the disks of a stopped guest on `node` back to a restore point of the job `id`. */
+export const rollBackTo = (node: string, id: string, { copy }: CopyRow): Promise<string> =>
+  call("POST", `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`, {
+    point: copy,
   });
+
+export const cloneCopy = (vmid: number, { node, copy }: CopyRow, newid: string, start: boolean) =>
+  call("POST", `/kvorum/copies/${vmid}/clone`, { node, copy, newid, start: start ? 1 : 0 });
+
+export const deleteCopy = (vmid: number, { node, copy }: CopyRow, force: boolean): Promise<string> =>
+  callAndRefresh("DELETE", `/kvorum/copies/${vmid}`, { node, copy, force: force ? 1 : 0 });
 
 const SLOW_POLL_MS = 30_000;
 

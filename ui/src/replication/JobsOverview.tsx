@@ -1,7 +1,10 @@
-/** Protection → Replication: the jobs of all VMs. Each row leads to the VM's tab, which changes the job. */
+/**
+ * Protection → Replication: the jobs of all VMs. Each row leads to the VM's tab, which changes the job.
+ * The copies of deleted VMs follow, because these VMs have no tab.
+ */
 
 import { useState } from "react";
-import { useAllJobs, useJobStates } from "../api/replication";
+import { useAllJobs, useJobStates, useRemovedGuests } from "../api/replication";
 import { useRights } from "../api/rights";
 import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
@@ -15,10 +18,23 @@ import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
+import { Copies } from "./Copies";
 import { newestPoint } from "./model";
 import { JobStateCell, NewestPointCell } from "./ReplicationTab";
 
 export function JobsOverview({ cluster }: { cluster: Cluster }) {
+  const removed = useRemovedGuests().data ?? [];
+  return (
+    <div className="kv-stack">
+      <Jobs cluster={cluster} />
+      {removed.map(({ vmid }) => (
+        <Copies key={vmid} vmid={vmid} cluster={cluster} />
+      ))}
+    </div>
+  );
+}
+
+function Jobs({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const may = useRights();
   const jobs = useAllJobs();

@@ -1,4 +1,4 @@
-/** A guest's replication jobs, with the age of the newest restore points and the actions for each job. */
+/** A guest's replication jobs, with their states and actions, and below them the guest's copies. */
 
 import { useState } from "react";
 import { Button } from "@patternfly/react-core";
@@ -24,9 +24,9 @@ import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
+import { Copies } from "./Copies";
 import { KeptReplicas } from "./KeptReplicas";
 import { newestPoint, nextId, stateOf } from "./model";
-import { PointsDialog } from "./PointsDialog";
 
 const DEFAULT_SCHEDULE = "*/15";
 
@@ -37,12 +37,20 @@ interface Props {
 }
 
 export default function ReplicationTab({ guest, cluster, refusal }: Props) {
+  return (
+    <div className="kv-stack">
+      <Jobs guest={guest} cluster={cluster} refusal={refusal} />
+      <Copies vmid={guest.vmid} guest={guest} cluster={cluster} />
+    </div>
+  );
+}
+
+function Jobs({ guest, cluster, refusal }: Props) {
   const t = useText();
   const jobs = useReplication(guest.node, guest.vmid);
   const [adding, setAdding] = useState(false);
   const [editedJob, setEditedJob] = useState<ReplicationRow>();
   const [jobToRemove, setJobToRemove] = useState<string>();
-  const [pointsJob, setPointsJob] = useState<ReplicationRow>();
   const { failure, attempt } = useAttempt();
   const refused = refusal("VM.Replicate");
   // Only the guest's node knows the states of its jobs, so its last answer says nothing about the present.
@@ -97,14 +105,6 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
               <JobStateCell row={row} now={now} />
               <td className="kv-acts">
                 <span>
-                  <Button
-                    variant="link"
-                    isInline
-                    aria-label={t.replication.pointsOf(row.target)}
-                    onClick={() => setPointsJob(row)}
-                  >
-                    {t.replication.points}
-                  </Button>
                   {actionButton(t.ha.edit, t.replication.editOf(row.target), () => setEditedJob(row))}
                   {!row.disable &&
                     stateOf(row, now) !== "offline" &&
@@ -135,14 +135,6 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
           jobs={jobs.data}
           job={editedJob}
           onClose={() => setEditedJob(undefined)}
-        />
-      )}
-      {pointsJob !== undefined && (
-        <PointsDialog
-          guest={guest}
-          job={pointsJob}
-          refusal={refusal}
-          onClose={() => setPointsJob(undefined)}
         />
       )}
       {jobToRemove !== undefined && (

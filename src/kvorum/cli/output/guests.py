@@ -119,6 +119,5 @@ def snapshots(value: object, presentation: Presentation) -> str:
 def leftovers(value: object, presentation: Presentation) -> str:
     """``qm disk leftovers``: one line per item left behind by an interrupted operation or a former guest."""
     rows = value if isinstance(value, list) else []
-    return (
-        "".join(f"{row['why']}\n" for row in rows if isinstance(row, dict)) or "no leftovers on this node\n"
-    )
+    lines = dict.fromkeys(f"{row['why']}\n" for row in rows if isinstance(row, dict))  # copies share a line
+    return "".join(lines) or "no leftovers on this node\n"

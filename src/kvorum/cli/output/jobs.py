@@ -11,7 +11,15 @@ from kvorum.cli.output.formats import encode
 
 _LIST = "%-20s %-20s %10s %5s %8s\n"
 _POINT = "%-16s %20s %18s %14s %s\n"
-_COPY = "%-26s %-13s %-10s %18s  %s\n"
+_COPY = "%-26s %-13s %-10s %18s  %-17s  %s\n"
+_ORIGINS = {
+    "primary": "the VM's disks",
+    "job": "replication job",
+    "former-job": "former job",
+    "set-aside": "set aside",
+    "failover": "before a failover",
+    "left": "left on the node",
+}
 _TARGET = "%-20s %-12s %-8s %6s %20s  %s\n"
 _STATUS = "%-10s %-10s %-20s %20s %20s %10s %10s %s\n"
 
@@ -66,13 +74,17 @@ def restore_points(value: object, presentation: Presentation) -> str:
 
 
 def copies(value: object, presentation: Presentation) -> str:
-    """``pvesr copies``: one line per copy of a VM, the newest first."""
-    text = _COPY % ("Copy", "Kind", "Node", "Age", "Remarks") if presentation.header else ""
+    """``pvesr copies``: one line per copy of a VM, the newest first. The lines without an id come last."""
+    text = _COPY % ("Copy", "Kind", "Node", "Age", "Origin", "Remarks") if presentation.header else ""
     for row in value if isinstance(value, list) else []:
         at = row.get("time")
         age = datetime.timedelta(seconds=max(0, int(time.time()) - int(at))) if at else "-"
         remarks = [f"{key} {row[key]}" for key in ("job", "lacks") if row.get(key)] + [row.get("note")]
-        line = _COPY % (row.get("copy", "-"), row["kind"], row["node"], age, "; ".join(filter(None, remarks)))
+        remarks += [f"has {', '.join(row['recorded'].split())}"] if row.get("recorded") else []
+        remarks += ["the primary" * bool(row.get("primary") and row["kind"] != "primary")]
+        remarks += ["may be the last copy" * bool(row.get("last"))]
+        origin, said = _ORIGINS.get(row.get("origin"), "-"), "; ".join(filter(None, remarks))
+        line = _COPY % (row.get("copy", "-"), row["kind"], row["node"], age, origin, said)
         text += line.rstrip() + "\n"
     return text
 

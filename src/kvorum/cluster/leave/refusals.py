@@ -58,12 +58,13 @@ def _guests_refusal(leaver: Leaver) -> str:
     lines = [f"node '{node}' has guests: {_format_guests(leaver.guests)}"]
     lines[0] += "; migrate them first" if leaver.online else "; make sure that it is off, then rescue them"
     if not leaver.online:
-        replicated = [(job.partition("-")[0], job, target) for job, target in leaver.replicas]
+        replicated = {job.partition("-")[0]: target for job, target in leaver.replicas}
         lines += [
-            f"  VM {vmid} is replicated; run on node '{target}': pvesr take-over {job} --source-is-off 1"
-            for vmid, job, target in replicated
+            f"  VM {vmid} has a replica on node '{target}'; take its id from 'pvesr copies {vmid}', and run: "
+            f"pvesr recover {vmid} COPY --source-is-off 1"
+            for vmid, target in replicated.items()
         ]
-        rest = [vmid for vmid in leaver.guests if vmid not in {each[0] for each in replicated}]
+        rest = [vmid for vmid in leaver.guests if vmid not in replicated]
         lines += [
             f"  VM {vmid} has no usable replica; 'pvesr copies {vmid}' lists the copies from which 'pvesr "
             "recover' can start it"
@@ -78,7 +79,7 @@ def _guests_refusal(leaver: Leaver) -> str:
             )
     lines.append(
         f"'pvecm delnode {node} --force' deletes the guests' configurations, permissions, HA resources and "
-        "jobs; their replicas stay, and 'pvesr clone' can make new VMs from them"
+        "jobs; their replicas stay, and 'pvesr recover' can create these VMs again"
     )
     return "\n".join(lines)
 

@@ -221,7 +221,7 @@ class _Case:
             if ref.is_foreign:
                 code, remedy = Code.FOREIGN, f"{ref.remedy}, because replication copies only a VM's own disks"
             if self._node.replica:
-                remedy += f", or start the VM without this disk by 'pvesr take-over' on node '{name}'"
+                remedy += ", or start the VM without this disk by 'pvesr recover'"
             message = f"{key}: node '{name}' has no replica of '{volume}'"
             self.obstacles.append(Finding(code, message, remedy, key, volume))
         message = (

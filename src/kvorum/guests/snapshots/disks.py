@@ -66,7 +66,7 @@ class Disks:
                 raise GuestError(
                     f"VM {self._vmid}: '{volume}' already has a snapshot '{name}', which the VM does not "
                     "list; choose another name. If it is from before a failover, "
-                    f"'qm disk cleanup --last-state {self._vmid}' removes it"
+                    f"'pvesr copies {self._vmid}' lists it, and 'pvesr delete-copy' deletes it"
                 )
 
     async def check_rollback(self, disks: Mapping[str, Disk], name: str) -> None:

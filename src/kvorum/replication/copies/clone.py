@@ -24,6 +24,7 @@ from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages, convert
 
 _OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
+_NOT_REVIVED = re.compile(r"boot|lock|parent|template|vmgenid|vmstate|running.*|snap(state|time)|unused\d+")
 
 
 class Original(NamedTuple):
@@ -34,6 +35,15 @@ class Original(NamedTuple):
     """Maps each disk's key to its volume, and to the snapshot that has the data, or "" for none."""
     moment: str
     """The copy's name in the log."""
+
+
+async def of_point(replicas: Replicas, job: str, id: str) -> tuple[str, Original]:
+    """Returns a restore point with its id, or the newest one for an empty id. Raises ``KvorumError``."""
+    replica, point = await asyncio.to_thread(replicas.point, job, id)
+    volumes = {key: (volume, point.snapshot) for key, volume in point.disks.items()}
+    return point.id, Original(
+        GuestConfig.parse(replica.vmid, point.config), volumes, f"restore point {point.id}"
+    )
 
 
 async def clone(
@@ -55,13 +65,8 @@ async def clone(
     An empty ``id`` selects the newest restore point. A failed call undoes its work and raises
     ``KvorumError``.
     """
-    replica, point = await asyncio.to_thread(replicas.point, job, id)
-    original = Original(
-        GuestConfig.parse(replica.vmid, point.config),
-        {key: (volume, point.snapshot) for key, volume in point.disks.items()},
-        f"restore point {point.id}",
-    )
-    with replicas.holding(job, point.id):
+    id, original = await of_point(replicas, job, id)
+    with replicas.holding(job, id):
         await clone_copy(
             manager, storages, unfinished, original, newid, origin=origin, name=name, who=who, log=log
         )
@@ -76,10 +81,14 @@ async def clone_copy(
     *,
     origin: Origin = Origin.USER,
     name: str = "",
+    as_itself: bool = False,
     who: str,
     log: TaskLog,
 ) -> None:
-    """Like ``clone``, but takes any copy on this node."""
+    """Like ``clone``, but takes any copy on this node.
+
+    With ``as_itself``, the new guest replaces one that no longer exists, and has its name and its network.
+    """
     manager.gate.check_quorum()
     manager.check_unused(newid)
     config = original.config
@@ -91,6 +100,8 @@ async def clone_copy(
         unfinished.operation(newid, "clone", creates_guest=True, log=log) as operation,
     ):
         new, warnings = cloned(config, newid, volumes.keys(), manager.registry.path(newid), name)
+        if as_itself:
+            new = new.edit(own_settings(config))
         for warning in warnings:
             log.warn(warning)
         await manager.registry.create(new, who)
@@ -101,9 +112,17 @@ async def clone_copy(
                 config.disks[key].with_volume(volume, await storages.of(volume).size(volume))
             )
         await manager.registry.replace(new, new.edit(new_disks, frozenset({"lock"})), who=who)
-    log.line(
-        f"VM {newid} has the disks of VM {config.vmid} at {original.moment}, and no network card is connected"
-    )
+    network = "" if as_itself else ", and no network card is connected"
+    log.line(f"VM {newid} has the disks of VM {config.vmid} at {original.moment}{network}")
+
+
+def own_settings(config: GuestConfig) -> dict[str, str]:
+    """Returns the settings that a guest gets back if it is created again from a copy. Does no I/O."""
+    return {
+        key: value
+        for key, value in config.settings.items()
+        if key not in config.disks and not _NOT_REVIVED.fullmatch(key)
+    }
 
 
 async def copy_volume(

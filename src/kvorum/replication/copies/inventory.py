@@ -23,7 +23,7 @@ from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.survey import DISKS, Holding, KeptCopy, Survey
 from kvorum.replication.jobs.config import jobs_of
 from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.replica import Point, Replica, same_guest
+from kvorum.replication.transfer.replica import Point, Replica, same_guest, space
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, identities
 
@@ -107,9 +107,10 @@ class Inventory:
                 is_foreign=needs is not None
                 and (not same_guest(replica, needs) or self._receiver.is_earlier(replica)),
                 is_outdated=needs is not None and _is_outdated(replica, point, needs),
+                size=size,
             )
             for replica in replicas
-            for point in replica.points
+            for point, size in zip(replica.points, space(replica).values(), strict=True)
         ]  # fmt: skip
         for state in states:
             copy = _last_state_copy(state, node, needs, await self._last_states.vanished(state))

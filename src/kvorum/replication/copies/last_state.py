@@ -30,7 +30,7 @@ from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.leftovers import Keeper, Leftover
+from kvorum.guests.leftovers import Keeper, Leftover, about_copies
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
@@ -106,7 +106,7 @@ class LastStateClaims(RecordClaimant[LastState]):
             yield Claim(
                 name=name, type=self.label, holder=record.id,
                 reason=f"it has the last state of {key} of VM {record.vmid} before this node failed",
-                remedy=f"remove the last state instead (qm disk cleanup --last-state {record.vmid})",
+                remedy=f"delete that copy instead (pvesr delete-copy {record.vmid} {record.snapshot})",
             )  # fmt: skip
 
 
@@ -460,33 +460,18 @@ class LastStates(Keeper):
         """
         leftovers = []
         for state in await asyncio.to_thread(self._read):
-            remedy = (
-                f"'pvesr clone {state.job} NEWID --point {state.snapshot}' makes a VM from it; once you no "
-                f"longer need its data, run: qm disk cleanup --last-state {state.vmid}"
+            volumes, why = (
+                [*state.volumes.values(), *state.unchanged_volumes.values()],
+                about_copies(state.vmid),
             )
-            if doubt := await self._doubt(state.vmid):
-                remedy = (
-                    f"it may be the last copy, because {doubt}; unless 'pvesr copies {state.vmid}' lists a "
-                    f"newer one, start the VM from it: pvesr recover {state.vmid} {state.snapshot}"
+            if await self.vanished(state) >= {*volumes}:
+                why = (
+                    f"a last state of VM {state.vmid} no longer exists; to delete its record, run: pvesr "
+                    f"delete-copy {state.vmid} {state.snapshot} --node {self._manager.store.node}"
                 )
-            gone = await self.vanished(state)
-            if gone >= {*state.volumes.values(), *state.unchanged_volumes.values()}:
-                remedy = f"to remove the record, run: qm disk cleanup --last-state {state.vmid}"
-            forms = (
-                (state.volumes, f"as snapshot '{state.snapshot}'"),
-                (state.unchanged_volumes, "including any data that was not replicated"),
-            )
             leftovers += [
-                Leftover(
-                    kind="last-state", vmid=state.vmid, volume=volume,
-                    why=f"'{volume}' had the last state of {key} of VM {state.vmid}, but no longer exists; "
-                    f"{remedy}" if volume in gone else
-                    f"'{volume}' has the last state of {key} of VM {state.vmid} before this node failed, "
-                    f"{form}; {remedy}",
-                )
-                for volumes, form in forms
-                for key, volume in volumes.items()
-            ]  # fmt: skip
+                Leftover(kind="last-state", vmid=state.vmid, volume=each, why=why) for each in volumes
+            ]
         listed = {leftover.volume for leftover in leftovers}
         for claim in await FailoverClaims(self._manager.store).claims(()):
             with contextlib.suppress(StorageError, TimeoutError, ValueError):
@@ -504,7 +489,7 @@ class LastStates(Keeper):
         If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
         ``KvorumError``. After an error, it is safe to call this again.
         """
-        states = await self.of(vmid)
+        states, home = await self.of(vmid), primary.node_of(self._manager.store, vmid)
         if states and not insist and (doubt := await self._doubt(vmid)):
             raise ReplicationError(
                 f"{doubt}, so its last state may be its last copy; see 'pvesr copies {vmid}', or add "
@@ -513,20 +498,27 @@ class LastStates(Keeper):
         if not states:
             log.warn(
                 f"node '{self._manager.store.node}' has no last state of VM {vmid}, so nothing was removed; "
-                "run this command on the node that failed"
+                f"'pvesr copies {vmid}' lists its copies"
             )
         for state in states:
             operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
-            async with self._manager.gate.hold(operation), contextlib.AsyncExitStack() as locks:
-                # After migrations, the volumes may belong to the replica of another job than ``state.job``.
-                replicas = await asyncio.to_thread(self._receiver.replicas.all)
-                for job in sorted(
-                    {state.job, *(replica.job for replica in replicas if replica.vmid == vmid)}
-                ):
-                    await locks.enter_async_context(self._receiver.exclusive(job))
-                await self._remove(state, log)
-            await durable.in_thread(self._intent(state).remove)
+            async with self._manager.gate.hold(operation):
+                await self.delete(state, home, log)
             log.line(f"removed the last state of VM {vmid} from before the failure of this node")
+
+    async def delete(self, state: LastState, home: str, log: TaskLog) -> None:
+        """Delete one last state. The caller holds the VM in the gate. Raises ``KvorumError``.
+
+        ``home`` is the primary's node at the time when the caller decided that the last state may go.
+        """
+        async with contextlib.AsyncExitStack() as locks:
+            # After migrations, the volumes may belong to the replica of another job than ``state.job``.
+            replicas = await asyncio.to_thread(self._receiver.replicas.all)
+            for job in sorted({state.job, *(each.job for each in replicas if each.vmid == state.vmid)}):
+                await locks.enter_async_context(self._receiver.exclusive(job))
+            async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
+                await self._remove(state, log)
+                await durable.in_thread(self._intent(state).remove)
 
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store

@@ -285,7 +285,7 @@ class PrimaryClaims(Claimant):
                     name=name, type=self.label, holder=str(vmid),
                     reason=f"it has the newest data of VM {vmid}, whose configuration was moved to node "
                     f"'{location.split('/')[1]}'",
-                    remedy=f"to bring the VM back, run: pvesr recover {vmid} disks",
+                    remedy=f"to bring the VM back, run: pvesr recover {vmid} disks --node {store.node}",
                 )
                 for name in (names_in(file.text) if node_of(store, vmid) == store.node else ())
             ]  # fmt: skip

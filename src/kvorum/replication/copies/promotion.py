@@ -157,7 +157,7 @@ class Switch:
         if primary.promoted_volumes(self._store, replica):
             raise ReplicationError(
                 f"this restore point is inside the present disks of VM {replica.vmid}, and would overwrite "
-                f"them; make a new VM from it instead: pvesr clone {replica.job} NEWID"
+                f"them; 'pvesr copies {replica.vmid}' lists the other copies"
             )
         # The rollback comes first, so that no half-written volume has the name of a disk.
         for volume in replica.newest.disks.values():

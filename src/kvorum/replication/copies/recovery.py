@@ -311,5 +311,5 @@ def _check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
     if reason := next((text for text, applies in reasons if applies), ""):
         raise ReplicationError(
             f"VM {vmid} has its disks and {reason}, so it can't switch to a copy; make a new VM from the "
-            f"copy instead: pvesr clone {copy.job} NEWID --point {copy.id}"
+            f"copy instead: pvesr clone-copy {vmid} {copy.id} NEWID"
         )

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from kvorum.guests import config_path
 from kvorum.interface import Context
+from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.transfer.replica import Replica
 from kvorum.storage import identities
 from kvorum.storage.rights import covers_earlier_vms, refusal_of_earlier
 
 
-def may_use(ctx: Context, vmid: int, copy: Replica | KeptCopy, privilege: str) -> bool:
+def may_use(ctx: Context, vmid: int, copy: Replica | KeptCopy | LastState, privilege: str) -> bool:
     """Returns whether the caller has ``privilege`` on the VM that a copy is of."""
     if covers_earlier_vms(ctx, vmid, privilege):
         return True
@@ -26,9 +27,23 @@ def may_use(ctx: Context, vmid: int, copy: Replica | KeptCopy, privilege: str) -
     return identity.owns(copy.identity, copy.at)
 
 
-def require(ctx: Context, vmid: int, copy: Replica | KeptCopy, privilege: str) -> None:
+def require(ctx: Context, vmid: int, copy: Replica | KeptCopy | LastState, privilege: str) -> None:
     """Raise ``PermissionDenied`` unless ``may_use`` is true."""
     ctx.require(f"/vms/{vmid}", privilege)
     if not may_use(ctx, vmid, copy, privilege):
         what = f"the replica '{copy.job}'" if isinstance(copy, Replica) else f"the copy '{copy.id}'"
         raise refusal_of_earlier(ctx, vmid, what, f"/vms, {privilege}")
+
+
+def require_deletion(ctx: Context, vmid: int, copy: Replica | KeptCopy | LastState, *, force: bool) -> None:
+    """Raise ``PermissionDenied`` unless the caller may delete a copy.
+
+    Data that may exist nowhere else needs the right to destroy the VM: anything but a replica's restore
+    points, and these too with ``force``.
+    """
+    require(ctx, vmid, copy, "VM.Replicate")
+    is_replica = isinstance(copy, Replica) or (
+        isinstance(copy, KeptCopy) and copy.kind in ("replica", "restore-point")
+    )
+    if force or not is_replica:
+        ctx.require(f"/vms/{vmid}", "VM.Allocate")

@@ -46,6 +46,8 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the guest has replaced one of the disks since, for example by a restore or a failover."""
     identity: str = ""
     """The identity of the copy's guest (``storage.identities``), if the copy carries one."""
+    size: int = 0
+    """Roughly the number of bytes that the deletion of an earlier restore point frees; else 0."""
 
     @property
     def storages(self) -> frozenset[str]:
@@ -132,8 +134,13 @@ class Survey:
 
     def command(self, copy: KeptCopy) -> str:
         """Returns a clause that says how to start the guest from a copy."""
-        command = f"pvesr recover {self.vmid} {copy.id}"
-        return f"run on node '{copy.node}': {command}{' --source-is-off 1' if self._suspects() else ''}"
+        confirmation = " --source-is-off 1" if self._suspects() else ""
+        return f"run: pvesr recover {self.arguments(copy)}{confirmation}"
+
+    def arguments(self, copy: KeptCopy) -> str:
+        """Returns the words that name a copy in a command, with its node if the id is ambiguous."""
+        is_ambiguous = any(each.id == copy.id and each.node != copy.node for each in self.copies)
+        return f"{self.vmid} {copy.id}" + (f" --node {copy.node}" if is_ambiguous else "")
 
     def _suspects(self) -> list[str]:
         return sorted({*self.may_run, *self.silent})
@@ -144,7 +151,7 @@ class Survey:
         ``confirmed`` means that the administrator says that the lost nodes are off.
         """
         vmid, owner = self.vmid, self.owner
-        clone = f"pvesr clone {copy.job or f'{vmid}-0'} NEWID --point {copy.id}"
+        clone = f"pvesr clone-copy {self.arguments(copy)} NEWID"
         if not owner:
             return f"VM {vmid} no longer exists; make a new VM from the copy: {clone}"
         if copy.is_foreign:

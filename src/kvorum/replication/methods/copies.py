@@ -1,4 +1,7 @@
-"""API methods that list the copies of a VM, and start the VM from one."""
+"""API methods that list the copies of a VM, and start the VM from one, clone one or delete one.
+
+The methods below ``/kvorum/copies`` work on any node. They find the copy's node, and hand the request over.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +12,25 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 import msgspec
 from pydantic import Field, field_validator
 
-from kvorum.guests import GuestManager
+from kvorum.access import put_in_pool
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import HandledBy, ParameterError, unknown_node
+from kvorum.core.features import COPY_RECORDS
+from kvorum.guests import GuestManager, owners
 from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle import power
 from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.snapshots import tree
+from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
+    AnyOf,
     Boolean,
     Command,
     Context,
+    LoggedIn,
     NodeName,
     NodeOnly,
+    NoParameters,
     Parameters,
     Privilege,
     TaskLog,
@@ -28,14 +39,22 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.copies import rights
+from kvorum.replication.copies import clone, primary, rights
+from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, risk
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Takeovers
-from kvorum.replication.copies.survey import KeptCopy
+from kvorum.replication.copies.survey import DISKS, KeptCopy, Survey
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import carried
+from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import Storages
+from kvorum.storage.rights import covers_earlier_vms
+from kvorum.store.node_versions import node_versions
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
+_DELETABLE = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
+_PATH = "/kvorum/copies/{vmid}"
 SourceIsOff = Annotated[
     Boolean, Field(alias="source-is-off", description="Confirm that the VM's old node is switched off.")
 ]
@@ -45,17 +64,21 @@ class CopiesParameters(Parameters):
     vmid: Vmid
 
 
+class ListParameters(CopiesParameters):
+    primary: Boolean = Field(False, description="Add a row for the disks that the VM uses.")
+
+
 class HoldingParameters(CopiesParameters):
     node: NodeName
 
 
-class RecoverParameters(CopiesParameters):
-    node: NodeName = Field(description="The node that has the copy. The VM moves there.")
+class CopyParameters(CopiesParameters):
     copy_id: str = Field(
         alias="copy", pattern=COPY_ID, description="The ID of the copy, as 'pvesr copies' lists it."
     )
-    source_is_off: SourceIsOff = False
-    start: Boolean = Field(True, description="Start the VM afterwards.")
+    node: NodeName | None = Field(
+        None, description="The node that has the copy. Needed only if several nodes have a copy with this ID."
+    )
 
     @field_validator("copy_id", mode="before")
     @classmethod
@@ -65,27 +88,89 @@ class RecoverParameters(CopiesParameters):
         return value
 
 
+class RecoverParameters(CopyParameters):
+    source_is_off: SourceIsOff = False
+    start: Boolean = Field(True, description="Start the VM afterwards.")
+
+
+class RecoverHereParameters(RecoverParameters):
+    node: NodeName = Field(description="The node that has the copy. The VM moves there.")
+
+
+class NewVmParameters(Parameters):
+    newid: Vmid = Field(description="The VMID of the new VM. It must not be in use.")
+    pool: str | None = Field(None, description="An existing pool that the new VM becomes a member of.")
+    start: Boolean = Field(False, description="Start the new VM once it is created.")
+
+
+class CloneParameters(CopyParameters, NewVmParameters):
+    pass
+
+
+class DeleteParameters(CopyParameters):
+    copy_id: str = Field(
+        alias="copy",
+        pattern=_DELETABLE,
+        description="The ID of the copy, as 'pvesr copies' lists it. The ID of a former job, such as 100-0, "
+        "deletes all restore points of its replica.",
+    )
+    force: Boolean = Field(False, description="Delete the copy even if it may be the VM's last one.")
+
+    @field_validator("copy_id", mode="before")
+    @classmethod
+    def _is_copy(cls, value: object) -> object:
+        return value if re.fullmatch(_DELETABLE, str(value)) else super()._is_copy(value)
+
+
+Origin = Literal["primary", "job", "former-job", "set-aside", "failover", "left"]
+
+
 class CopyRow(TypedDict):
-    """A copy of a VM's disks. ``lacks`` has the keys of missing disks, and the word ``snapshots``."""
+    """A copy of a VM's disks. ``lacks`` has the keys of missing disks, and the word ``snapshots``.
+
+    ``primary`` marks the VM's present disks, and ``last`` a copy that is deleted only with ``force``.
+    ``size`` is roughly the number of bytes that the deletion of an earlier restore point frees.
+    For a node that does not answer, ``recorded`` names its replicas and last states.
+    """
 
     copy: NotRequired[str]
-    kind: Literal["replica", "restore-point", "last-state", "disks", "unknown"]
+    kind: Literal["replica", "restore-point", "last-state", "disks", "unknown", "primary"]
     node: str
     time: NotRequired[int]
     disks: NotRequired[str]
     lacks: NotRequired[str]
     note: NotRequired[str]
     job: NotRequired[str]
+    origin: NotRequired[Origin]
+    primary: NotRequired[bool]
+    last: NotRequired[bool]
+    size: NotRequired[int]
+    recorded: NotRequired[str]
+
+
+class RemovedRow(TypedDict):
+    vmid: int
+
+
+@method("GET", "/kvorum/orphaned-copies", permission=LoggedIn())
+async def removed_vms(ctx: Context, p: NoParameters) -> list[RemovedRow]:
+    """List the VMs that no longer exist, but still have copies. Needs the privilege VM.Audit on /vms."""
+    store = ctx.store
+    recorded = {
+        vmid for vmid in primary.vmids(store) if (each := primary.stored(store, vmid)) and each.copies
+    }
+    vmids = {*recorded, *FreshnessReader(store).copies()} - owners(store.guests()).keys()
+    return [{"vmid": vmid} for vmid in sorted(vmids) if covers_earlier_vms(ctx, vmid, "VM.Audit")]
 
 
 @method(
     "GET",
-    "/kvorum/copies/{vmid}",
+    _PATH,
     permission=Privilege("/vms/{vmid}", "VM.Audit"),
     protected=True,
-    commands=(Command("pvesr copies", "vmid"),),
+    commands=(Command("pvesr copies", "vmid", fixed={"primary": "1"}),),
 )
-async def copies(ctx: Context, p: CopiesParameters) -> list[CopyRow]:
+async def copies(ctx: Context, p: ListParameters) -> list[CopyRow]:
     """List the copies of a VM's local disks on all nodes, the newest first.
     These are the replicas with their restore points, the last states, and disks that the VM has left behind.
     A node that does not answer has a row of the kind 'unknown'.
@@ -93,30 +178,195 @@ async def copies(ctx: Context, p: CopiesParameters) -> list[CopyRow]:
     inventory = ctx.service(Inventory)
     survey, config = await inventory.survey(p.vmid), inventory.config(p.vmid)
     announced = FreshnessReader(ctx.store).copies().get(p.vmid, {})
-    targets = {(job.id, job.target) for job in survey.jobs}
     rows: list[CopyRow] = []
     for copy in survey.copies:
         if not rights.may_use(ctx, p.vmid, copy, "VM.Audit"):
             continue
-        row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
         same = (each for each in announced.get(copy.node, ()) if (each.job, each.at) == (copy.job, copy.at))
         ids = b"".join(each.snapshots for each in same if copy.kind == "replica")
         loses = config is not None and tree.snapshots(config).keys() - carried.announced(config, ids)
-        snapshots = ["snapshots"] if loses else []
-        row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(survey.lacks(copy) + snapshots)}
-        if survey.is_original(copy):
-            row |= {"lacks": "", "note": "the VM's present disks"}
-        elif copy.is_foreign:
-            row["note"] = "of an earlier VM with this id"
-        elif copy.is_outdated:
-            row["note"] = "from before a failover, a restore or a change of disks"
-        elif copy.kind in ("replica", "restore-point") and (copy.job, copy.node) not in targets:
-            row["note"] = "no job updates it"
-        rows.append(row | {"job": copy.job} if copy.job else row)
+        rows.append(_row(survey, copy, lacks_snapshots=bool(loses)))
+    if p.primary and survey.disks and not any(row.get("primary") for row in rows):
+        rows.append(_primary_row(survey))
     unknown = (("offline", survey.offline), ("does not answer", survey.silent))
-    return rows + [
-        {"kind": "unknown", "node": node, "note": note} for note, nodes in unknown for node in sorted(nodes)
-    ]
+    record = primary.stored(ctx.store, p.vmid)
+    for note, nodes in unknown:
+        for node in sorted(nodes):
+            row: CopyRow = {"kind": "unknown", "node": node, "note": note}
+            names = [each.name for each in record.copies if each.node == node] if record else []
+            rows.append(row | {"recorded": " ".join(names)} if names else row)
+    return rows
+
+
+def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
+    origin = _origin(survey, copy)
+    lacks = survey.lacks(copy) + (["snapshots"] if lacks_snapshots and origin != "primary" else [])
+    row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
+    row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(lacks), "origin": origin}
+    if origin == "primary":
+        row |= {"primary": True, "note": "the VM's present disks"}
+    elif copy.is_foreign:
+        row["note"] = "of an earlier VM with this id"
+    elif not survey.owner:
+        row["note"] = "the VM no longer exists"
+    elif copy.is_outdated:
+        row["note"] = "from before a failover, a restore or a change of disks"
+    elif origin in ("former-job", "set-aside"):
+        row["note"] = "no job updates it"
+    if copy.size:
+        row["size"] = copy.size
+    if origin != "primary" and risk(survey, copy):
+        row["last"] = True
+    return row | {"job": copy.job} if copy.job else row
+
+
+def _origin(survey: Survey, copy: KeptCopy) -> Origin:
+    if copy.kind == "disks":
+        return "primary" if is_primary(survey, copy) else "left"
+    if copy.kind == "last-state":
+        return "failover"
+    if has_job(survey, copy.job, copy.node):
+        return "job"
+    return "set-aside" if int(copy.job.partition("-")[2]) >= ASIDE else "former-job"
+
+
+def _primary_row(survey: Survey) -> CopyRow:
+    node = survey.primary
+    row: CopyRow = {"kind": "primary", "node": node, "origin": "primary", "primary": True}
+    missing = survey.holdings[node].missing if node in survey.holdings else ()
+    return row | {"disks": " ".join(sorted({*survey.disks} - {*missing})), "lacks": " ".join(missing)}
+
+
+@method(
+    "POST",
+    f"{_PATH}/recover",
+    permission=Privilege("/vms/{vmid}", "VM.Replicate"),
+    protected=True,
+    task=True,
+    commands=(Command("pvesr recover", "vmid", "copy"),),
+)
+async def recover(ctx: Context, p: RecoverParameters) -> Work:
+    """Start a VM from one of its copies, on the node that has the copy. All other copies stay.
+    A VM that no longer exists is created again.
+    """
+    check_rights(ctx, Request(Kind.TAKE_OVER, p.vmid, start=p.start))
+    if (node := await _node_of(ctx, p, "VM.Replicate")) != ctx.store.node:
+        raise HandledBy(node, f"/kvorum/nodes/{node}/copies/{p.vmid}/recover")  # Kvorum 0.3 has this path
+    return await _recover(ctx, p)
+
+
+@method(
+    "POST",
+    f"{_PATH}/clone",
+    permission=AnyOf((Privilege("/vms/{newid}", "VM.Allocate"), Privilege("/pool/{pool}", "VM.Allocate"))),
+    protected=True,
+    task=True,
+    commands=(Command("pvesr clone-copy", "vmid", "copy", "newid"),),
+)
+async def clone_copy(ctx: Context, p: CloneParameters) -> Work:
+    """Create a new VM from a copy of a VM, on the node that has the copy. The new VM has no network."""
+    request = Request(Kind.CLONE, p.newid, source=p.vmid, pool=p.pool or "", start=p.start)
+    check_rights(ctx, request)
+    _require_here(ctx, await _node_of(ctx, p, "VM.Clone"))
+    return await new_vm(ctx, request, await ctx.service(Takeovers).find(p.vmid, p.copy_id))
+
+
+@method(
+    "DELETE",
+    _PATH,
+    permission=Privilege("/vms/{vmid}", "VM.Replicate"),
+    protected=True,
+    task=True,
+    commands=(Command("pvesr delete-copy", "vmid", "copy"),),
+)
+async def delete_copy(ctx: Context, p: DeleteParameters) -> Work:
+    """Delete a copy of a VM. The primary and the newest restore point of a job can't be deleted.
+    Anything but a restore point needs the privilege VM.Allocate too, and so does 'force'.
+    """
+    _require_here(ctx, await _node_of(ctx, p, "VM.Replicate"))
+    deletion = ctx.service(Deletion)
+    rights.require_deletion(ctx, p.vmid, await deletion.find(p.vmid, p.copy_id), force=p.force)
+    await deletion.check(p.vmid, p.copy_id, force=p.force)
+
+    async def work(log: TaskLog) -> None:
+        await deletion.delete(p.vmid, p.copy_id, force=p.force, log=log)
+
+    return Work("copydelete", str(p.vmid), work)
+
+
+async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
+    """Returns the node that has a copy which the caller may use. Raises ``KvorumError``."""
+    if p.node is not None:
+        if p.node not in ctx.store.membership.nodes and p.node != ctx.store.node:
+            raise ParameterError({"node": unknown_node(p.node, sorted(ctx.store.membership.nodes))})
+        return p.node
+    survey = await ctx.service(Inventory).survey(p.vmid)
+    nodes = sorted({
+        copy.node
+        for copy in survey.copies
+        if p.copy_id in (copy.id, copy.job if copy.kind == "replica" else None)
+        and rights.may_use(ctx, p.vmid, copy, privilege)
+    })  # fmt: skip
+    if len(nodes) > 1:
+        raise ParameterError(
+            {"node": f"the nodes {' and '.join(nodes)} have a copy '{p.copy_id}'; choose one with --node"}
+        )
+    if not nodes and p.copy_id == DISKS and survey.owner in survey.holdings:
+        return survey.owner  # it says why the primary is no choice
+    if not nodes:
+        unseen = ", ".join(sorted({*survey.offline, *survey.silent}))
+        raise ReplicationError(
+            f"no node {f'that answers (not {unseen}) ' if unseen else ''}has a copy '{p.copy_id}' of VM "
+            f"{p.vmid}; 'pvesr copies {p.vmid}' lists the copies"
+        )
+    return nodes[0]
+
+
+def _require_here(ctx: Context, node: str) -> None:
+    """Hand the request over to ``node``, unless that is this node."""
+    if node == ctx.store.node:
+        return
+    if not node_versions(ctx.store).has(node, COPY_RECORDS):
+        raise ReplicationError(
+            f"the copy is on node '{node}', which needs Kvorum {COPY_RECORDS.since} for this command; "
+            "upgrade that node, or see 'pvesr help' there"
+        )
+    raise HandledBy(node)
+
+
+async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
+    """Returns the task that creates a VM from a copy on this node. Raises ``KvorumError``.
+
+    A request of the kind ``RESTORE`` creates the copy's own VM again. Any other makes a clone.
+    """
+    manager, replicas, who = ctx.service(GuestManager), ctx.service(Receiver).replicas, ctx.identity.name
+    vmid, newid, as_itself = request.source or request.vmid, request.vmid, request.kind is Kind.RESTORE
+    manager.gate.check_quorum()
+    rights.require(ctx, vmid, copy, "VM.Clone")
+    if copy.kind in ("replica", "restore-point"):
+        _, original = await clone.of_point(replicas, copy.job, copy.id)
+    else:
+        original = await ctx.service(Takeovers).original(vmid, copy.id)
+    config = original.config
+    settings = clone.own_settings(config) if as_itself else clone.cloned(config, newid, (), "")[0].settings
+    check_rights(ctx, replace(request, inherited=settings, storages=copy.storages))
+    if owner := manager.registry.owner(newid):
+        raise ParameterError({"newid": f"VM {newid} already exists on node '{owner}'"}).because(
+            ErrorCode.GUEST_ID_TAKEN, vmid=newid, node=owner
+        )
+
+    async def work(log: TaskLog) -> None:
+        storages, unfinished = ctx.service(Storages), ctx.service(Unfinished)
+        with replicas.holding(copy.job, copy.id):
+            await clone.clone_copy(
+                manager, storages, unfinished, original, newid, as_itself=as_itself, who=who, log=log
+            )
+        if request.pool:
+            await put_in_pool(ctx.store, request.pool, newid, who=who)
+        if request.start:
+            await power.start(manager, newid, who, log)
+
+    return Work("replicaclone", str(newid), work)
 
 
 @method(
@@ -138,12 +388,17 @@ async def holding(ctx: Context, p: HoldingParameters) -> dict[str, object]:
     where=Where.NODE,
     protected=True,
     task=True,
-    commands=(Command("pvesr recover", "vmid", "copy"),),
 )
-async def recover(ctx: Context, p: RecoverParameters) -> Work:
+async def recover_here(ctx: Context, p: RecoverHereParameters) -> Work:
     """Start a VM from one of its copies on this node. All other copies stay."""
+    return await _recover(ctx, p)
+
+
+async def _recover(ctx: Context, p: RecoverParameters) -> Work:
     manager, takeovers, who = ctx.service(GuestManager), ctx.service(Takeovers), ctx.identity.name
     copy = await copy_to_take_over(ctx, p.vmid, id=p.copy_id, start=p.start)
+    if manager.registry.owner(p.vmid) is None:
+        return await new_vm(ctx, Request(Kind.RESTORE, p.vmid, start=p.start), copy)
     await takeovers.permit(p.vmid, copy, confirmed=p.source_is_off)
 
     async def work(log: TaskLog) -> None:

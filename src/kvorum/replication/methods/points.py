@@ -4,21 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import re
-from dataclasses import replace
 
 from pydantic import Field
 
-from kvorum.access import put_in_pool
-from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
-from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.gate import Kind
-from kvorum.guests.lifecycle import power
 from kvorum.guests.rights import Request, check_rights
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     AnyOf,
-    Boolean,
     Command,
     Context,
     LoggedIn,
@@ -27,22 +20,19 @@ from kvorum.interface import (
     Peers,
     Privilege,
     TaskLog,
-    Vmid,
     Where,
     Work,
     method,
 )
 from kvorum.replication.copies import rights
-from kvorum.replication.copies.clone import clone, clone_copy, cloned
 from kvorum.replication.copies.recovery import Takeovers
 from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.methods.copies import COPY_ID
+from kvorum.replication.methods.copies import COPY_ID, NewVmParameters, new_vm
 from kvorum.replication.methods.jobs import JobId, ReplicationId, job_row
 from kvorum.replication.methods.receiving import PointRow
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import Storages
 
 LIST_S = 30.0
 _ID = r"^[0-9a-f]{16}$"
@@ -51,13 +41,12 @@ _ID = r"^[0-9a-f]{16}$"
 class RollbackParameters(Parameters):
     node: NodeName = Field(description="The node that the VM is on.")
     id: JobId
-    point: str = Field(pattern=_ID, description="The ID of the restore point, as 'pvesr points' lists it.")
+    point: str = Field(pattern=_ID, description="The ID of the restore point, as 'pvesr copies' lists it.")
 
 
-class CloneParameters(Parameters):
+class CloneParameters(NewVmParameters):
     node: NodeName = Field(description="The node that keeps the replica. The new VM is created there.")
     id: JobId
-    newid: Vmid = Field(description="The VMID of the new VM. It must not be in use.")
     point: str | None = Field(
         None,
         pattern=COPY_ID,
@@ -66,8 +55,6 @@ class CloneParameters(Parameters):
             "newest restore point."
         ),
     )
-    pool: str | None = Field(None, description="An existing pool that the new VM becomes a member of.")
-    start: Boolean = Field(False, description="Start the new VM once it is created.")
 
 
 @method(
@@ -104,7 +91,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     rollback.check(job.vmid)
     if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
         raise ParameterError(
-            {"point": f"restore point '{p.point}' does not exist; see 'pvesr points {p.id}'"}
+            {"point": f"restore point '{p.point}' does not exist; see 'pvesr copies {job.vmid}'"}
         )
 
     async def work(log: TaskLog) -> None:
@@ -123,44 +110,15 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     commands=(Command("pvesr clone", "id", "newid"),),
 )
 async def clone_point(ctx: Context, p: CloneParameters) -> Work:
-    """Create a VM from a restore point or a last state on this node. The new VM has no network access."""
+    """Create a VM without network from a copy on this node. 'pvesr clone-copy' does that from any node."""
     vmid = int(p.id.partition("-")[0])
-    request = Request(Kind.CLONE, p.newid, source=vmid, pool=p.pool or "")
+    request = Request(Kind.CLONE, p.newid, source=vmid, pool=p.pool or "", start=p.start)
     check_rights(ctx, request)
-    manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
-    replicas = ctx.service(Receiver).replicas
-    manager.gate.check_quorum()
-    original, point_id = None, p.point or ""
-    if point_id and not re.fullmatch(_ID, point_id):
-        takeovers = ctx.service(Takeovers)
-        rights.require(ctx, vmid, await takeovers.find(vmid, point_id), "VM.Clone")
-        original = await takeovers.original(vmid, point_id)
-        config, volumes = original.config, [volume for volume, _ in original.volumes.values()]
-    else:
-        replica, point = await asyncio.to_thread(replicas.point, p.id, point_id)
-        rights.require(ctx, vmid, replica, "VM.Clone")
-        config, volumes, point_id = GuestConfig.parse(vmid, point.config), [*point.disks.values()], point.id
-    settings = cloned(config, p.newid, (), "")[0].settings
-    check_rights(
-        ctx, replace(request, inherited=settings, storages=[each.partition(":")[0] for each in volumes])
-    )
-    if owner := manager.registry.owner(p.newid):
-        raise ParameterError({"newid": f"VM {p.newid} already exists on node '{owner}'"}).because(
-            ErrorCode.GUEST_ID_TAKEN, vmid=p.newid, node=owner
-        )
-
-    async def work(log: TaskLog) -> None:
-        unfinished = ctx.service(Unfinished)
-        if original is not None:
-            await clone_copy(manager, storages, unfinished, original, p.newid, who=who, log=log)
-        else:
-            await clone(manager, storages, unfinished, replicas, p.id, point_id, p.newid, who=who, log=log)
-        if p.pool:
-            await put_in_pool(ctx.store, p.pool, p.newid, who=who)
-        if p.start:
-            await power.start(manager, p.newid, who, log)
-
-    return Work("replicaclone", str(p.newid), work)
+    if p.point and not re.fullmatch(_ID, p.point):
+        return await new_vm(ctx, request, await ctx.service(Takeovers).find(vmid, p.point))
+    replica, point = await asyncio.to_thread(ctx.service(Receiver).replicas.point, p.id, p.point or "")
+    rights.require(ctx, vmid, replica, "VM.Clone")
+    return await new_vm(ctx, request, await ctx.service(Takeovers).find(vmid, point.id))
 
 
 def _job(ctx: Context, id: str) -> Job:

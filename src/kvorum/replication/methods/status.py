@@ -12,7 +12,8 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.guests import GuestManager, owners
+from kvorum.core.recovery import DaemonLog
+from kvorum.guests import owners
 from kvorum.interface import (
     Boolean,
     Command,
@@ -30,7 +31,7 @@ from kvorum.interface import (
 )
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies import rights
-from kvorum.replication.copies.jobless import JoblessReplicas
+from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.recovery import Takeovers
 from kvorum.replication.jobs.boot_tests import BootTests, Result, read_results
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness
@@ -215,13 +216,11 @@ async def replicas(ctx: Context, p: NodePath) -> list[Row]:
     commands=(Command("pvesr remove-replica", "id"),),
 )
 async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
-    """Remove a replica from this node, after its job was deleted or got another target."""
-    ctx.require(f"/vms/{p.id.partition('-')[0]}", "VM.Replicate")
-    if p.force:
-        ctx.require(f"/vms/{p.id.partition('-')[0]}", "VM.Allocate")  # as for destroying the VM
-    ctx.service(GuestManager).gate.check_quorum()
-    await _check_replica(ctx, p.id)
-    await ctx.service(JoblessReplicas).remove_replica(p.id, force=p.force)
+    """Remove a replica that has no job from this node. 'pvesr delete-copy' does that from any node."""
+    vmid, deletion = int(p.id.partition("-")[0]), ctx.service(Deletion)
+    ctx.require(f"/vms/{vmid}", "VM.Replicate")
+    rights.require_deletion(ctx, vmid, await deletion.find(vmid, p.id), force=p.force)
+    await deletion.delete(vmid, p.id, force=p.force, log=DaemonLog())
 
 
 @method(
@@ -234,7 +233,7 @@ async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
     commands=(Command("pvesr take-over", "id"),),
 )
 async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
-    """Move a VM from a lost node to this node. The VM goes back to its newest restore point."""
+    """Move a VM from a lost node to its replica on this node. 'pvesr recover' does that from any node."""
     vmid, takeovers, who = int(p.id.partition("-")[0]), ctx.service(Takeovers), ctx.identity.name
     copy = await copy_to_take_over(ctx, vmid, job=p.id)
     if (survey := await takeovers.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:

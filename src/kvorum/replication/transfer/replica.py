@@ -232,6 +232,28 @@ def detoured(replica: Replica, key: str) -> Replica:
     return msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key})))
 
 
+def without_point(replica: Replica, id: str) -> Replica:
+    """Returns the record of a replica that has lost one of several restore points.
+
+    Without its newest point, a replica is as after an interrupted run: its volumes and the guest's snapshots
+    may be ahead of the point that is now the newest. So the next run measures and compares the volumes.
+    """
+    points, before_loss = (
+        tuple(point for point in each if point.id != id) for each in (replica.points, replica.before_loss)
+    )
+    after = msgspec.structs.replace(replica, points=points, before_loss=before_loss)
+    if after.newest is None or after.newest == replica.newest:
+        return after
+    sections = after.newest.config.splitlines()
+    later = {name for labels in replica.snapshots.values() for name in labels if f"[{name}]" not in sections}
+    return msgspec.structs.replace(
+        after,
+        volumes={key: (volume, 0) for key, volume in after.newest.disks.items()},
+        detoured=tuple(after.newest.disks),
+        recent=tuple(sorted({*replica.recent, *later})),
+    )
+
+
 def with_labels(replica: Replica, volume: str, labels: Labels) -> Replica:
     """Returns the record in which a volume has just these snapshots of the guest."""
     snapshots = {name: each for name, each in {**replica.snapshots, volume: labels}.items() if each}

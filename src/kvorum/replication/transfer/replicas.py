@@ -413,7 +413,9 @@ class Replicas:
         point = core.find_point(replica, id) if replica is not None else None
         if replica is None or point is None:
             label = f"restore point '{id}'" if id else "restore point"
-            raise ReplicationError(f"replication job {job} has no {label}; see 'pvesr points {job}'")
+            raise ReplicationError(
+                f"replication job {job} has no {label}; see 'pvesr copies {job.partition('-')[0]}'"
+            )
         return replica, point
 
     @contextlib.contextmanager
@@ -551,6 +553,13 @@ class Replicas:
         await durable.in_thread(self._record(job).remove)
         self.changed.set()
         return id
+
+    async def remove_point(self, replica: Replica, id: str) -> None:
+        """Remove one of a replica's several restore points. Raises ``KvorumError``."""
+        self._receiving.pop(replica.job, None)  # a run in progress must begin again
+        self._tidied.discard(replica.job)
+        await self._write(after := core.without_point(replica, id))
+        await self._tidy(after)
 
     async def remove(self, job: str, *, keeping: Collection[str] = ()) -> None:
         """Remove a job's record, and its volumes. Those in ``keeping`` lose only the restore points.

@@ -35,7 +35,7 @@ from kvorum.replication.transfer.remote import connect_nbd
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.serving import Endpoint
 from kvorum.replication.transfer.source import MIB, Sender, replicated, size_of
-from kvorum.storage import Storages
+from kvorum.storage import StorageError, Storages
 
 LOCK = "rollback"
 
@@ -71,7 +71,7 @@ class Rollback:
         if config.template:
             raise ReplicationError(
                 f"VM {vmid} is a template and can't be rolled back; make a new VM from the restore point "
-                "with 'pvesr clone'"
+                "with 'pvesr clone-copy'"
             )
         if config.lock and not self._has_own_lock(config):
             raise locked(vmid, config.lock)
@@ -124,7 +124,7 @@ class Rollback:
                 saved = await self._sender.newest(job)
             else:
                 log.line("saving the current disks as a restore point")
-                saved = (await self._sender.run(job, log, keep_point=id)).id
+                saved = await self._save(job, id, log)
                 await self._set_unsaved_marker(vmid, unsaved=False)
             async with self._manager.gate.hold(operation):
                 async with (
@@ -157,6 +157,16 @@ class Rollback:
                 ) from error
             raise
         return saved
+
+    async def _save(self, job: Job, id: str, log: TaskLog) -> str:
+        """Make a restore point of the guest's disks, and return its id. The restore point ``id`` stays."""
+        try:
+            return (await self._sender.run(job, log, keep_point=id)).id
+        except StorageError as error:
+            raise ReplicationError(
+                f"{error}; a rollback needs the VM's present disks, so if they are damaged or missing, start "
+                f"the VM from the restore point instead: pvesr recover {job.vmid} {id}"
+            ) from error
 
     def _is_interrupted(self, vmid: int) -> bool:
         registry = self._manager.registry

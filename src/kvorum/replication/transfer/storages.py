@@ -45,7 +45,7 @@ class ReplicaClaims(RecordClaimant[Replica]):
                 name=name, type=self.label, holder=record.job,
                 reason=f"it is a replica of VM {record.vmid} (job {record.job})",
                 remedy=f"if the job still exists, delete it instead (pvesr delete {record.job}), or else the "
-                f"replica (pvesr remove-replica {record.job})",
+                f"replica (pvesr delete-copy {record.vmid} {record.job})",
             )  # fmt: skip
 
 

@@ -1,0 +1,178 @@
+"""Deletes a copy of a VM's disks on this node, at an administrator's command.
+
+The primary and the newest restore point of a job are never deleted. A copy that may be the VM's last one is
+deleted only with ``force``.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TypeAlias
+
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestManager
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.interface import TaskLog
+from kvorum.replication.copies import failover, primary
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.survey import KeptCopy, Survey
+from kvorum.replication.transfer import rollback
+from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import Storages
+
+Deletable: TypeAlias = KeptCopy | Replica | LastState
+"""One copy, a replica with all its restore points, or the record of a last state whose volumes are gone."""
+
+
+def _kind(target: Deletable) -> str:
+    return target.kind if isinstance(target, KeptCopy) else ""
+
+
+def has_job(survey: Survey, job: str, node: str) -> bool:
+    """Returns whether a job updates the replica ``job`` on a node."""
+    return any((each.id, each.target) == (job, node) for each in survey.jobs)
+
+
+def risk(survey: Survey, copy: KeptCopy) -> str:
+    """Returns why a copy may be the last one of its VM, or "" if the VM is known to have its disks."""
+    if not survey.owner:
+        return f"VM {survey.vmid} no longer exists"
+    return "another VM has this id now" if copy.is_foreign else survey.doubt()
+
+
+def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str:
+    """Returns why something on ``node`` must not be deleted, or "" if it may. Does no I/O."""
+    vmid, here = survey.vmid, [copy for copy in survey.copies if copy.node == node]
+    if isinstance(target, LastState):
+        return ""
+    if isinstance(target, Replica):
+        copy = next((each for each in here if (each.kind, each.job) == ("replica", target.job)), None)
+    else:
+        copy = target
+    if isinstance(target, KeptCopy) and target.kind == "disks" and is_primary(survey, target):
+        return (
+            f"the disks on node '{node}' are the primary of VM {vmid}, and can't be deleted as a copy; they "
+            f"are deleted with the VM: qm destroy {vmid}"
+        )
+    if _kind(target) == "disks" and node == survey.owner:
+        return (
+            f"the configuration of VM {vmid} is on node '{node}' and names these volumes; first move it back "
+            f"to its primary on node '{survey.primary}'"
+        )
+    if (isinstance(target, Replica) or target.kind == "replica") and has_job(survey, target.job, node):
+        return (
+            f"job '{target.job}' uses this replica, and builds on its newest restore point; to delete that, "
+            f"first delete the job: pvesr delete {target.job} --keep 1"
+        )
+    if copy is not None and not force and (reason := risk(survey, copy)):
+        return (
+            f"{copy.describe(survey.now)}{',' if copy.at else ''} may be the last copy of VM {vmid}, because "
+            f"{reason}; save it with 'pvesr clone-copy {survey.arguments(copy)} NEWID', or delete it "
+            "anyway with --force 1"
+        )
+    return ""
+
+
+def is_primary(survey: Survey, copy: KeptCopy) -> bool:
+    """Returns whether a copy is the VM's present disks, or what is left of them."""
+    return copy.kind == "disks" and copy.node == survey.primary
+
+
+class Deletion:
+    """Deletes the copies on this node."""
+
+    def __init__(
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        receiver: Receiver,
+        inventory: Inventory,
+        last_states: LastStates,
+    ) -> None:
+        self._manager, self._store, self._storages = manager, manager.store, storages
+        self._receiver, self._inventory, self._last_states = receiver, inventory, last_states
+
+    async def find(self, vmid: int, id: str) -> Deletable:
+        """Returns what an id names on this node: a copy's id, or a replica's. Raises ``KvorumError``."""
+        if id.startswith(f"{vmid}-") and (replica := await self._receiver.replicas.current(id)) is not None:
+            return replica
+        copies = (await self._inventory.holding(vmid)).copies
+        found: list[Deletable] = [copy for copy in copies if copy.id == id]
+        found += [state for state in await self._last_states.of(vmid) if state.snapshot == id]
+        if not found:
+            raise ReplicationError(
+                f"the copy '{id}' of VM {vmid} does not exist on node '{self._store.node}'; "
+                f"'pvesr copies {vmid}' lists the copies"
+            )
+        return found[0]
+
+    async def check(self, vmid: int, id: str, *, force: bool) -> Deletable:
+        """Like ``find``, but also raises ``KvorumError`` unless the result may be deleted now."""
+        self._manager.gate.check_quorum()
+        target = await self.find(vmid, id)
+        if failover.pending(self._store, vmid):
+            raise ReplicationError(
+                f"VM {vmid} is failing over and may need this copy; try again when it runs"
+            )
+        if reason := refusal(await self._inventory.survey(vmid), self._store.node, target, force=force):
+            raise ReplicationError(reason)
+        config = self._inventory.config(vmid)
+        lock, is_disks = (
+            config.lock if config else "",
+            isinstance(target, KeptCopy) and target.kind == "disks",
+        )
+        # A migration may be writing to the disks, and a rollback reads a restore point.
+        if lock == rollback.LOCK or (lock and is_disks):
+            raise ReplicationError(
+                f"VM {vmid} is locked ({lock}) and may need this copy; try again afterwards"
+            )
+        if self._receiver.replicas.is_held(target.job):
+            raise ReplicationError(f"a restore point of VM {vmid} is being read; try again afterwards")
+        return target
+
+    async def delete(self, vmid: int, id: str, *, force: bool, log: TaskLog) -> None:
+        """Delete a copy, or a whole replica. Raises ``KvorumError``. A failed call can be repeated."""
+        target = await self.check(vmid, id, force=force)  # before ``exclusive`` interrupts a run
+        is_in_replica = isinstance(target, Replica) or _kind(target) in ("replica", "restore-point")
+        async with (
+            self._manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.USER, "deletion of a copy")),
+            self._receiver.exclusive(target.job) if is_in_replica else contextlib.nullcontext(),
+        ):
+            home = primary.node_of(self._store, vmid)
+            job, target = target.job, await self.check(vmid, id, force=force)
+            if target.job != job:
+                raise ReplicationError(f"the copy '{id}' has just been set aside; try again")
+            if is_in_replica:
+                await self._delete_from_replica(vmid, job, id, home)
+            elif isinstance(target, KeptCopy) and target.kind == "disks":
+                self._check_record(vmid, "", home)
+                await self._delete_disks(target, log)
+            else:
+                for state in (each for each in await self._last_states.of(vmid) if each.snapshot == id):
+                    await self._last_states.delete(state, home, log)
+        log.line(f"deleted the copy '{id}' of VM {vmid} on node '{self._store.node}'")
+
+    async def _delete_from_replica(self, vmid: int, job: str, id: str, home: str) -> None:
+        """``home`` is the primary's node at the time of the check."""
+        replica = await self._receiver.replicas.current(job)
+        if id == job or replica is None or len(replica.points) == 1:
+            async with primary.removing(self._store, vmid, job, home):
+                await self._receiver.discard(job)
+        else:
+            self._check_record(vmid, job, home)
+            await self._receiver.replicas.remove_point(replica, id)
+
+    def _check_record(self, vmid: int, name: str, home: str) -> None:
+        """Raise ``Refused`` unless the record would doom a copy. For data without an entry of its own."""
+        if (record := primary.read(self._store, vmid)) is not None:
+            with primary.about(vmid):
+                record.dooming(self._store.node, name, home or record.primary)
+
+    async def _delete_disks(self, copy: KeptCopy, log: TaskLog) -> None:
+        for done, (key, (name, _)) in enumerate(copy.volumes.items()):
+            log.progress(done / len(copy.volumes))
+            await self._storages.volumes.remove(VolumeId.parse(name))
+            log.line(f"{key}: deleted '{name}'")

@@ -1,0 +1,45 @@
+/** Decides what the page offers for a copy of a VM. Pure. */
+
+import type { CopyRow } from "../api/replication";
+
+export type Action = "start" | "clone" | "delete";
+
+/** The note of a copy that the server refuses to start. */
+const FOREIGN = "of an earlier VM with this id";
+
+export const keyOf = ({ node, copy, job }: CopyRow): string => `${node}/${job}/${copy}`;
+
+export const missingDisks = ({ lacks = "" }: CopyRow): string[] =>
+  lacks.split(" ").filter((key) => key !== "" && key !== "snapshots");
+
+/** Returns the actions that the server accepts for a copy. */
+export function actionsOf({ copy, kind, origin, primary, note }: CopyRow): Action[] {
+  if (copy === undefined) return [];
+  const isNeeded = Boolean(primary) || (kind === "replica" && origin === "job");
+  return [...(note === FOREIGN ? [] : ["start" as const]), "clone", ...(isNeeded ? [] : ["delete" as const])];
+}
+
+/** Returns a privilege on the VM that an action needs and the user lacks. `may` accepts any of its arguments. */
+export function lackingPrivilege(
+  action: Action,
+  { kind, last }: CopyRow,
+  may: (...privileges: string[]) => boolean,
+): string | undefined {
+  if (action === "start" && !may("VM.Snapshot", "VM.Snapshot.Rollback")) return "VM.Snapshot.Rollback";
+  const isUnique = Boolean(last) || kind === "last-state" || kind === "disks";
+  const needed = {
+    start: ["VM.Replicate", "VM.Migrate", "VM.PowerMgmt"],
+    clone: ["VM.Clone"],
+    delete: ["VM.Replicate", ...(isUnique ? ["VM.Allocate"] : [])],
+  };
+  return needed[action].find((privilege) => !may(privilege));
+}
+
+/** Returns whether a VM's node answers and has all its disks. */
+export const hasItsDisks = (rows: readonly CopyRow[], node: string): boolean =>
+  rows.some((row) => row.kind === "primary" && row.node === node && !row.lacks) &&
+  !rows.some((row) => row.kind === "unknown" && row.node === node);
+
+/** Returns the nodes on which a VM of `node` might still run. The user must confirm that they are off. */
+export const suspects = (rows: readonly CopyRow[], node: string): string[] =>
+  hasItsDisks(rows, node) ? [] : rows.filter(({ kind }) => kind === "unknown").map((row) => row.node);
