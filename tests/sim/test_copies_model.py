@@ -267,7 +267,7 @@ BROKEN: dict[str, tuple[str, Callable[[Step], Step]]] = {
     "a promotion keeps the epoch": (
         "promoting", lambda step: lambda r, begun: replace(step(r, begun), epoch=r.epoch),
     ),
-    "a doomed copy may be promoted": (
+    "a doomed copy is promoted as it is": (
         "promoting", lambda step: lambda r, begun: replace(r, epoch=r.epoch + 1, promotion=begun),
     ),
     "a target accepts an earlier epoch": (

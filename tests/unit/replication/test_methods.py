@@ -136,7 +136,7 @@ class Receiver:
         self.removed: list[str] = []
         self.replicas = SimpleNamespace(all=list)
 
-    async def remove(self, job: str) -> None:
+    async def remove(self, job: str, primary_node: str) -> None:
         self.removed.append(job)
 
 

@@ -70,7 +70,9 @@ async def test_a_stray_volume_with_the_name_of_a_disk_is_neither_started_nor_rep
     stray = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "10M"}
     await three_nodes.call("POST", "/nodes/n3/storage/local/content", stray)
     await mv(three_nodes, "n3")
-    with pytest.raises(KvorumError, match=r"(?s)without its present disks.*pvesr update 100-0 --source n3"):
+    with pytest.raises(
+        KvorumError, match=r"(?s)without its present disks.*node 'n3': pvesr recover 100 disks"
+    ):
         await power(three_nodes, "start")
     with pytest.raises(KvorumError, match="without its present disks"):
         await three_nodes.run_replication(100)

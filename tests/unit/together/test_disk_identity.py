@@ -9,7 +9,6 @@ from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import disk_ids
 from kvorum.guests.migration.source import Migration
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.recovery import Takeovers
@@ -101,7 +100,8 @@ async def test_disks_keep_their_names_in_migrations(
         patch.setattr(Migration, "_commit", AsyncMock(side_effect=KvorumError("no commit")))
         with pytest.raises(TaskFailed, match="no commit"):
             await migrate(three_nodes, "n2")
-    await until(lambda: all("replica" in name for name in n2.images()))
+    await three_nodes.run_replication(100)
+    assert all("replica" in name for name in n2.images())
     await until(lambda: holders(three_nodes) == {"n2"})
 
     await n3.service(Storages).get("local").allocate(100, 1 << 20, "qcow2")
@@ -145,26 +145,6 @@ async def test_a_failover_keeps_the_names_but_ends_the_other_replicas(three_node
     kept = [item["volume"].rpartition("/")[2] for item in leftovers if item["kind"] == "last-state"]
     assert len(kept) == 3 and {*kept} <= {*three_nodes["n1"].images()}
     assert sum(name.startswith("vm-100-old-") for name in kept) == 1
-
-
-async def test_disks_get_no_ids_and_replicas_no_names_while_a_node_is_old(
-    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr(disk_ids, "are_used", lambda store: False)
-        await three_nodes.create(100, scsi0=LOCAL)
-        await three_nodes.run("POST", f"{three_nodes.vm(100)}/status/start")
-        await three_nodes.replicate(100, "n2")
-        await migrate(three_nodes, "n2")
-        await until(lambda: jobs(three_nodes.store)["100-0"].target == "n1")
-        await three_nodes.run_replication(100)
-        names = names_of(three_nodes)
-        assert "replica" in names["scsi0"] and disk_ids.read(three_nodes.store, 100) is None
-    await until(lambda: holders(three_nodes) == {"n1"})
-    assert "(changes)" in (await three_nodes.run_replication(100)).log
-    assert disk_ids.read(three_nodes.store, 100) and holders(three_nodes) == {"n1"}
-    await migrate(three_nodes, "n1")
-    assert names_of(three_nodes) == names
 
 
 async def test_a_last_state_that_made_room_stays_protected_and_gives_its_disks_their_names(

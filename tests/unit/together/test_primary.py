@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
-from guest_copies import LOCAL, OFF, copies, mv, power, recover, replicated
+from guest_copies import LOCAL, OFF, copies, mv, power, reconcile, recover, replicated
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import disk_ids
 from kvorum.replication.copies import failover, legacy, primary, promotion
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.record import Role
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete, Write
 
 TAKE_OVER = "/kvorum/nodes/n2/replicas/100-0/take-over"
@@ -244,6 +247,69 @@ async def test_a_guest_without_local_disks_takes_its_primary_along(three_nodes: 
     await three_nodes.call("PUT", "/nodes/n3/qemu/100/config", {"scsi1": LOCAL})
     await power(three_nodes, "start")
     assert (roles(three_nodes)["primary"], three_nodes.read(100)) == ("n3", 8)
+
+
+async def test_a_start_does_not_go_back_in_time_while_the_node_of_the_primary_is_online(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await power(three_nodes, "stop")
+    image = three_nodes.image("n1", three_nodes.config(100).disks["scsi0"].volume)
+    image.rename(three_nodes.root / "unmounted")
+    await mv(three_nodes, "n2")
+    with pytest.raises(KvorumError, match="without its present disks"):
+        await power(three_nodes, "start")
+    (three_nodes.root / "unmounted").rename(image)
+    await mv(three_nodes, "n1")
+    assert three_nodes.read(100) == 8
+
+
+async def test_volumes_with_the_names_of_the_disks_do_not_start_before_the_first_run_either(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL)
+    job = {"id": "100-0", "type": "local", "target": "n2", "disable": 1}
+    await three_nodes.call("POST", "/cluster/replication", job)
+    stray = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "10M"}
+    await three_nodes.call("POST", "/nodes/n2/storage/local/content", stray)
+    await mv(three_nodes, "n2")
+    with pytest.raises(KvorumError, match="Node 'n1' has the VM's disks"):
+        await power(three_nodes, "start")
+
+
+async def test_a_replica_whose_removal_has_failed_still_saves_its_guest(three_nodes: ThreeNodes) -> None:
+    await replicated(three_nodes)
+    with three_nodes["n2"].service(Receiver).replicas.holding("100-0", "a clone"):
+        await three_nodes.call("DELETE", "/cluster/replication/100-0")
+        await until(lambda: roles(three_nodes)["n2 100-0"] is Role.DOOMED)
+        await three_nodes["n1"].kill()
+        await reconcile(three_nodes)
+    await three_nodes.run("POST", TAKE_OVER, OFF)
+    await until(lambda: not jobs(three_nodes.store))
+    assert three_nodes.read(100) == 7
+
+
+async def test_a_migration_to_an_older_node_leaves_the_jobs_to_that_node(three_nodes: ThreeNodes) -> None:
+    """Kvorum 0.3 drops the record of the promoted replica only when it turns the job itself."""
+    three_nodes.patch.setattr(legacy, "is_over", lambda store: False)
+    three_nodes.patch.setattr(legacy, "turns_jobs_itself", lambda store, node: node == "n2")
+    await replicated(three_nodes)
+    three_nodes["n2"].service(CopyKeeper).follow = AsyncMock()
+    options = {"target": "n2", "online": 1, "with-local-disks": 1}
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/migrate", options)
+    assert (jobs(three_nodes.store)["100-0"].target, primary.node_of(three_nodes.store, 100)) == ("n2", "n2")
+    (replica,) = await copies(three_nodes, ("replica", "n1"))
+    assert await content(three_nodes, replica) == 8
+
+
+async def test_an_upgrade_does_not_trust_the_old_traces_of_a_guest_without_a_job(
+    three_nodes: ThreeNodes,
+) -> None:
+    store = three_nodes.store
+    await three_nodes.create(100, "n3", scsi0=LOCAL)
+    await store.write(disk_ids.path(100), '{"local:100/vm-100-disk-0.qcow2": {"id": "a", "node": "n1"}}')
+    assert legacy.derived(store, 100, has_copies=True).primary == "n3"
 
 
 async def test_the_record_is_derived_beside_an_older_node_and_stored_after_its_upgrade(

@@ -120,7 +120,7 @@ class Inventory:
         is_primary = primary.node_of(self._store, vmid) in ("", node)
         present = await self._existing(disks if is_primary else self._unlisted(vmid, disks, replicas, states))
         # Kvorum 0.3 would take any such volumes for the primary.
-        if present and (is_primary or primary.stored(self._store, vmid) is not None):
+        if present and (is_primary or primary.is_in_force(self._store, vmid)):
             volumes = {key: (volume, "") for key, volume in present.items()}
             copies.append(KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=volumes))
         return Holding(

@@ -159,7 +159,7 @@ class CopyKeeper:
     async def _has_arrived_untraced(self, vmid: int) -> bool:
         """Returns whether Kvorum 0.3 has migrated a guest here whose disks have no ids (``legacy``)."""
         store = self._store
-        if primary.stored(store, vmid) is not None or primary.node_of(store, vmid) in ("", store.node):
+        if primary.node_of(store, vmid) in ("", store.node) or primary.is_in_force(store, vmid):
             return False
         return legacy.may_arrive_untraced(store, vmid) and await self._inventory.has_all_names(vmid)
 
@@ -204,8 +204,7 @@ class CopyKeeper:
             return False
         await self.settle(vmid)
         with contextlib.suppress(Refused):  # a migration is about to use the replica
-            async with primary.removing(store, vmid, job.id, node):
-                await self._receiver.remove(job.id)
+            await self._receiver.remove(job.id, node)
             return True
         return False
 

@@ -28,6 +28,11 @@ def is_over(store: Store) -> bool:
     return node_versions(store).all_have(COPY_RECORDS)
 
 
+def turns_jobs_itself(store: Store, node: str) -> bool:
+    """Returns whether a node has 0.3, which releases a promoted replica only while its job is not turned."""
+    return not node_versions(store).has(node, COPY_RECORDS)
+
+
 def derived(store: Store, vmid: int, *, has_copies: bool = False) -> Record | None:
     """Returns the record that a guest would have, or ``None`` if it needs none.
 
@@ -37,7 +42,9 @@ def derived(store: Store, vmid: int, *, has_copies: bool = False) -> Record | No
     if not (jobs or failovers or has_copies) or (owner := Registry(store).owner(vmid)) is None:
         return None
     sources = {job.source for job in jobs} & {*store.membership.nodes}
-    primary = _traced_primary(store, vmid) or (owner if owner in sources else min(sources, default=owner))
+    # Without a job, 0.3 starts a guest from disks that were copied by hand, and no run corrects the traces.
+    traced = _traced_primary(store, vmid) if jobs or failovers else ""
+    primary = traced or (owner if owner in sources else min(sources, default=owner))
     record = Record(primary)
     for job in (job for job in jobs if job.target != primary):
         record = record.listing(Copy(job.target, job.id, Role.REPLICA))

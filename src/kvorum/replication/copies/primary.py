@@ -53,6 +53,11 @@ def read(store: Store, vmid: int) -> Record | None:
     return stored(store, vmid) or legacy.derived(store, vmid)
 
 
+def is_in_force(store: Store, vmid: int) -> bool:
+    """Returns whether changes of a guest's record are stored, and all nodes obey them (see ``legacy``)."""
+    return store.read(path(vmid)) is not None or legacy.is_over(store)
+
+
 def node_of(store: Store, vmid: int) -> str:
     """Returns the node with a guest's primary, or "" if the guest has no record."""
     record = read(store, vmid)
@@ -119,10 +124,6 @@ def _original(edit: Edit, vmid: int) -> Record | None:
     return legacy.derived(store, vmid, has_copies=config is not None)
 
 
-def _is_kept_in_store(edit: Edit, vmid: int) -> bool:
-    return edit.original(path(vmid)) is not None or legacy.is_over(edit.store)
-
-
 def _write(edit: Edit, vmid: int, record: Record, owner: str | None) -> None:
     if record.copies or record.promotion or record.primary != owner or jobs_of(edit.store, vmid):
         edit.update(path(vmid), _encode(record))
@@ -148,7 +149,7 @@ def apply(edit: Edit, vmid: int, step: Callable[[Record], Record]) -> Record | N
         return None
     with about(vmid):
         after = step(record)
-    if not _is_kept_in_store(edit, vmid):
+    if not is_in_force(edit.store, vmid):
         return record
     _write(edit, vmid, after, Registry(edit.store).owner(vmid))
     return after
@@ -233,13 +234,14 @@ def promote(edit: Edit, file: File, move: Move) -> None:
     assert before is not None, "the guest exists"
     has_record = read(store, vmid) is not None or move.failover is not None
     old = before.primary if has_record else file.path.split("/")[1]
-    if is_stored := _is_kept_in_store(edit, vmid):
+    if is_stored := is_in_force(store, vmid):
         with about(vmid):
             _write(edit, vmid, _promoted(store, before, move), node)
     if (target := config_path(node, vmid)) != file.path:
         edit.add(*missing_folders(store, node), Rename(file.path, target))
     edit.add(Write.of(target, move.config.document.render()))
-    follow_jobs(edit, vmid, old, node)
+    if is_stored or not legacy.turns_jobs_itself(store, node):
+        follow_jobs(edit, vmid, old, node)
     if move.ids is not None and is_stored:
         disk_ids.write(edit, vmid, legacy.without_nodes(move.ids))
     elif move.ids is not None:

@@ -127,10 +127,16 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     # Promotion
 
     def promoting(self, promotion: Promotion) -> Record:
-        """Returns the record after step 1. It ends any earlier promotion."""
+        """Returns the record after step 1. It ends any earlier promotion.
+
+        A doomed copy's own node may save it, because that node knows that the removal has failed.
+        """
+        record = self
         if self.find(promotion.node, promotion.name).role is Role.DOOMED:
-            raise Refused(f"the VM's copy on node '{promotion.node}' is being deleted")
-        return replace(self, epoch=self.epoch + 1, promotion=promotion)
+            if promotion.by != promotion.node:
+                raise Refused(f"the VM's copy on node '{promotion.node}' is being deleted")
+            record = self.listing(Copy(promotion.node, promotion.name, Role.KEPT))
+        return replace(record, epoch=self.epoch + 1, promotion=promotion)
 
     def cancelled(self) -> Record:
         """Returns the record in which the promotion that has begun can no longer commit."""

@@ -111,7 +111,7 @@ class Takeovers:
         holding = survey.holdings[self._store.node]
         if not holding.missing and not survey.is_original(copy):
             _check_replaceable(self._inventory.config(vmid), copy)
-        elif survey.owner_has_disks and primary.stored(self._store, vmid) is None:
+        elif survey.owner_has_disks and not primary.is_in_force(self._store, vmid):
             raise ReplicationError(  # a node with Kvorum 0.3 would not notice the promotion before a start
                 f"VM {vmid} is on node '{survey.owner}', which is online; move the VM with its present "
                 f"disks instead: qm migrate {vmid} {copy.node}"

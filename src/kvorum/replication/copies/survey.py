@@ -179,13 +179,13 @@ class Survey:
     def choice_at_start(self) -> KeptCopy | None:
         """Returns the copy that a start may use without asking: the newest one, on the guest's own node.
 
-        It must be a complete replica of the present disks, and the node must have none of these. Every other
+        It must be a complete replica of the present disks, and the primary's node must be off. Every other
         node must have answered, or be known to be off.
         """
-        copy, holding = next(iter(self.copies), None), self.holdings.get(self.owner)
-        if copy is None or holding is None or (copy.kind, copy.node) != ("replica", self.owner):
+        copy = next(iter(self.copies), None)
+        if copy is None or (copy.kind, copy.node) != ("replica", self.owner):
             return None
-        if copy.is_outdated or self.lacks(copy) or set(holding.missing) != set(self.disks):
+        if copy.is_outdated or self.lacks(copy) or self.primary in self.holdings:
             return None
         return None if self.refusal(copy, confirmed=False) else copy
 

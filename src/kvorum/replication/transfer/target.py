@@ -422,9 +422,13 @@ class Receiver:
             point = (await self.names.lend(job, guest, keys.split(), warnings.append)).newest
             return Lent(volumes=point.disks if point is not None else {}, warnings=tuple(warnings))
 
-    async def remove(self, job: str) -> None:
-        """Remove a job's replica. One of an earlier job with this id stays. Raises ``KvorumError``."""
-        async with self.exclusive(job):
+    async def remove(self, job: str, primary_node: str = "") -> None:
+        """Remove a job's replica. One of an earlier job with this id stays. Raises ``KvorumError``.
+
+        For ``primary_node``, see ``primary.removing``.
+        """
+        vmid = int(job.partition("-")[0])
+        async with self.exclusive(job), primary.removing(self._store, vmid, job, primary_node):
             replica = await self.replicas.current(job)
             if replica is not None and (replica.abandoned or self.is_earlier(replica)):
                 await self.replicas.set_aside(job)
