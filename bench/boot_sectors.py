@@ -3,8 +3,11 @@
 import struct
 
 
-def writing_sector(first: int, end: int) -> bytes:
-    """Returns a boot sector that writes the sectors from ``first`` to ``end`` in a loop, using the BIOS."""
+def writing_sector(first: int, end: int, segment: int = 0x1000) -> bytes:
+    """Returns a boot sector that writes the sectors from ``first`` to ``end`` in a loop, using the BIOS.
+
+    The data comes from the memory at ``segment``. The default has only zeroes.
+    """
     sector_field = struct.pack("<H", 0x7C48)
     code = b"\x31\xc0\x8e\xd8\x8e\xd0\xbc\x00\x7c"  # ds = ss = 0, sp = 7c00
     begin = len(code)
@@ -14,7 +17,7 @@ def writing_sector(first: int, end: int) -> bytes:
     code += b"\x72" + struct.pack("b", begin - len(code) - 2)
     code += b"\x66\xc7\x06" + sector_field + struct.pack("<I", first)
     code += b"\xeb" + struct.pack("b", begin - len(code) - 2)
-    request = struct.pack("<BBHHHQ", 16, 0, 64, 0, 0x1000, first)
+    request = struct.pack("<BBHHHQ", 16, 0, 64, 0, segment, first)
     return (code.ljust(0x40, b"\0") + request).ljust(510, b"\0") + b"\x55\xaa"
 
 
