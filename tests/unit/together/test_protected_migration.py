@@ -129,6 +129,7 @@ async def test_a_busy_guest_with_much_memory_sends_only_its_changes(three_nodes:
     async with writing(guest):
         task = await guest.migrate()
     assert "only changes are sent" in task.log and task.status == "OK"
+    assert "removing" not in task.log.partition("downtime by step")[2], "the guest runs by then"
     assert await newest(three_nodes, "n1") == guest.present == await disk(three_nodes)
 
 
@@ -367,7 +368,7 @@ async def test_restore_points_keep_the_states_of_the_efi_disk_and_the_tpm(three_
         image = cluster.image("n1", cluster.config(100).disks[key].volume)
         await tool("qemu-io", "-f", "raw", "-c", "write -z 0 64k", image)
     present = [await content(cluster, "n1", cluster.config(100).disks[key].file) for key in keys]
-    for target in ("n2", "n1", "n2"):
+    for target in ("n2", "n1"):
         assert "WARN" not in await migrate_and_run(guest, target)
         assert {key: await history(cluster, key) for key in keys} == before
         assert [

@@ -123,7 +123,7 @@ class MemoryTransfer:
         """Returns a log line that breaks the guest's downtime down by step, in milliseconds."""
         parts, start = [], self._stopped_at
         for step, end in ended_at:
-            if start and end > start and step is not Do.STOP_SOURCE:
+            if start and end > start and step not in (Do.STOP_SOURCE, Do.FREE_DISKS):
                 parts.append(f"{step.value} {(end - start) * 1000:.0f} ms")
                 start = end
         return "downtime by step: " + (", ".join(parts) or "nothing")
