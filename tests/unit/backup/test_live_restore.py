@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import shutil
+import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore import live
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError
+from kvorum.guests.disk_move import mirror
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.restoring import RestoreOptions
@@ -184,6 +186,68 @@ async def test_the_next_daemon_ends_and_removes_a_vm_whose_restore_was_interrupt
     assert restored.node.manager.registry.lock(101) == "create"
     await unfinished.recover_interrupted()
     restored.assert_nothing_left()
+
+
+class Died(BaseException):
+    """The daemon's end."""
+
+
+def when_in_sync(monkeypatch: pytest.MonkeyPatch, act: Callable[[RunningGuest], Awaitable[None]]) -> None:
+    """Make a live restore call ``act`` when the mirrors of all disks are in sync."""
+    real = live.mirror_to
+
+    async def mirror_to(starter: Any, guest: RunningGuest, key: str, *rest: Any) -> None:
+        await real(starter, guest, key, *rest)
+        if key == "virtio2":
+            await act(guest)
+
+    monkeypatch.setattr(live, "mirror_to", mirror_to)
+
+
+async def write_and_flush(guest: RunningGuest) -> None:
+    await io(guest, "scsi0", "write -P 9 6M 64k")
+    await io(guest, "scsi0", "flush")
+
+
+@pytest.mark.parametrize("qemu", ["is killed", "survives"])
+async def test_the_volumes_have_every_flushed_write_if_the_daemon_dies_after_the_commit(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch, qemu: str
+) -> None:
+    async def die(*_: object) -> None:
+        raise Died
+
+    async def no_clean_up(*_: object, **__: object) -> None:
+        return
+
+    manager, unfinished = restored.node.manager, restored.node.unfinished
+    when_in_sync(monkeypatch, write_and_flush)
+    with monkeypatch.context() as patch, pytest.raises(Died):
+        patch.setattr(unfinished, "_clean_up", no_clean_up)
+        patch.setattr(mirror, "complete", die)
+        await restored.restore()
+    guest = manager.require_running(101)
+    assert manager.registry.lock(101) == ""
+    if qemu == "survives":
+        await unfinished.recover_interrupted()
+        assert await guest.refresh() == "running" and not await mirror.jobs(guest.monitor)
+    guest.process.signal(signal.SIGKILL)
+    await guest.process.ended.wait()
+    restored.read("scsi0", "read -P 1 1M 3M", "read -P 9 6M 64k")
+    restored.read("virtio2", "read -P 3 1M 3M")
+
+
+async def test_a_copy_that_fails_after_it_was_in_sync_is_not_committed(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(guest: RunningGuest) -> None:
+        await mirror.cancel_job(guest.monitor, "scsi0")  # as after a failed write to the copy
+        await write_and_flush(guest)
+
+    when_in_sync(monkeypatch, fail)
+    with pytest.raises(BackupError, match="the VM is removed") as raised:
+        await restored.restore()
+    restored.assert_nothing_left()
+    assert "scsi0: the copy was interrupted" in str(raised.value)
 
 
 async def test_a_live_restore_overwrites_no_vm_and_needs_a_backup_that_allows_it(restored: Restored) -> None:

@@ -3,7 +3,8 @@
 1. A worker process serves the backup's disks over NBD.
 2. QEMU starts with an empty overlay on top of each served disk. The VM's writes go to the overlays.
 3. QEMU mirrors each disk to its new volume.
-4. When all mirrors are in sync, the configuration is unlocked, and QEMU switches to the new volumes.
+4. When all mirrors are in sync, the VM is paused, and the new volumes are flushed.
+5. The configuration is unlocked, QEMU switches to the new volumes, and the VM is resumed.
 
 Until the last step, the configuration has the lock ``create``. If the restore stops earlier for any reason,
 the VM is killed and removed, like every VM whose creation was interrupted (``Unfinished``). The backup is
@@ -16,6 +17,7 @@ import asyncio
 import contextlib
 import tempfile
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -24,7 +26,7 @@ from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
-from kvorum.guests.disk_move import mirror
+from kvorum.guests.disk_move import switch
 from kvorum.guests.disk_move.move import mirror_to
 from kvorum.guests.lifecycle import hooks, next_start
 from kvorum.guests.lifecycle.hooks import Phase
@@ -128,11 +130,10 @@ class LiveRestore:
     async def _complete(self, guest: RunningGuest, disks: Sequence[ArchiveDisk], who: str) -> None:
         """Remove the lock ``create`` from the configuration, and switch QEMU over to the new volumes."""
         unlocked = self._config.edit({}, frozenset({"lock"}))
-        await self._manager.registry.replace(self._config, unlocked, who=who)
-        self._config = guest.config = unlocked
-        for archived in disks:
-            await mirror.complete(guest.monitor, archived.key)
-            await mirror.close_others(guest.monitor, archived.key)
+        commit = partial(self._manager.registry.replace, self._config, unlocked, who=who)
+        keys = [archived.key for archived in disks]
+        await switch.commit_and_switch(self._manager.starter, guest, keys, unlocked, commit, self._log)
+        self._config = unlocked
         await guest.monitor.execute("set-action", {"shutdown": "poweroff"})
         if await guest.refresh() == "shutdown":
             await self._manager.end(guest.vmid, "the guest has shut down")

@@ -1,8 +1,7 @@
 """Moves a running guest's disk in QEMU: mirrors the disk, then switches the guest to the copy.
 
-The mirror job ends up in the mode ``write-blocking``, in which each write goes to both volumes. But the job
-passes no flush to the copy, and the guest doesn't learn of a failed write to the copy. So the copy is
-complete only after ``flush_copy``, and only for as long as the guest stays paused.
+The mirror job ends up in the mode ``write-blocking``, in which each write goes to both volumes. But the copy
+is complete only after ``flush_copy`` (see ``qemu.mirror_jobs``).
 
 See QEMU's QMP reference (versions 7.2 to 10).
 """
@@ -15,14 +14,14 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kvorum.guests.errors import GuestError, QmpRefused
-from kvorum.guests.qemu import block_nodes, descriptors, yank
+from kvorum.guests.qemu import block_nodes, descriptors, mirror_jobs, yank
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.qmp import Monitor, Subscription
 from kvorum.interface import TaskLog
 
 TICK_S = 1.0
 SYNC_TIMEOUT_S = 30.0
-COMPLETE_S = 60.0
+READY_S = 60.0
 CANCEL_S = 20.0
 _SYNC_POLL_S = 0.05
 _EVENTS = ("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED", "BLOCK_JOB_ERROR")
@@ -76,12 +75,10 @@ async def flush_copy(monitor: Monitor, key: str) -> None:
     Only the end of a mirror job flushes the copy and reports the result. So this ends the job without a
     switch, and starts another one that has nothing to copy. ``complete`` needs that job for the switch.
     """
-    if key not in await jobs(monitor):
-        raise GuestError(f"{key}: the copy was interrupted; check that its storage works and has free space")
-    await _finish_job(monitor, key, "block-job-cancel")
+    await mirror_jobs.flush(monitor, {job_of(key): key})
     async with monitor.listen(*_EVENTS) as events:
         await _start_job(monitor, key, {"sync": "none", "copy-mode": "write-blocking"})
-        event = await events.until(lambda e: e.data.get("device") == job_of(key), COMPLETE_S)
+        event = await events.until(lambda e: e.data.get("device") == job_of(key), READY_S)
         if event.name != "BLOCK_JOB_READY":
             raise GuestError(f"{key}: the copy failed: {event.data.get('error', 'I/O error')}")
 
@@ -91,7 +88,7 @@ async def complete(monitor: Monitor, key: str) -> None:
 
     Raises ``GuestError``.
     """
-    await _finish_job(monitor, key, "block-job-complete")
+    await mirror_jobs.switch(monitor, {job_of(key): key})
 
 
 async def _start_job(monitor: Monitor, key: str, options: Mapping[str, object]) -> None:
@@ -99,16 +96,6 @@ async def _start_job(monitor: Monitor, key: str, options: Mapping[str, object]) 
     nodes = {"device": current, "target": free_name(current, block_nodes.names(key))}
     names = {"job-id": job_of(key), "filter-node-name": f"mirror-{key}"}
     await monitor.execute("blockdev-mirror", {**nodes, **names, **options})
-
-
-async def _finish_job(monitor: Monitor, key: str, command: str) -> None:
-    """End a mirror job that is ready, and wait until it has flushed the copy."""
-    job = job_of(key)
-    async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_ERROR") as events:
-        await monitor.execute(command, {"device": job})
-        event = await events.until(lambda e: e.data.get("device") == job, COMPLETE_S)
-        if event.name == "BLOCK_JOB_ERROR" or "error" in event.data:
-            raise GuestError(f"{key}: the copy failed: {event.data.get('error', 'I/O error')}")
 
 
 async def cancel_job(monitor: Monitor, key: str) -> None:

@@ -15,20 +15,18 @@ If the daemon is killed during a move, the module ``reconcile`` later completes 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Coroutine
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
 from kvorum.guests.config.references import check_own
-from kvorum.guests.disk_move import mirror, pause
+from kvorum.guests.disk_move import mirror, switch
 from kvorum.guests.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
-from kvorum.guests.errors import GuestError, QmpError
+from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors
@@ -36,6 +34,7 @@ from kvorum.guests.qemu.disks import blockdev, fd_set, node_name
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, convert, make_durable
@@ -161,41 +160,8 @@ class Mover:
         await mirror_to(
             self._manager.starter, guest, options.key, after.disks[options.key], log, options.rate_kib_s
         )
-        await _run_to_completion(self._commit_and_switch(guest, config, after, options, log))
-
-    async def _commit_and_switch(
-        self,
-        guest: RunningGuest,
-        config: GuestConfig,
-        after: GuestConfig,
-        options: DiskMoveOptions,
-        log: TaskLog,
-    ) -> None:
-        """Commit the move and switch QEMU while the guest is paused, so that both volumes stay complete.
-
-        If the move may have been committed, an error leaves the guest paused. ``reconcile`` resumes it.
-        """
-        starter = self._manager.starter
-        try:
-            await pause.pause(starter, guest)
-            await mirror.flush_copy(guest.monitor, options.key)
-            await self._commit(config, after, options)
-        except OutcomeUnknown:
-            if guest.record.paused_for_move:
-                log.warn(
-                    f"VM {guest.vmid} stays paused until this node has quorum and knows which volume "
-                    f"{options.key} uses. 'qm resume {guest.vmid}' resumes the VM earlier, but a crash could "
-                    "then lose its writes."
-                )
-            raise
-        except KvorumError:
-            with contextlib.suppress(QmpError):  # the clean-up tries again
-                await pause.resume(starter, guest)
-            raise
-        await mirror.complete(guest.monitor, options.key)
-        guest.config = after
-        await pause.resume(starter, guest)
-        await mirror.close_others(guest.monitor, options.key)
+        starter, commit = self._manager.starter, partial(self._commit, config, after, options)
+        await run_to_completion(switch.commit_and_switch(starter, guest, [options.key], after, commit, log))
 
     async def _commit(self, config: GuestConfig, after: GuestConfig, options: DiskMoveOptions) -> None:
         names = {disk_of(config, options.key).file: disk_of(after, options.key).file}
@@ -208,7 +174,7 @@ async def mirror_to(
     """Mirror a running guest's disk to a new volume, and wait until every write goes to both volumes.
 
     ``disk`` is the drive's future configuration. The new volume must contain only zeroes. Call
-    ``mirror.complete`` to switch volumes. Raises ``GuestError``.
+    ``switch.commit_and_switch`` to switch volumes. Raises ``GuestError``.
     """
     monitor = guest.monitor
     # Both volumes must have the size that the guest sees.
@@ -233,17 +199,3 @@ def with_node_name(node: dict[str, object], name: str, filename: str) -> dict[st
     # Enable discard on both nodes, so that zeroes become holes.
     file_node = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}
     return {**node, "node-name": name, "file": file_node, "discard": "unmap"}
-
-
-async def _run_to_completion(work: Coroutine[object, object, None]) -> None:
-    """Finish ``work`` even if the caller is cancelled meanwhile. The cancellation is raised afterwards."""
-    task = asyncio.create_task(work)
-    cancelled = False
-    while not task.done():
-        try:
-            await asyncio.wait({task})
-        except asyncio.CancelledError:
-            cancelled = True
-    task.result()
-    if cancelled:
-        raise asyncio.CancelledError

@@ -16,7 +16,7 @@ from pathlib import Path
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import replaced
-from kvorum.guests.disk_move import mirror, pause
+from kvorum.guests.disk_move import mirror, switch
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors
@@ -68,7 +68,7 @@ class DiskReconciler:
             if disk.volume is not None and (key in jobs or second_node in nodes or has_second_set):
                 await self._reconcile_disk(guest, key, disk.volume, key in jobs, recorded)
                 interrupted.append(key)
-        await pause.resume(self._manager.starter, guest)
+        await switch.resume(self._manager.starter, guest)
         for key in interrupted:
             await mirror.close_others(guest.monitor, key)
 

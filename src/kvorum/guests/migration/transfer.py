@@ -18,7 +18,7 @@ from kvorum.guests.errors import MigrationFailed, QmpLate, QmpRefused
 from kvorum.guests.migration import secret
 from kvorum.guests.migration.request import Answer
 from kvorum.guests.migration.sequence import Do
-from kvorum.guests.qemu import block_nodes, yank
+from kvorum.guests.qemu import block_nodes, mirror_jobs, yank
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.qmp import Event, Monitor
 from kvorum.interface import TaskLog
@@ -299,20 +299,9 @@ async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
     """End the jobs that ``mirror_disks`` started, once they have copied the guest's last writes.
 
     ``keys`` names the disks, such as ``scsi0``. Call this only while the guest is paused. Raises
-    ``MigrationFailed``.
+    ``GuestError``.
     """
-    waiting = {_job(key) for key in keys}
-    async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
-        for key in keys:
-            await monitor.execute("block-job-cancel", {"device": _job(key), "force": False})
-        while waiting:
-            event = await events.until(lambda event: event.data["device"] in waiting, SWITCH_DEADLINE_S)
-            if "error" in event.data:
-                raise MigrationFailed(
-                    f"the last writes of {_drive(event.data['device'])} did not reach the target: "
-                    f"{event.data['error']}"
-                )
-            waiting.discard(event.data["device"])
+    await mirror_jobs.flush(monitor, {_job(key): key for key in keys})
     for key in keys:
         await monitor.execute("blockdev-del", {"node-name": _job(key)})
 
