@@ -49,7 +49,7 @@ class DiskLocked(GuestError):
 
 
 class DiskDamaged(GuestError):
-    """A guest can't start, because a local disk is missing or damaged, although its storage works."""
+    """A guest's local disk is missing or damaged, although its storage works."""
 
 
 class AgentAbsent(GuestError):

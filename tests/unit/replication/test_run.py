@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import re
 import shutil
 import subprocess
 import threading
@@ -59,6 +60,29 @@ async def test_the_first_run_sends_all_data_and_the_next_only_the_difference(
     assert (await replication.run()).bytes == 2 * MIB
     assert replication.holds() == [[8] + [1] * 3 + [0] * 5 + [7] + [0] * 6] * 2
     assert "(differences)" in replication.log.text
+
+
+@pytest.mark.parametrize("damage", ["marked as corrupt", "no header", "missing"])
+async def test_a_damaged_disk_does_not_replace_the_last_restore_point(
+    replication: Replication, damage: str
+) -> None:
+    await replication.run()
+    first, volume = (
+        replication.replica().newest,
+        replication.source.manager.registry.config(100).disks[KEYS[0]].volume,
+    )
+    assert volume is not None
+    path = replication.source.storages.of(volume).path(volume)
+    subprocess.run(["qemu-io", "-c", "write -P 6 0 1M", path], check=True, capture_output=True)
+    with path.open("r+b") as file:
+        file.seek(79 if damage == "marked as corrupt" else 0)
+        file.write(b"\2")
+    if damage == "missing":
+        path.unlink()
+    (result,) = await asyncio.gather(replication.run(), return_exceptions=True)
+    assert replication.holds() == [[1] * 4 + [0] * 12] * 2 and replication.replica().newest == first
+    assert isinstance(result, KvorumError)
+    assert re.search(f"{KEYS[0]}: .* (is damaged|does not exist).*'pvesr recover 100 COPY'", str(result))
 
 
 @pytest.mark.parametrize("call", ["begin", "open", "complete"])

@@ -1,15 +1,15 @@
-"""Finds out whether a guest's start has failed because of a local disk, and names the guest's replicas."""
+"""Finds missing and damaged local disks, after a failed start and before a stopped guest is replicated."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.errors import DiskDamaged, GuestError
 from kvorum.guests.gate import Gate
 from kvorum.guests.qemu.starter import QemuStarter
@@ -31,14 +31,14 @@ async def explaining(gate: Gate, starter: QemuStarter, config: GuestConfig) -> A
         if error.failure is not Failure.NOT_HERE:
             raise
         storages = starter.storages
-        volumes = _local_volumes(storages, config)
+        volumes = _local_volumes(storages, config.disks)
         try:
-            faults = [(key, await _fault(storages, volume)) for key, volume in volumes.items()]
+            damage = await _damage(storages, volumes)
             is_storage = bool(volumes) and _is_out_of_space(error)
         except (KvorumError, OSError):
-            faults, is_storage = [], True
+            damage, is_storage = "", True
         advice = "".join(f"; {clause}" for clause in gate.other_copies(config.vmid))
-        if damage := next((f"{key}: volume '{volumes[key]}' {fault}" for key, fault in faults if fault), ""):
+        if damage:
             await starter.check_not_running(config.vmid, "")  # a QEMU can go on with a deleted file
             raise DiskDamaged(f"VM {config.vmid}: {damage}{advice}").with_cause(error.cause) from error
         if is_storage and advice:
@@ -46,24 +46,40 @@ async def explaining(gate: Gate, starter: QemuStarter, config: GuestConfig) -> A
         raise
 
 
+async def check_before_replication(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:
+    """Raise ``DiskDamaged`` if a local disk of a stopped guest is missing or damaged.
+
+    An image that is marked as corrupt can still be read. A run would copy the damage to the replica, from
+    which a failover then starts. Raises ``StorageError`` if a storage can't tell.
+    """
+    if damage := await _damage(storages, _local_volumes(storages, disks)):
+        raise DiskDamaged(f"VM {vmid}: {damage}, so no restore point was made")
+
+
 def _is_out_of_space(error: KvorumError) -> bool:
     """QEMU reports a full storage only as text."""
     return isinstance(error, NoSpace) or os.strerror(errno.ENOSPC) in str(error)
 
 
-def _local_volumes(storages: Storages, config: GuestConfig) -> dict[str, VolumeId]:
+def _local_volumes(storages: Storages, disks: Mapping[str, Disk]) -> dict[str, VolumeId]:
     local = {entry.id for entry in storages.config().entries if not entry.shared}
     return {
         key: disk.volume
-        for key, disk in config.disks.items()
+        for key, disk in disks.items()
         if disk.volume is not None and disk.volume.storage in local and not disk.is_cdrom
     }
+
+
+async def _damage(storages: Storages, volumes: Mapping[str, VolumeId]) -> str:
+    """Returns a clause about the first faulty volume, or "". Raises if any volume's storage can't tell."""
+    faults = [(key, await _fault(storages, volume)) for key, volume in volumes.items()]
+    return next((f"{key}: volume '{volumes[key]}' {fault}" for key, fault in faults if fault), "")
 
 
 async def _fault(storages: Storages, volume: VolumeId) -> str:
     """Returns what is wrong with a volume, as a predicate, or "". Raises if its storage can't tell."""
     storage = storages.of(volume)
-    async with storages.volumes.open(volume, "a check after a failed start") as opened:
+    async with storages.volumes.open(volume, "a check for damage") as opened:
         if not await storage.exists(volume):
             return f"does not exist ('{opened.path}')"
         if opened.format != "qcow2":

@@ -23,6 +23,7 @@ from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.gate.kinds import Disks
+from kvorum.guests.lifecycle import disk_faults
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.nbd import ALLOCATION, NbdClient, NbdError
 from kvorum.guests.point_in_time import failure, running
@@ -301,6 +302,8 @@ class PointsInTime(Participant):
             active.cleanup.enter_context(gate.job(operation, lambda reason: self._give_way(active, reason)))
             try:
                 if guest is None:
+                    if layer == running.REPLICATION:  # a backup may still save what can be read
+                        await disk_faults.check_before_replication(self._storages, vmid, disks)
                     await self._begin_stopped(active, disks)
                 else:
                     async with self._changing[vmid]:

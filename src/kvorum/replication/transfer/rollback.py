@@ -22,6 +22,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests import GuestConfig, GuestManager, storage_daemon
 from kvorum.guests.config.devices import render_size
+from kvorum.guests.errors import DiskDamaged
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.point_in_time import Extent, PointDisk
 from kvorum.guests.rate import RateLimiter
@@ -162,7 +163,7 @@ class Rollback:
         """Make a restore point of the guest's disks, and return its id. The restore point ``id`` stays."""
         try:
             return (await self._sender.run(job, log, keep_point=id)).id
-        except StorageError as error:
+        except (StorageError, DiskDamaged) as error:
             raise ReplicationError(
                 f"{error}; a rollback needs the VM's present disks, so if they are damaged or missing, start "
                 f"the VM from the restore point instead: pvesr recover {job.vmid} {id}"

@@ -7,7 +7,7 @@ import base64
 import contextlib
 import secrets
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,7 +19,7 @@ from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config import Disk as GuestDisk
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.config.references import foreign_message, volume_references
-from kvorum.guests.errors import GuestError, GuestLocked
+from kvorum.guests.errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.guests.point_in_time import (
     Extent,
     PointDisk,
@@ -128,6 +128,8 @@ class Sender:
                 "runs again when the rollback is complete"
             )
         with contextlib.ExitStack() as stack:
+            if not keep_point:  # a rollback gives its own advice
+                stack.enter_context(_advising_recovery(job.vmid))
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
@@ -325,6 +327,17 @@ class Sender:
         """Call an API method for the job's replica on the target node. Raises ``KvorumError``."""
         path = f"/kvorum/nodes/{job.target}/replica/{job.id}/{method}"
         return await self._peers.call(job.target, "POST", path, parameters, timeout=CALL_S)
+
+
+@contextlib.contextmanager
+def _advising_recovery(vmid: int) -> Iterator[None]:
+    try:
+        yield
+    except DiskDamaged as error:
+        raise DiskDamaged(
+            f"{error}; 'pvesr copies {vmid}' lists the VM's copies, and 'pvesr recover {vmid} COPY' starts "
+            "the VM from one"
+        ) from error
 
 
 def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
