@@ -142,7 +142,7 @@ def test_a_failover_stays_in_the_history_of_the_cluster_and_the_vm(page: Page, s
     page.reload()
     history = page.get_by_role("region", name="Failures and failovers")
     entries = history.locator("dd")
-    lost = "VM 100 started from its replica on pve. The last 2m 25s before pve2 failed are lost."
+    lost = "VM 100 started from its replica on pve. The last 2m 25s before the failure on pve2 are lost."
     expect(entries).to_have_count(8)
     history.get_by_role("button", name="Show older entries").click()
     node = "Node pve2 was lost. VMs 100, 110 were running there."

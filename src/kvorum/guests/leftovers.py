@@ -49,7 +49,7 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     - ``unnamed``: a volume that is missing from its guest's configuration, or a local volume of a guest that
       is on another node
     - ``lock``: a guest's lock that no task holds
-    - ``last-state``: a guest's old disk, kept after this node failed and the guest started from a replica
+    - ``last-state``: a guest's old disk, kept after the guest failed over to a replica
     - ``replica``: a replica whose job or guest is gone, or whose job has another target
     """
     vmid: int = 0

@@ -31,11 +31,13 @@ class MaintenanceRow(TypedDict):
 
 
 class FailoverRow(TypedDict):
-    """``node`` has failed. The guest runs from the restore point at ``point``, and lost ``lost`` seconds."""
+    """The guest has left ``node``, runs from the restore point at ``point``, and lost ``lost`` seconds."""
 
     node: str
     point: int
     lost: float
+    damaged: NotRequired[bool]
+    """Set if only a disk on ``node`` has failed."""
 
 
 class WaitRow(TypedDict):
@@ -312,6 +314,8 @@ def _service(sid: str, facts: Facts) -> Row:
         _add_trouble(row, f"{sid} waits for its turn in the start order of {node}.")
     if record := facts.failovers.get(sid):
         row["kvorum-failover"] = {"node": record.source, "point": int(record.at), "lost": record.lost_s}
+        if record.damaged:
+            row["kvorum-failover"]["damaged"] = True
     return row
 
 

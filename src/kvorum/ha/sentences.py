@@ -83,11 +83,15 @@ def sentence(event: Event) -> str:
         return f"{event.kind}: {', '.join(f'{key} {value}' for key, value in facts.items())}"
 
 
-def loss_clause(lost_s: float, node: str) -> str:
-    """Returns a clause that says how many seconds of writes a failover away from ``node`` has cost."""
+def loss_clause(lost_s: float, node: str, *, is_damaged: bool = False) -> str:
+    """Returns a clause that says how many seconds of writes a failover away from ``node`` has cost.
+
+    With ``is_damaged``, only a disk has failed. Programs and the page recognize these clauses by their words.
+    """
     if not lost_s:
         return f"no write from before the failure on node {node} is lost"
-    return f"the last {max(lost_s, 1):.0f} s before node {node} failed are lost"
+    what = f"a disk on node {node}" if is_damaged else f"node {node}"
+    return f"the last {max(lost_s, 1):.0f} s before {what} failed are lost"
 
 
 def _format_value(value: object) -> str:

@@ -205,6 +205,11 @@ async def test_status_shows_the_data_loss_of_a_guest_that_started_from_its_repli
     await api.store.write(failover.path(100), msgspec.json.encode(record))
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:100"]["kvorum-failover"] == {"node": "n2", "point": 1_700_000_000, "lost": 12.4}
+    damaged = msgspec.structs.replace(record, damaged=True)
+    assert failover.fingerprint(damaged) == failover.fingerprint(record)
+    await api.store.write(failover.path(100), msgspec.json.encode(damaged))
+    rows = {row["id"]: row for row in await api("GET", "status/current")}
+    assert rows["service:vm:100"]["kvorum-failover"]["damaged"]
 
 
 async def test_local_disks_are_no_obstacle_where_the_guest_stays_on_its_node(api: Api) -> None:

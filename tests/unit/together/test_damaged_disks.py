@@ -69,7 +69,9 @@ async def trouble(cluster: ThreeNodes, vmid: int) -> str:
     return str(next(row for row in rows if row.get("sid") == f"vm:{vmid}")["kvorum-trouble"])
 
 
-async def test_a_guest_fails_over_keeps_its_disks_and_replicates_back(three_nodes: ThreeNodes) -> None:
+async def test_a_guest_fails_over_keeps_its_disks_and_replicates_back(
+    three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture
+) -> None:
     """The disk of VM 100 is damaged, that of 101 is gone, and 102 has an intact, a lost and a corrupt one."""
     cluster, guests = three_nodes, (100, 101, 102)
     await asyncio.gather(
@@ -84,6 +86,8 @@ async def test_a_guest_fails_over_keeps_its_disks_and_replicates_back(three_node
         crash(cluster, vmid)
     await until(lambda: all(cluster.runs_on(vmid) == "n2" for vmid in guests))
     assert [cluster.read(vmid) for vmid in guests] == [7, 7, 7]
+    await until(lambda: "vm:100 continues from its replica" in caplog.text)
+    assert "before node n1 failed" not in caplog.text
 
     for vmid in guests:
         await cluster.write(vmid, 9)

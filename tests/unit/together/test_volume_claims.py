@@ -373,7 +373,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
         "the damaged record": recorded(_damaged),
     },
     "primary": {"it has the newest data of VM 903": left_by_its_configuration},
-    "failover": {"VM 902 had it as scsi0 when this node failed": failed_over},
+    "failover": {"VM 902 had it as scsi0 before its failover": failed_over},
     "migration": {"which is migrating from 'n2'": migrating},
     "departure": {"until node 'n2' confirms": departing},
     "reassignment": {"being reassigned to VM 901": reassigned},

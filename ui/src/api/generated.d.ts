@@ -461,7 +461,7 @@ export interface Answers {
       "kvorum-lacks"?: string;
       "kvorum-immovable"?: string;
       "kvorum-maintenance"?: { leaving: Array<string>; staying: Array<string>; done: 0 | 1 };
-      "kvorum-failover"?: { node: string; point: number; lost: number };
+      "kvorum-failover"?: { node: string; point: number; lost: number; damaged?: 0 | 1 };
       "kvorum-waits"?: { cause: string; left?: number };
       "kvorum-fencing"?: { silent?: number; left?: number; unprotected?: 1 };
       full?: { [key: string]: unknown };

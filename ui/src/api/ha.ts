@@ -20,8 +20,8 @@ export type HaRow = Having<Row<"/cluster/ha/status/current">, "type" | "status">
 export type Fencing = NonNullable<HaRow["kvorum-fencing"]>;
 
 /**
- * A guest's failover to a replica after `node` failed. The guest started from the restore point made at
- * `point` (in Unix seconds). The writes of the last `lost` seconds before the failure are gone.
+ * A guest's failover to a replica after a failure on `node`. The guest started from the restore point made
+ * at `point` (in Unix seconds). The writes of the last `lost` seconds before the failure are gone.
  */
 export type Failover = NonNullable<HaRow["kvorum-failover"]>;
 

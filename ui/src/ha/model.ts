@@ -255,7 +255,7 @@ function logSentence(message: string, { outage: { log } }: Dictionary): string {
     [/^vm:(\d+) goes to (\S+) although that node is in maintenance/, log.lastResort],
     [/^vm:(\d+) continues from its replica on (\S+), .* no write .* on node (\S+) is lost$/, log.lossless],
     [
-      /^vm:(\d+) continues from its replica on (\S+), .* the last (\d+) s before node (\S+) failed/,
+      /^vm:(\d+) continues from its replica on (\S+), .* the last (\d+) s before (?:a disk on )?node (\S+) failed/,
       (vmid = "", node = "", lost = "", former = "") =>
         log.replica(vmid, node, duration(Number(lost)), former),
     ],

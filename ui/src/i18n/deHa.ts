@@ -98,7 +98,7 @@ export const deHa: Shape<typeof enHa> = {
       room: "Fällt ihr Knoten aus, hat kein anderer Platz für sie.",
       replica: "Fällt ihr Knoten aus, bleibt sie aus: Kein anderer Knoten hat ein vollständiges Replikat.",
       failover: (node, lost) =>
-        `Läuft seit dem Ausfall von ${node} aus ihrem Replikat; die letzten ${lost} sind verloren. Das Replikat auf ${node} ist noch nicht vollständig.`,
+        `Läuft seit dem Ausfall auf ${node} aus ihrem Replikat; die letzten ${lost} sind verloren. Das Replikat auf ${node} ist noch nicht vollständig.`,
       losslessFailover: (node) =>
         `Läuft seit dem Ausfall auf ${node} aus ihrem Replikat; keine früheren Daten sind verloren. Das Replikat auf ${node} ist noch nicht vollständig.`,
     },

@@ -272,7 +272,7 @@ export const deProblems: Shape<typeof enProblems> = {
         `VM ${vmid} wurde von Hand auf ${isReplica ? "ihr Replikat" : "eine Kopie ihrer Festplatten"} auf ${node} umgestellt.`,
       lacks: (lost, former) => `Es fehlen bis zu ${lost} ihrer Schreibzugriffe auf ${former}.`,
       replica: (vmid, node, lost, former) =>
-        `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Die letzten ${lost} vor dem Ausfall von ${former} sind verloren.`,
+        `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Die letzten ${lost} vor dem Ausfall auf ${former} sind verloren.`,
       lossless: (vmid, node, former) =>
         `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Aus der Zeit vor dem Ausfall auf ${former} ist nichts verloren.`,
       damaged: (vmid, node) =>

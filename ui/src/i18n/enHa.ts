@@ -94,7 +94,7 @@ export const enHa = {
       room: "If its node fails, no other has room for it.",
       replica: "If its node fails, it stays off: no other node has a complete replica.",
       failover: (node: string, lost: string) =>
-        `Runs from its replica since ${node} failed; the last ${lost} are lost. The replica on ${node} is not complete yet.`,
+        `Runs from its replica since the failure on ${node}; the last ${lost} are lost. The replica on ${node} is not complete yet.`,
       losslessFailover: (node: string) =>
         `Runs from its replica since the failure on ${node}; no earlier write is lost. The replica on ${node} is not complete yet.`,
     },

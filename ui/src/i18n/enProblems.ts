@@ -56,7 +56,7 @@ export const enProblems = {
         `VM ${vmid} was switched by hand to ${isReplica ? "its replica" : "a copy of its disks"} on ${node}.`,
       lacks: (lost: string, former: string) => `It lacks up to ${lost} of its writes on ${former}.`,
       replica: (vmid: string, node: string, lost: string, former: string) =>
-        `VM ${vmid} started from its replica on ${node}. The last ${lost} before ${former} failed are lost.`,
+        `VM ${vmid} started from its replica on ${node}. The last ${lost} before the failure on ${former} are lost.`,
       lossless: (vmid: string, node: string, former: string) =>
         `VM ${vmid} started from its replica on ${node}. No write from before the failure on ${former} is lost.`,
       damaged: (vmid: string, node: string) =>

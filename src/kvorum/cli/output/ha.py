@@ -135,8 +135,9 @@ def failover_message(sid: str, failover: Mapping[str, object]) -> str:
     """
     point = time.strftime("%F %T", time.localtime(int(str(failover["point"]))))
     lost_s, node = float(str(failover["lost"])), failover["node"]
+    what = f"a disk on node {node}" if failover.get("damaged") else f"node {node}"
     loss = (
-        f"the last {max(lost_s, 1):.0f} s before node {node} failed are lost"
+        f"the last {max(lost_s, 1):.0f} s before {what} failed are lost"
         if lost_s
         else f"no write from before the failure on node {node} is lost"
     )

@@ -37,8 +37,8 @@ class CleanupParameters(LeftoversParameters):
     last_state: Vmid | None = Field(
         None, alias="last-state",
         description=(
-            "Only remove the snapshots and volumes that preserve this VM's disks as they were when this node "
-            "failed."
+            "Only remove the snapshots and volumes that preserve this VM's disks as they were before its "
+            "failover."
         ),
     )  # fmt: skip
     force: Boolean = Field(False, description="Remove the last state even if it may be the VM's last copy.")

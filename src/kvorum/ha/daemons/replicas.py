@@ -155,7 +155,7 @@ class ReplicaFacts:
             if decision.target == record.source:
                 return failover.undone(store, record, file, record.source), None
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
-            decision = replace(decision, source=record.source)
+            decision = replace(decision, source=record.source, is_damaged=record.damaged)
             last_heartbeat = record.last_heartbeat
         elif origin := self.origin(vmid, file):
             if decision.target == origin:
@@ -212,7 +212,7 @@ def _from_replica(
     record = Failover(
         vmid=vmid, job=copy.job, source=decision.source, target=decision.target, at=copy.at,
         lost_at=loss[0], lost_s=round(loss[1], 1), lock=lock,
-        guest=needs.guest, volumes=needs.disks, uuid=needs.uuid,
+        guest=needs.guest, volumes=needs.disks, uuid=needs.uuid, damaged=decision.is_damaged,
     )  # fmt: skip
     return _moved(file, decision.target, vmid, failover.LOCK), record
 
@@ -230,7 +230,7 @@ def replica_used(record: Failover) -> Event:
         "service": sid_of(record.vmid),
         "node": record.target,
         "point": time.strftime("%F %T", time.localtime(record.at)),
-        "loss": loss_clause(record.lost_s, record.source),
+        "loss": loss_clause(record.lost_s, record.source, is_damaged=record.damaged),
     }
     return Event("replica_used", facts)
 

@@ -69,6 +69,8 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's earlier failovers whose lost nodes have not taken over their old disks yet."""
     kept_snapshots: Mapping[str, Labels] = {}
     """The snapshots that the guest has kept, by their volumes on the lost node."""
+    damaged: bool = False
+    """Whether a disk on ``source`` was missing or damaged. The node itself has then not failed."""
 
     @property
     def last_heartbeat(self) -> float:

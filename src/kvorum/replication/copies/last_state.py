@@ -1,6 +1,6 @@
 """Keeps a VM's old disks after the VM has failed over from this node, and reuses them as its replica.
 
-When a failed node comes back, it still has the VM's old disks. Their content is called the VM's "last state",
+After a failover, the VM's former node still has the old disks. Their content is called the VM's "last state",
 and may include data that was never replicated.
 
 The node records the last state as soon as it is back. When the first replication run arrives, each old disk
@@ -55,7 +55,7 @@ The run waits inside an API call, so this time must be shorter than the call's t
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a VM's last state: its disks as they were when this node failed.
+    """The record of a VM's last state: its disks as they were at the failover from this node.
 
     It is stored on disk, so fields may only be added.
     """
@@ -81,7 +81,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def at(self) -> float:
-        """When this node failed, in Unix seconds; 0 if the snapshot's name has no time."""
+        """When the VM failed over, in Unix seconds; 0 if the snapshot's name has no time."""
         try:
             return calendar.timegm(time.strptime(self.snapshot, failover.LAST_STATE_NAME))
         except ValueError:
@@ -105,7 +105,7 @@ class LastStateClaims(RecordClaimant[LastState]):
         for key, name in (*record.volumes.items(), *record.unchanged_volumes.items()):
             yield Claim(
                 name=name, type=self.label, holder=record.id,
-                reason=f"it has the last state of {key} of VM {record.vmid} before this node failed",
+                reason=f"it has the last state of {key} of VM {record.vmid} before its failover",
                 remedy=f"delete that copy instead (pvesr delete-copy {record.vmid} {record.snapshot})",
             )  # fmt: skip
 
@@ -125,7 +125,7 @@ class FailoverClaims(Claimant):
         return [
             Claim(
                 name=name, type=self.label, holder=_last_state(record, {}, {}).id,
-                reason=f"VM {record.vmid} had it as {key} when this node failed, so it may have data that "
+                reason=f"VM {record.vmid} had it as {key} before its failover, so it may have data that "
                 "was not replicated",
                 remedy=f"see 'pvesr copies {record.vmid}'; once the VM is replicated here again, "
                 "'qm disk leftovers' says how to use the volume",
@@ -454,7 +454,7 @@ class LastStates(Keeper):
     # For administrators
 
     async def find(self) -> list[Leftover]:
-        """Returns the volumes that preserve a VM's disks as they were when this node failed.
+        """Returns the volumes that preserve a VM's disks as they were before its failover.
 
         ``qm disk leftovers`` lists these volumes.
         """
@@ -484,7 +484,7 @@ class LastStates(Keeper):
         return leftovers
 
     async def remove(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
-        """Remove the snapshots and volumes that preserve a VM's disks as they were when this node failed.
+        """Remove the snapshots and volumes that preserve a VM's disks as they were before its failover.
 
         If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
         ``KvorumError``. After an error, it is safe to call this again.
@@ -504,7 +504,7 @@ class LastStates(Keeper):
             operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
             async with self._manager.gate.hold(operation):
                 await self.delete(state, home, log)
-            log.line(f"removed the last state of VM {vmid} from before the failure of this node")
+            log.line(f"removed the last state of VM {vmid} from before its failover")
 
     async def delete(self, state: LastState, home: str, log: TaskLog) -> None:
         """Delete one last state. The caller holds the VM in the gate. Raises ``KvorumError``.
