@@ -8,6 +8,7 @@ import random
 import time
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from depth import soak_only
@@ -21,6 +22,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import DaemonLog, Recovery
 from kvorum.guests.migration.history_sender import HistorySender
+from kvorum.guests.migration.preparation import Preparation
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.migration.transfer import MemoryTransfer
@@ -376,16 +378,19 @@ async def test_restore_points_keep_the_states_of_the_efi_disk_and_the_tpm(three_
         ] == present
 
 
+@pytest.mark.parametrize("cause", ["version 0.3", pytest.param("error", marks=SOAK)])
 async def test_a_target_that_can_not_keep_the_restore_points_gets_the_guest_and_a_warning(
-    three_nodes: ThreeNodes,
+    three_nodes: ThreeNodes, cause: str
 ) -> None:
     """Version 0.3 ignores the request for the states of an EFI disk."""
-    guest = await Guest(three_nodes).create("local", efidisk0="local:1")
+    guest, prepare = await Guest(three_nodes).create("local", efidisk0="local:1"), Incoming.prepare
+    efi = await content(three_nodes, "n1", three_nodes.config(100).disks["efidisk0"].file)
     await three_nodes.replicate(100, "n2")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
-    prepare = Incoming.prepare
-    three_nodes.patch.setattr(
-        Incoming, "prepare", lambda self, request: prepare(self, replace(request, seeds={}))
-    )
+    if cause == "error":
+        three_nodes.patch.setattr(Preparation, "_clear", AsyncMock(side_effect=KvorumError("no space")))
+    else:
+        three_nodes.patch.setattr(Incoming, "prepare", lambda self, it: prepare(self, replace(it, seeds={})))
     assert "WARN: the restore points of job 100-0 on node 'n2' are lost" in (await guest.migrate()).log
-    await guest.check()
+    assert await content(three_nodes, "n2", three_nodes.config(100).disks["efidisk0"].file) == efi
+    assert not tree.snapshots(three_nodes.config(100))
