@@ -16,6 +16,8 @@ from enum import Enum
 from pathlib import Path
 from typing import ClassVar, Generic, TypeVar
 
+import msgspec
+
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import read_all
@@ -102,6 +104,9 @@ class RecordClaimant(Claimant, Generic[T]):
     def __init__(self, folder: Path, record_type: type[T]) -> None:
         self._folder = folder
         self._record_type = record_type
+        # msgspec 0.22 analyses a type at its first use, and crashes the process if another thread uses the
+        # type meanwhile. Records are read in threads, so their type is analysed now.
+        msgspec.json.Decoder(record_type)
 
     @abstractmethod
     def claims_of(self, record: T) -> Iterable[Claim]:
