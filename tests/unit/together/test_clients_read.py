@@ -37,7 +37,7 @@ OUT_OF_REACH = re.compile(
 QUERY = {
     "timeframe": "hour", "schedule": "*/15", "node": "n1", "votes": 1, "path": "user.cfg", "disk": "/dev/sda",
     "type": "user", "feature": "snapshot", "fingerprint": ":".join(["00"] * 32), "poolid": "p100",
-    "volume-group": "vg", "source": "shared:import/web/web.vmx",
+    "volume-group": "vg", "source": "shared:import/web/web.vmx", "copy": "disks",
 }  # fmt: skip
 """The values of the required parameters that are not in the path."""
 EXPECTED = {
@@ -53,7 +53,7 @@ BEGINNINGS = {
 """Telmate's library recognizes a missing object by these words. Other clients look for "does not exist"."""
 MISSING = {
     "qemu": "999", "resources": "vm:999", "users": "nobody@pve", "tfa": "nobody@pve", "tokens": "abcdef",
-    "replication": "999-0", "replicas": "999-0", "history": "999999",
+    "replication": "999-0", "replicas": "999-0", "history": "999999", "copies": "999",
     "content": "shared:backup/vzdump-qemu-999-2020_01_01-00_00_00.vma",
     "tasks": "UPID:n1:00000001:00000001:00000001:qmstart:999:root@pam:",
 }  # fmt: skip

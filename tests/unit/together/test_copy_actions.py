@@ -40,7 +40,7 @@ async def test_a_job_goes_on_after_an_earlier_point_is_deleted_and_keeps_its_new
     with pytest.raises(KvorumError, match="are the primary of VM 100"):
         await delete(three_nodes, {"copy": "disks"}, force=1)
     await delete(three_nodes, middle)
-    with pytest.raises(KvorumError, match=r"no node has a copy .* 'pvesr copies 100'"):
+    with pytest.raises(KvorumError, match="does not exist on any node; 'pvesr copies 100'"):
         await delete(three_nodes, middle)
     await three_nodes.write(100, 10)
     await three_nodes.run_replication(100)

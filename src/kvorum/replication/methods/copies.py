@@ -315,9 +315,10 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         return survey.owner  # it says why the primary is no choice
     if not nodes:
         unseen = ", ".join(sorted({*survey.offline, *survey.silent}))
+        where = f"any node that answers (no answer from {unseen})" if unseen else "any node"
         raise ReplicationError(
-            f"no node {f'that answers (not {unseen}) ' if unseen else ''}has a copy '{p.copy_id}' of VM "
-            f"{p.vmid}; 'pvesr copies {p.vmid}' lists the copies"
+            f"the copy '{p.copy_id}' of VM {p.vmid} does not exist on {where}; 'pvesr copies {p.vmid}' lists "
+            "the copies"
         )
     return nodes[0]
 
