@@ -14,7 +14,7 @@ from kvorum.core.errors import Unreachable
 from kvorum.core.features import own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Peers, plain, to_json
-from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.source import Sender, Sent
@@ -118,13 +118,13 @@ class Replication:
 
     async def take_over(self) -> None:
         """Makes n2 take over the guest, as after the loss of n1."""
-        takeovers, store = self.world.nodes["n2"].services.get(Takeovers), self.world.shared
+        recoveries, store = self.world.nodes["n2"].services.get(Recoveries), self.world.shared
         before, changed = store.membership, msgspec.structs.replace
         members = tuple(changed(member, online=member.name != "n1") for member in before.members)
         store.set_membership(changed(before, members=members))
         try:
-            copy = await takeovers.find(100, job="100-0")
-            await takeovers.use(100, copy, confirmed=True, who="root@pam", log=self.log)
+            copy = await recoveries.find(100, job="100-0")
+            await recoveries.use(100, copy, confirmed=True, who="root@pam", log=self.log)
         finally:
             store.set_membership(before)
 

@@ -24,6 +24,7 @@ import contextlib
 import json
 import logging
 import secrets
+import threading
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator
 from pathlib import Path
 from typing import Generic, TypeVar
@@ -39,6 +40,8 @@ T = TypeVar("T")
 Finish = Callable[[T], Awaitable[None]]
 ReportError = Callable[[str], None]
 SUFFIX = ".json"
+_converting = threading.Lock()
+"""msgspec 0.22 crashes the process if two threads use a type for the first time at once."""
 
 
 class Unreadable(KvorumError):
@@ -58,7 +61,9 @@ class Intent(Generic[T]):
         """Returns the record, or ``None`` if there is none. Raises ``Unreadable``."""
         try:
             # json accepts lone surrogates, which stand for invalid UTF-8 bytes; msgspec.json does not.
-            return msgspec.convert(json.loads(self.path.read_bytes()), self._record_type, str_keys=True)
+            fields = json.loads(self.path.read_bytes())
+            with _converting:
+                return msgspec.convert(fields, self._record_type, str_keys=True)
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as error:

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.guests.disk_ids import follow_hand_edits
-from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates

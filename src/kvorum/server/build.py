@@ -143,15 +143,15 @@ from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies.deletion import Deletion
-from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import PrimaryGuard
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.jobless import JoblessReplicas
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import FailoverClaims, LastStateClaims, LastStates
 from kvorum.replication.copies.primary import PrimaryClaims
-from kvorum.replication.copies.promotion import Switch
-from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.promotion import Promoter
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.following import Follower
@@ -513,14 +513,14 @@ def _replication(
     )
     inventory: Inventory = add(Inventory, Inventory(manager, storages, base.peers, receiver, last_states))
     history = base.services.get(FailureHistory)
-    switch = add(Switch, Switch(manager, storages, guests.unfinished, receiver))
-    keeper = add(CopyKeeper, CopyKeeper(manager, receiver, switch, inventory, last_states))
-    takeovers = Takeovers(
-        manager, storages, guests.unfinished, receiver, switch, inventory, last_states, ha.max_replica_age,
+    promoter = add(Promoter, Promoter(manager, storages, guests.unfinished, receiver))
+    keeper = add(CopyKeeper, CopyKeeper(manager, receiver, promoter, inventory, last_states))
+    recoveries = Recoveries(
+        manager, storages, guests.unfinished, receiver, promoter, inventory, last_states, ha.max_replica_age,
         on_switched=lambda sentence: history.note_ha(f"HA: {sentence}"),
     )  # fmt: skip
-    add(Takeovers, takeovers)
-    failovers = add(Failovers, Failovers(manager, storages, switch, receiver, last_states))
+    add(Recoveries, recoveries)
+    failovers = add(Failovers, Failovers(manager, storages, promoter, receiver, last_states))
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
     reader = add(FreshnessReader, FreshnessReader(store))
     borrowers = add(Borrowers, Borrowers(manager, storages, points, marks))
@@ -547,7 +547,7 @@ def _replication(
     keepers = [last_states, JoblessReplicas(store, replicas)]
     finishers = [keeper.finisher, failovers.finisher, rollback.finisher, tests.finisher]
     return _Replication(
-        runner, copies, failovers, PrimaryGuard(manager, keeper, takeovers), keepers, finishers, part
+        runner, copies, failovers, PrimaryGuard(manager, keeper, recoveries), keepers, finishers, part
     )
 
 

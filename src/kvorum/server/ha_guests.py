@@ -14,7 +14,7 @@ from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.registry import SUSPENDED
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.interface import TaskLog
-from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.failover_runner import Failovers
 
 STOP_S = 60
 """The shutdown timeout in seconds for guests whose ``startup`` option has no ``down`` value."""

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import msgspec
 
-from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.problems import unannounced
 from kvorum.replication.transfer import announcement, contents

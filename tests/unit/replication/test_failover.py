@@ -26,10 +26,10 @@ from kvorum.guests.volumes.unfinished import Departure
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication.copies import failover
-from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.announcement import Announcement
@@ -113,7 +113,7 @@ class LostNode:
         self.failovers = Failovers(
             node.manager,
             node.storages,
-            node.services.get(Switch),
+            node.services.get(Promoter),
             replication.receiver,
             node.services.get(LastStates),
         )
@@ -283,7 +283,7 @@ async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was
     lost: LostNode, monkeypatch: pytest.MonkeyPatch, fault: str, lock: str
 ) -> None:
     store, path = lost.node.store, config_path("n1", 100)
-    monkeypatch.setattr("kvorum.replication.copies.failover_disks.PAUSE_S", 0.0)
+    monkeypatch.setattr("kvorum.replication.copies.failover_runner.PAUSE_S", 0.0)
     await lost.replication.run()
     await lost.replication.settled()
     await store.write(path, lost.replication.source.manager.registry.file(100).text + lock)

@@ -41,7 +41,7 @@ def test_a_pending_failover_always_has_a_next_step_and_only_the_chosen_node_uses
         taken = steps(BEGUN, now)
         assert taken.keys() == ({now.owner} if now.owner else {*NODES}), now
         may_switch = now.owner == "n2" and now.untouched and now.failures < ATTEMPTS
-        assert (Step.SWITCH in taken.values()) == may_switch, now
+        assert (Step.PROMOTE in taken.values()) == may_switch, now
         assert Step.UNDO not in taken.values() or (now.source_exists and now.untouched), now
 
 

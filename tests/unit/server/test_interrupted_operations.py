@@ -159,7 +159,7 @@ async def test_what_cannot_be_finished_is_kept_and_stays_listed(tmp_path: Path, 
 async def test_a_failover_without_its_replica_and_its_source_is_listed_and_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.replication.copies.failover_disks.PAUSE_S", 0.0)
+    monkeypatch.setattr("kvorum.replication.copies.failover_runner.PAUSE_S", 0.0)
     left = Left(
         "the failover of VM 100", "lock: rollback\n", store=JOB | {"ha/failover/100": json.dumps(FAILOVER)}
     )

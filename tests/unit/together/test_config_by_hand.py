@@ -12,7 +12,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import config_path, disk_ids
 from kvorum.replication.copies import failover
 from kvorum.replication.copies import promotion as switch
-from kvorum.replication.copies.failover_disks import Failovers
+from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.target import Receiver

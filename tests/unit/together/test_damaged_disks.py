@@ -18,9 +18,9 @@ from kvorum.core.features import Feature
 from kvorum.guests import GuestManager
 from kvorum.ha.changes import read_status
 from kvorum.ha.reports import crm_reports
-from kvorum.replication.copies import failover, failover_disks, failover_steps
+from kvorum.replication.copies import failover, failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -157,7 +157,7 @@ async def test_an_undone_failover_is_not_repeated_and_the_named_remedy_works(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = three_nodes
-    for module, name in ((failover_disks, "PAUSE_S"), (failover_steps, "FIRST_PAUSE_S")):
+    for module, name in ((failover_runner, "PAUSE_S"), (failover_steps, "FIRST_PAUSE_S")):
         monkeypatch.setattr(module, name, 0.05)
 
     async def fail(*_: object, **__: object) -> None:
@@ -166,7 +166,7 @@ async def test_an_undone_failover_is_not_repeated_and_the_named_remedy_works(
     await replicated(cluster, 100)
     broken = damage(image(cluster, 100))
     with monkeypatch.context() as patch:
-        patch.setattr(Switch, "run", fail)
+        patch.setattr(Promoter, "run", fail)
         crash(cluster, 100)
         assert "did not start from its replica on n2" in await trouble(cluster, 100)
     await until(lambda: has_replica(cluster, 100, "n2"))

@@ -11,7 +11,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.migration.source import Migration
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import announcement, contents, target
 from kvorum.storage import Storages
@@ -173,6 +173,6 @@ async def test_a_last_state_that_made_room_stays_protected_and_gives_its_disks_t
     assert state.unchanged_volumes == {"scsi1": f"local:100/{aside}"} and list(state.volumes) == ["scsi2"]
 
     await three_nodes["n2"].kill()
-    copy = await n1.service(Takeovers).find(100, state.snapshot)
-    await n1.service(Takeovers).use(100, copy, confirmed=True, who="root@pam", log=DaemonLog())
+    copy = await n1.service(Recoveries).find(100, state.snapshot)
+    await n1.service(Recoveries).use(100, copy, confirmed=True, who="root@pam", log=DaemonLog())
     assert names_of(three_nodes)["scsi2"] == names["scsi2"]

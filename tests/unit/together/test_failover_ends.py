@@ -16,9 +16,9 @@ from kvorum.guests import GuestManager, config_path
 from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.migration.source import Migration
 from kvorum.ha.reports import crm_reports
-from kvorum.replication.copies import failover, failover_disks, failover_steps
+from kvorum.replication.copies import failover, failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.storage import Storages
@@ -59,15 +59,15 @@ async def test_an_unusable_replica_gives_way_to_the_next_one_or_to_the_source(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     cluster = three_nodes
-    for module, name in ((failover_disks, "PAUSE_S"), (failover_steps, "FIRST_PAUSE_S")):
+    for module, name in ((failover_runner, "PAUSE_S"), (failover_steps, "FIRST_PAUSE_S")):
         monkeypatch.setattr(module, name, 0.05)
-    monkeypatch.setattr(failover_disks, "PUBLISH_INTERVAL_S", 1.0)
+    monkeypatch.setattr(failover_runner, "PUBLISH_INTERVAL_S", 1.0)
     await asyncio.gather(
         protected(cluster, 100, "n3", "n2"), protected(cluster, 101, "n2"), protected(cluster, 102, "n2")
     )
     await cluster.run_replication(100, 1)
     await cluster.write(101, 7)
-    use_replica = Switch.run
+    use_replica = Promoter.run
     (gone,), (damaged,), (away,) = (images(cluster, "n2", vmid) for vmid in (100, 101, 102))
     faults = {
         100: gone.unlink,
@@ -75,13 +75,13 @@ async def test_an_unusable_replica_gives_way_to_the_next_one_or_to_the_source(
         102: lambda: away.rename(cluster.root / "away"),
     }
 
-    async def after_fault(switch: Switch, *arguments: Any, **options: Any) -> failover.Failover:
+    async def after_fault(promoter: Promoter, *arguments: Any, **options: Any) -> failover.Failover:
         record = arguments[2]
         if record.target == "n2" and record.vmid in faults:
             faults.pop(record.vmid)()
-        return await use_replica(switch, *arguments, **options)
+        return await use_replica(promoter, *arguments, **options)
 
-    monkeypatch.setattr(Switch, "run", after_fault)
+    monkeypatch.setattr(Promoter, "run", after_fault)
     await cluster["n1"].kill()
     await until(lambda: cluster.runs_on(100) == "n3")
     assert (await ha_row(cluster, 100))["kvorum-failover"]["node"] == "n1"
@@ -109,7 +109,7 @@ async def test_a_pending_failover_survives_a_restart_and_ends_with_its_guest(
     """VM 100 is moved back by hand, 101 is replaced, 102 leaves HA, and 103 loses its job afterwards."""
     cluster, store, guests = three_nodes, three_nodes.store, (100, 101, 102, 103)
     await asyncio.gather(*(protected(cluster, vmid, "n2") for vmid in guests))
-    monkeypatch.setattr(failover_disks, "TIDY_AFTER_S", 0.0)
+    monkeypatch.setattr(failover_runner, "TIDY_AFTER_S", 0.0)
     (old_disk,) = images(cluster, "n1", 103)
 
     async def hang(*_: object, **__: object) -> None:
@@ -132,7 +132,7 @@ async def test_a_pending_failover_survives_a_restart_and_ends_with_its_guest(
 
     await cluster.call("DELETE", "/cluster/replication/103-0", {"keep": 1})
     await until(lambda: "103-0" not in jobs(store))
-    await cluster["n2"].service(failover_disks.Failovers).finisher.finish(None)
+    await cluster["n2"].service(failover_runner.Failovers).finisher.finish(None)
     assert failover.read(store, 103) is not None, "it protects the old disk on n1"
     await cluster["n1"].boot()
     await until(lambda: not any(failover.read(store, vmid) for vmid in (100, 101, 103)))

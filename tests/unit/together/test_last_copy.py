@@ -15,7 +15,7 @@ from kvorum.ha import reports
 from kvorum.replication.copies import clone, failover, off_nodes
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.jobs.config import FILE, jobs
 from kvorum.replication.jobs.freshness_reader import ERRORS_KEY
 from kvorum.replication.jobs.runner import Runner
@@ -297,7 +297,7 @@ async def test_the_clean_up_of_an_arrived_replica_leaves_the_snapshots_that_a_sw
     await three_nodes["n1"].kill()
     replica, _ = await copies(three_nodes, ("replica", "n2"), ("restore-point", "n2"))
     with monkeypatch.context() as patch:
-        patch.setattr(Switch, "release_replica", crash)
+        patch.setattr(Promoter, "release_replica", crash)
         with pytest.raises(KvorumError, match="interrupted"):
             await recover(three_nodes, replica, **OFF)
     await three_nodes["n2"].service(CopyKeeper).settle(100)

@@ -15,7 +15,7 @@ from kvorum.guests.migration.source import Migration
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.jobs.config import FILE, jobs
 from kvorum.replication.transfer.target import Receiver
@@ -43,7 +43,7 @@ async def lost_after_arrival(cluster: ThreeNodes, node: str, *, with_memory: boo
         await cluster.store.write(
             config_path("n1", 100), text.replace("[awake]\n", f"[awake]\nvmstate: {volume}\n")
         )
-    cluster[node].service(Switch).release_replica = too_late
+    cluster[node].service(Promoter).release_replica = too_late
     await migrate(cluster, node)
     await cluster.write(100, 9)
     await cluster[node].kill()
@@ -237,7 +237,7 @@ async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
     await three_nodes["n1"].kill()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Switch, "release_replica", too_late)
+        patch.setattr(Promoter, "release_replica", too_late)
         with pytest.raises(KvorumError, match="the power fails"):
             await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
         await three_nodes["n1"].boot()

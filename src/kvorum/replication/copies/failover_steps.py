@@ -3,15 +3,15 @@
 Every node applies this table to every record, and again after a crash. Each step ends with one transaction
 that fails if the record or the guest's configuration has changed. The first matching row counts.
 
-Before the switch to the replica's disks:
+Before the replica is promoted:
 
     the guest no longer exists                      any node     FORGET
     the guest was moved, changed or started by hand  its node    ABANDON
-    the switch has not failed ``ATTEMPTS`` times     its node    SWITCH
+    it has not failed ``ATTEMPTS`` times             its node    PROMOTE
     the source is still part of the cluster          its node    UNDO
     otherwise                                        its node    ABANDON
 
-After the switch:
+After the promotion:
 
     its replica's record or stale snapshots remain   its node    TIDY
     the source has left the cluster                  any node    FORGET
@@ -37,7 +37,7 @@ class Step(Enum):
     """What a node does about a record."""
 
     NOTHING = auto()
-    SWITCH = auto()
+    PROMOTE = auto()
     """Give the guest the replica's disks, and unlock it."""
     UNDO = auto()
     """Refuse the replica, move the guest back to the source with its old lock, and remove the record."""
@@ -83,7 +83,7 @@ def _before_switch(record: Failover, now: Situation) -> Step:
     if now.owner != record.target or not now.untouched:
         return Step.ABANDON
     if now.failures < ATTEMPTS:
-        return Step.SWITCH
+        return Step.PROMOTE
     return Step.UNDO if now.source_exists else Step.ABANDON
 
 

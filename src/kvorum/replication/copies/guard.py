@@ -22,7 +22,7 @@ from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import FILE, changed, jobs_of
 from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.replicas import ReplicationError
@@ -32,9 +32,9 @@ from kvorum.store import Edit, Store, edit_files
 class PrimaryGuard(Participant):
     """Applies the record of copies in the gate."""
 
-    def __init__(self, manager: GuestManager, keeper: CopyKeeper, takeovers: Takeovers) -> None:
+    def __init__(self, manager: GuestManager, keeper: CopyKeeper, recoveries: Recoveries) -> None:
         self._registry, self._store = manager.registry, manager.store
-        self._keeper, self._takeovers = keeper, takeovers
+        self._keeper, self._recoveries = keeper, recoveries
         self._overwritten: dict[int, GuestConfig] = {}
         """The former configuration of each guest that is being restored away from its primary."""
 
@@ -48,7 +48,7 @@ class PrimaryGuard(Participant):
         if self._refusal(operation) and not failover.pending(self._store, operation.vmid):
             await self._keeper.follow(operation.vmid)
             if refusal := self._refusal(operation):
-                await self._takeovers.use_at_start(operation, refusal, log)
+                await self._recoveries.use_at_start(operation, refusal, log)
 
     async def prepare(self, operation: Operation) -> None:
         vmid, store, kind = operation.vmid, self._store, operation.kind

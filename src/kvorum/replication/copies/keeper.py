@@ -18,7 +18,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.replication.copies import failover, legacy, off_nodes, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates
-from kvorum.replication.copies.promotion import Switch
+from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.record import Record, Refused
 from kvorum.replication.jobs.config import FILE, Job, jobs, jobs_of
 from kvorum.replication.transfer.replica import Replica
@@ -39,11 +39,11 @@ class CopyKeeper:
         self,
         manager: GuestManager,
         receiver: Receiver,
-        switch: Switch,
+        promoter: Promoter,
         inventory: Inventory,
         last_states: LastStates,
     ) -> None:
-        self._manager, self._store, self._switch = manager, manager.store, switch
+        self._manager, self._store, self._promoter = manager, manager.store, promoter
         self._receiver, self._replicas = receiver, receiver.replicas
         self._inventory, self._last_states = inventory, last_states
         self.finisher = Finisher(
@@ -177,7 +177,7 @@ class CopyKeeper:
             async with self._manager.gate.hold(operation), self._receiver.exclusive(replica.job):
                 if not self._is_here(vmid):
                     return
-                if not await self._switch.release_replica(replica.job, DaemonLog()):
+                if not await self._promoter.release_replica(replica.job, DaemonLog()):
                     raise ReplicationError(f"a restore point of VM {vmid} is being read; try again later")
                 if self._is_in_the_way(await self._replicas.current(replica.job)):
                     await self._replicas.set_aside(replica.job)

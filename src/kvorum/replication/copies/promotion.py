@@ -4,9 +4,9 @@ HA's failover and the administrator's commands both use this routine::
 
     async with gate.hold(Operation(Kind.TAKE_OVER, vmid, origin)), receiver.exclusive(job):
         copy = LocalCopy.of_replica(replica)
-        epoch = await switch.begin(vmid, copy)
-        record = await switch.run(file, copy, record, epoch, who=who, log=log)
-        await switch.tidy(record, log)
+        epoch = await promoter.begin(vmid, copy)
+        record = await promoter.run(file, copy, record, epoch, who=who, log=log)
+        await promoter.tidy(record, log)
 
 ``primary.promote`` is the commit. After an error or a crash before it, the configuration and the copy are
 still whole.
@@ -75,8 +75,8 @@ class LocalCopy:
         return cls(replica.newest.at, disks_of(replica, replica.newest), replica, replica.job)
 
 
-class Switch:
-    """Switches guests to copies on this node."""
+class Promoter:
+    """Promotes the copies on this node."""
 
     def __init__(
         self, manager: GuestManager, storages: Storages, unfinished: Unfinished, receiver: Receiver
@@ -242,7 +242,7 @@ class Switch:
 
 
 async def commit(store: Store, file: File, move: Move, who: str, offline: str = "") -> None:
-    """Write the transaction that completes a promotion. For ``offline``, see ``Switch.run``."""
+    """Write the transaction that completes a promotion. For ``offline``, see ``Promoter.run``."""
 
     def change(edit: Edit) -> None:
         if offline and store.membership.is_online(offline):

@@ -34,7 +34,7 @@ from kvorum.replication.copies.clone import Original, copy_volume
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.copies.promotion import LocalCopy, Switch
+from kvorum.replication.copies.promotion import LocalCopy, Promoter
 from kvorum.replication.copies.survey import KeptCopy, Survey
 from kvorum.replication.jobs.age_limit import is_too_old, span
 from kvorum.replication.jobs.config import FILE, changed, jobs
@@ -49,7 +49,7 @@ CONFIRM_S = 5.0
 """How long a promotion waits until the guest's online node knows of it."""
 
 
-class Takeovers:
+class Recoveries:
     """Gives guests the copies on this node."""
 
     def __init__(
@@ -58,7 +58,7 @@ class Takeovers:
         storages: Storages,
         unfinished: Unfinished,
         receiver: Receiver,
-        switch: Switch,
+        promoter: Promoter,
         inventory: Inventory,
         last_states: LastStates,
         max_age_s: Callable[[int], int | None],
@@ -72,7 +72,7 @@ class Takeovers:
         self._manager, self._store, self._storages = manager, manager.store, storages
         self._unfinished, self._receiver = unfinished, receiver
         self._inventory, self._last_states = inventory, last_states
-        self._switch = switch
+        self._promoter = promoter
         self._freshness = FreshnessReader(manager.store)
 
     async def find(self, vmid: int, id: str = "", job: str = "") -> KeptCopy:
@@ -140,7 +140,7 @@ class Takeovers:
                 return
             async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
                 local = await self._volumes_of(vmid, copy, operation, log)
-                epoch = await self._switch.begin(vmid, local)
+                epoch = await self._promoter.begin(vmid, local)
                 survey = await self._permit_in_epoch(vmid, copy, epoch, confirmed=confirmed)
                 await self._switch_to(file, survey, copy, local, epoch, operation, who, log)
 
@@ -224,13 +224,13 @@ class Takeovers:
             await self._disable(legacy.endangered_jobs(survey, copy), who, log)
         local = await self._named(local, before, operation)  # only now are the other copies safe
         offline = survey.owner if survey.owner in survey.offline else ""
-        record = await self._switch.run(file, local, record, epoch, who=who, log=log, offline=offline)
+        record = await self._promoter.run(file, local, record, epoch, who=who, log=log, offline=offline)
         self._on_switched(_history_sentence(copy, record, source))
         if copy.kind == "last-state":
             await self._last_states.release_used(vmid, copy.id)
         if not source:
             await self._keep_as_unused(before, survey, who, log)
-        await self._switch.tidy(msgspec.structs.replace(record, job=job), log)
+        await self._promoter.tidy(msgspec.structs.replace(record, job=job), log)
         if source and copy.at:
             log.line(f"the VM lacks up to {span(record.lost_s)} of its writes on node '{source}'")
         for newer in survey.copies[: survey.copies.index(copy)]:

@@ -42,7 +42,7 @@ from kvorum.interface import (
 from kvorum.replication.copies import clone, primary, rights
 from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, risk
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.survey import DISKS, KeptCopy, Survey
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import carried
@@ -268,7 +268,7 @@ async def clone_copy(ctx: Context, p: CloneParameters) -> Work:
     request = Request(Kind.CLONE, p.newid, source=p.vmid, pool=p.pool or "", start=p.start)
     check_rights(ctx, request)
     _require_here(ctx, await _node_of(ctx, p, "VM.Clone"))
-    return await new_vm(ctx, request, await ctx.service(Takeovers).find(p.vmid, p.copy_id))
+    return await new_vm(ctx, request, await ctx.service(Recoveries).find(p.vmid, p.copy_id))
 
 
 @method(
@@ -347,7 +347,7 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     if copy.kind in ("replica", "restore-point"):
         _, original = await clone.of_point(replicas, copy.job, copy.id)
     else:
-        original = await ctx.service(Takeovers).original(vmid, copy.id)
+        original = await ctx.service(Recoveries).original(vmid, copy.id)
     config = original.config
     settings = clone.own_settings(config) if as_itself else clone.cloned(config, newid, (), "")[0].settings
     check_rights(ctx, replace(request, inherited=settings, storages=copy.storages))
@@ -396,14 +396,14 @@ async def recover_here(ctx: Context, p: RecoverHereParameters) -> Work:
 
 
 async def _recover(ctx: Context, p: RecoverParameters) -> Work:
-    manager, takeovers, who = ctx.service(GuestManager), ctx.service(Takeovers), ctx.identity.name
+    manager, recoveries, who = ctx.service(GuestManager), ctx.service(Recoveries), ctx.identity.name
     copy = await copy_to_take_over(ctx, p.vmid, id=p.copy_id, start=p.start)
     if manager.registry.owner(p.vmid) is None:
         return await new_vm(ctx, Request(Kind.RESTORE, p.vmid, start=p.start), copy)
-    await takeovers.permit(p.vmid, copy, confirmed=p.source_is_off)
+    await recoveries.permit(p.vmid, copy, confirmed=p.source_is_off)
 
     async def work(log: TaskLog) -> None:
-        await takeovers.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
+        await recoveries.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
         if p.start and not manager.registry.config(p.vmid).template:
             await power.start(manager, p.vmid, who, log)
 
@@ -413,14 +413,14 @@ async def _recover(ctx: Context, p: RecoverParameters) -> Work:
 async def copy_to_take_over(
     ctx: Context, vmid: int, *, id: str = "", job: str = "", start: bool = False
 ) -> KeptCopy:
-    """Returns a copy on this node (see ``Takeovers.find``), if the caller may switch the VM to it.
+    """Returns a copy on this node (see ``Recoveries.find``), if the caller may switch the VM to it.
 
     Raises ``KvorumError``.
     """
     request = Request(Kind.TAKE_OVER, vmid, start=start)
     check_rights(ctx, request)
     ctx.service(GuestManager).gate.check_quorum()
-    copy = await ctx.service(Takeovers).find(vmid, id, job)
+    copy = await ctx.service(Recoveries).find(vmid, id, job)
     rights.require(ctx, vmid, copy, "VM.Replicate")
     if id:  # a chosen copy may have to be copied to new volumes
         check_rights(ctx, replace(request, storages=copy.storages))

@@ -25,7 +25,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.replication.copies import rights
-from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.methods.copies import COPY_ID, NewVmParameters, new_vm
 from kvorum.replication.methods.jobs import JobId, ReplicationId, job_row
@@ -115,10 +115,10 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
     request = Request(Kind.CLONE, p.newid, source=vmid, pool=p.pool or "", start=p.start)
     check_rights(ctx, request)
     if p.point and not re.fullmatch(_ID, p.point):
-        return await new_vm(ctx, request, await ctx.service(Takeovers).find(vmid, p.point))
+        return await new_vm(ctx, request, await ctx.service(Recoveries).find(vmid, p.point))
     replica, point = await asyncio.to_thread(ctx.service(Receiver).replicas.point, p.id, p.point or "")
     rights.require(ctx, vmid, replica, "VM.Clone")
-    return await new_vm(ctx, request, await ctx.service(Takeovers).find(vmid, point.id))
+    return await new_vm(ctx, request, await ctx.service(Recoveries).find(vmid, point.id))
 
 
 def _job(ctx: Context, id: str) -> Job:

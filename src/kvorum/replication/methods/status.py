@@ -32,7 +32,7 @@ from kvorum.interface import (
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies import rights
 from kvorum.replication.copies.deletion import Deletion
-from kvorum.replication.copies.recovery import Takeovers
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.boot_tests import BootTests, Result, read_results
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -234,9 +234,9 @@ async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
 )
 async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     """Move a VM from a lost node to its replica on this node. 'pvesr recover' does that from any node."""
-    vmid, takeovers, who = int(p.id.partition("-")[0]), ctx.service(Takeovers), ctx.identity.name
+    vmid, recoveries, who = int(p.id.partition("-")[0]), ctx.service(Recoveries), ctx.identity.name
     copy = await copy_to_take_over(ctx, vmid, job=p.id)
-    if (survey := await takeovers.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
+    if (survey := await recoveries.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
         if survey.owner == p.node:
             raise ReplicationError(f"VM {vmid} is already on node '{p.node}', and has its disks")
         raise ReplicationError(
@@ -245,7 +245,7 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
         )
 
     async def work(log: TaskLog) -> None:
-        await takeovers.use(vmid, copy, confirmed=p.source_is_off, who=who, log=log)
+        await recoveries.use(vmid, copy, confirmed=p.source_is_off, who=who, log=log)
 
     return Work("takeover", str(vmid), work)
 

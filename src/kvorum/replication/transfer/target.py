@@ -454,7 +454,7 @@ class Receiver:
     async def release_promoted(self, vmid: int) -> None:
         """Drop the records of a guest's promoted replicas, unless the guest is here. Raises ``KvorumError``.
 
-        A guest that is here may be running, so it needs ``Switch.release_replica``.
+        A guest that is here may be running, so it needs ``Promoter.release_replica``.
         """
         store = self._store
 

@@ -1,6 +1,6 @@
 """Carries out the steps of failovers on this node: completes them, undoes them, and removes their records.
 
-``failover_steps`` decides the steps, and ``switch`` gives a guest its new disks. The module also tells the
+``failover_steps`` decides the steps, and ``promotion`` gives a guest its new disks. The module also tells the
 other nodes which replicas this node has, and which of them it has had to refuse.
 """
 
@@ -27,7 +27,7 @@ from kvorum.replication.copies import failover, failover_steps, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.copies.promotion import LocalCopy, Switch
+from kvorum.replication.copies.promotion import LocalCopy, Promoter
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.announcement import Announcement
@@ -59,12 +59,12 @@ class Failovers:
         self,
         manager: GuestManager,
         storages: Storages,
-        switch: Switch,
+        promoter: Promoter,
         receiver: Receiver,
         last_states: LastStates,
     ) -> None:
         self._manager, self._receiver, self._last_states = manager, receiver, last_states
-        self._switch = switch
+        self._promoter = promoter
         self._store: Store = manager.store
         self._volumes = StorageVolumes(storages, self._store)
         self.announcement = Announcement()
@@ -220,7 +220,7 @@ class Failovers:
                 step = await self._step(record, failures)
                 if step is Step.NOTHING:
                     return
-                if step is not Step.SWITCH:
+                if step is not Step.PROMOTE:
                     await self._end(record, step, reason, log)
                     return
                 await asyncio.sleep(PAUSE_S if failures else 0)
@@ -244,11 +244,11 @@ class Failovers:
             if replica is None or point is None or not record.volumes.keys() <= point.disks.keys():
                 raise ReplicationError(f"the replica of job {record.job} is no longer complete")
             copy = LocalCopy.of_replica(replica)
-            await self._switch.run(
-                file, copy, record, await self._switch.begin(vmid, copy), who=ROOT, log=log
+            await self._promoter.run(
+                file, copy, record, await self._promoter.begin(vmid, copy), who=ROOT, log=log
             )
             self._switched_at[vmid] = time.monotonic()
-            await self._switch.release_replica(record.job, log)
+            await self._promoter.release_replica(record.job, log)
 
     async def _end(self, record: Failover, step: Step, reason: str, log: TaskLog) -> None:
         """End a pending failover without the replica. ``reason`` is the error of the last attempt, if any."""
@@ -296,7 +296,7 @@ class Failovers:
                     return False
                 operation = Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")
                 async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job):
-                    return await self._switch.tidy(record, log)
+                    return await self._promoter.tidy(record, log)
             case Step.HAND_OVER:
                 await self._receiver.release_promoted(vmid)
                 await self._last_states.secure(record)
