@@ -1,7 +1,8 @@
 """Runs the crossing walk (``tests/shared/crossing_walk.py``) on lab nodes, with all kinds of faults.
 
 KVORUM_WALK_SECONDS sets how long the walk begins new rounds, and KVORUM_WALK_SEED sets its seed. With
-KVORUM_SOAK, a walk takes 20 minutes and has a random seed.
+KVORUM_SOAK, a walk takes 20 minutes and has a random seed and an incident after each round.
+KVORUM_WALK_INCIDENTS names the kinds of incidents, with commas between. Only two nodes with a QDevice adopt.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from typing import Any
 import aiohttp
 import lab_http
 import pytest
-from crossing_plan import FAULTS
+from crossing_plan import FAULTS, INCIDENTS
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
 from depth import thorough
@@ -40,6 +41,7 @@ SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SECONDS = float(os.environ.get("KVORUM_WALK_SECONDS") or (1200 if SOAK else 180))
 SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(10**6) if SOAK else 50))
 """The default seed has five kinds of faults in its first five rounds."""
+WANTED = os.environ.get("KVORUM_WALK_INCIDENTS", ",".join(INCIDENTS) if SOAK else "").split(",")
 LOCAL_MIB = 512 * math.ceil(SECONDS / 1200)
 """Each failover leaves a last state, and the walk removes them only at its end."""
 _BALLAST = "var/lib/vz/ballast"
@@ -60,6 +62,7 @@ class LabSite(Site):
         self._lab, self._session, self.shared = lab, session, lab.places.shared
         self.nodes = tuple(name for name in lab.states() if name.startswith("n"))
         self.quorum_device = "p1" if "p1" in lab.states() else ""
+        self.incidents = {*INCIDENTS} & {*WANTED} - ({"adopt"} if not self.quorum_device else set())
         self._headers: dict[str, str] = {}
         self._logged_in_at = -_LOGIN_S
         self._full: set[str] = set()
@@ -108,8 +111,11 @@ class LabSite(Site):
         except LabError:
             return []
 
+    def local(self, node: str) -> Path:
+        return self._lab.root_of(node) / "var/lib/vz"
+
     def volumes(self) -> list[tuple[str, str]]:
-        return volumes_in({node: self._lab.root_of(node) / "var/lib/vz" for node in self.up()}, self.shared)
+        return volumes_in({node: self.local(node) for node in self.up()}, self.shared)
 
     async def _run(self, node: str, *argv: str, check: bool = True) -> str:
         return (await asyncio.to_thread(self._lab.exec, node, argv, timeout_s=120, check=check)).stdout
@@ -155,17 +161,17 @@ class LabSite(Site):
         with contextlib.suppress(LabError):  # the node may go down before the command has ended
             await self._run(node, "systemctl", "reboot" if reboot else "poweroff", check=False)
 
-    async def recover(self) -> None:
-        async def power(machine: str) -> None:
-            async with asyncio.timeout(self.deadline_s):
-                while (state := self._lab.states()[machine]) != "running":
-                    if state in ("cut", "off"):
-                        with contextlib.suppress(LabError):  # a reboot or a reset may be faster
-                            await asyncio.to_thread(self._lab.power, machine)
-                    await asyncio.sleep(self.poll_s)
+    async def power(self, machine: str) -> None:
+        async with asyncio.timeout(self.deadline_s):
+            while (state := self._lab.states()[machine]) != "running":
+                if state in ("cut", "off"):
+                    with contextlib.suppress(LabError):  # a reboot or a reset may be faster
+                        await asyncio.to_thread(self._lab.power, machine)
+                await asyncio.sleep(self.poll_s)
 
+    async def recover(self) -> None:
         await asyncio.to_thread(self._lab.heal)
-        await asyncio.gather(*map(power, self._lab.states()))
+        await asyncio.gather(*map(self.power, self._lab.states()))
         while self._full:
             await self._run(self._full.pop(), "rm", f"/{_BALLAST}")
 

@@ -11,9 +11,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from counting_guest import SLOTS, Report, Sighting
-from crossing_plan import GUESTS
+from crossing_plan import GUESTS, Guest
 
 ANYWHERE = "another node"
+ROUNDING_S = 1.0
+"""The API states times in whole seconds."""
 _WITH_CHOICE = [guest.vmid for guest in GUESTS if len(guest.targets) > 1]
 
 
@@ -82,6 +84,15 @@ class Judge:
         """Returns the highest number that the guest is known to have on its disks."""
         acknowledged = self._history(vmid).acknowledged
         return acknowledged[-1][0] if acknowledged else 0
+
+    def flushed_by(self, vmid: int, moment: float) -> int:
+        """Returns the highest number that the guest had flushed at a time, and has not lost since."""
+        return max((number for number, at in self._history(vmid).acknowledged if at < moment), default=0)
+
+    def counts_on(self, vmid: int, since: float) -> str:
+        """Returns the node on which a guest was last seen counting, or "" if that was before ``since``."""
+        latest = self.latest.get(vmid)
+        return latest.node if latest and latest.report and latest.asked >= since else ""
 
     def nodes_since(self, vmid: int, since: float) -> list[str]:
         """Returns the nodes on which a QEMU has begun to run the guest since a time, in order."""
@@ -224,6 +235,35 @@ def broken_promises(promise: Promise, outcome: Outcome) -> list[str]:
         findings.append(
             f"the outlook named the resets {sorted(promise.resets)}, not {sorted(outcome.resets)}"
         )
+    return findings
+
+
+def lost_copies(
+    guest: Guest,
+    before: Sequence[Mapping[str, Any]],
+    after: Sequence[Mapping[str, Any]],
+    *,
+    released: Collection[str] = (),
+    hosts: Collection[str] = (),
+) -> list[str]:
+    """Judges two lists of a guest's copies.
+
+    ``released`` has the jobs that the walk has deleted, and the copies that it has started the guest from.
+    ``hosts`` has the nodes that the guest has been on, where a job's replica may have become the primary.
+    """
+    findings = []
+    for row in before:
+        node = row["node"]
+        if row["copy"] in released or any((e["node"], e["copy"]) == (node, row["copy"]) for e in after):
+            continue
+        if row["origin"] in ("job", "former-job"):  # a job that is created again continues its replica
+            later = [
+                e for e in after if (e["node"], e["origin"]) == (node, "job") and e["time"] >= row["time"]
+            ]
+            is_used = row["origin"] == "job" and (row["job"] in released or node in hosts)
+            if is_used or sum(e["job"] == row["job"] for e in later) >= guest.points:
+                continue
+        findings.append(f"VM {guest.vmid} has lost the {row['kind']} {row['copy']} on {node}, unasked")
     return findings
 
 

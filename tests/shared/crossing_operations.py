@@ -12,6 +12,8 @@ from crossing_judge import Judge, judge_backup
 from crossing_plan import GUESTS, HOMEBOUND, Guest, Step
 from crossing_site import Client, Row
 
+from kvorum.core.errors import KvorumError
+
 SPARE = 779
 """The id under which backups are restored."""
 SNAPSHOT = "walk"
@@ -26,6 +28,8 @@ class Administrator:
         self._api, self._site, self._judge = client, client.site, judge
         self.knows_counts = True
         """False while a guest may have lost writes that the judge doesn't know of yet."""
+        self.deleted_jobs: set[str] = set()
+        """The jobs whose replicas the walk has deleted since it last compared the copies."""
 
     async def create_guests(self) -> None:
         """Create the guests with their replication jobs, and put them under HA."""
@@ -134,6 +138,13 @@ class Administrator:
             if job["guest"] == guest.vmid
         }
 
+    async def copies(self, guest: Guest) -> list[Row]:
+        """Returns a guest's copies without its primary. All nodes must answer."""
+        rows = await self._api.get(f"/kvorum/copies/{guest.vmid}")
+        if silent := [row["node"] for row in rows if row["kind"] == "unknown"]:
+            raise KvorumError(f"the copies of VM {guest.vmid} on {silent} are unknown")
+        return [row for row in rows if not row.get("primary")]
+
     async def backups(self, guest: Guest) -> list[Row]:
         """Returns a guest's backups, the oldest first."""
         path = f"/nodes/{self._api.healthy_node()}/storage/shared/content"
@@ -152,14 +163,17 @@ class Administrator:
         """Restore a backup as a new guest, and let the judge look at its disks."""
         restore = {"vmid": SPARE, "archive": backup["volid"], "storage": "shared", "unique": True}
         await self._api.run("POST", f"/nodes/{node}/qemu", restore)
+        await self.check_spare(guest, backup["volid"], node, int(backup.get("notes", "has 0").split()[1]))
+
+    async def check_spare(self, guest: Guest, name: str, node: str, at_least: int) -> None:
+        """Let the judge look at the disks of the guest ``SPARE`` on the shared storage, and destroy it."""
         config, rings = await self._api.get(f"/nodes/{node}/qemu/{SPARE}/config"), []
         for key in guest.keys:
             image = self._site.shared / "images" / volume_of(config, key).partition(":")[2]
             raw = self._site.shared / "restored.raw"
             await asyncio.to_thread(subprocess.run, ["qemu-img", "convert", image, raw], check=True)
             rings.append(read_ring(raw))
-        at_least = int(backup.get("notes", "has 0").split()[1])
-        self._judge.find(*judge_backup(backup["volid"], rings, at_least))
+        self._judge.find(*judge_backup(name, rings, at_least))
         await self._api.run("DELETE", f"/nodes/{node}/qemu/{SPARE}")
 
     async def _other_node(self, guest: Guest, rng: random.Random) -> str:
@@ -244,7 +258,9 @@ class Administrator:
 
     async def _replace_job(self, guest: Guest, rng: random.Random) -> None:
         """Delete a job. ``revert`` creates it again, perhaps with another target."""
-        await self._api.call("DELETE", f"/cluster/replication/{rng.choice(list(self._first_targets(guest)))}")
+        id = rng.choice(list(self._first_targets(guest)))
+        self.deleted_jobs.add(id)
+        await self._api.call("DELETE", f"/cluster/replication/{id}")
 
     async def _maintenance(self, guest: Guest, rng: random.Random) -> None:
         node = await self._api.owner(guest.vmid)

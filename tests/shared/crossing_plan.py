@@ -39,6 +39,7 @@ GUESTS = (
     Guest(773, -1, "shared", ("qcow2",)),
     UNMANAGED,
 )
+REPLICATED = tuple(guest for guest in GUESTS if guest.targets)
 
 OPERATIONS = {
     "migrate": 5, "relocate": 2, "stop": 3, "restart": 2, "snapshot": 3, "backup": 3, "restore": 1,
@@ -51,6 +52,8 @@ FAULTS = {
     "shutdown-all": 2,
 }  # fmt: skip
 """The weight of each fault."""
+INCIDENTS = ("move-config", "damage", "keep-replica", "cuts-in-turn", "adopt")
+"""What may happen to a replicated guest between two rounds."""
 _ONLY_REPLICATED = ("replicate", "disable-job", "replace-job")
 
 
@@ -97,6 +100,14 @@ def rounds(seed: int, faults: Collection[str]) -> Iterator[Round]:
         if fault.name in ("two-cuts", "full"):
             interrupt = None if fault.name == "two-cuts" else rng.uniform(-1, 0.3)
         yield Round(tuple(operations), fault if rng.random() < 0.85 else None, interrupt)
+
+
+def incidents(seed: int, names: Collection[str]) -> Iterator[Step]:
+    """Yields incidents without end, unless there are no ``names``. All come once before any comes again."""
+    rng = random.Random(f"incidents {seed}")
+    while names:
+        for name in rng.sample(sorted(names), len(names)):
+            yield Step(name, rng.choice(REPLICATED), rng.randrange(1 << 30))
 
 
 def _applies(operation: str, guest: Guest) -> bool:

@@ -20,6 +20,8 @@ class Site(ABC):
     nodes: tuple[str, ...]
     faults: Collection[str]
     """The faults that this cluster can have (see ``crossing_plan.FAULTS``)."""
+    incidents: Collection[str] = ()
+    """The incidents that this cluster can have (see ``crossing_plan.INCIDENTS``)."""
     daemons: tuple[str, ...]
     """The daemons that ``kill_daemon`` takes."""
     disk_storages: Mapping[str, str] = {"local": "local", "shared": "shared"}
@@ -58,6 +60,10 @@ class Site(ABC):
         """Returns the second monitor socket of each guest on a node, such as ``…/100.mon``."""
 
     @abstractmethod
+    def local(self, node: str) -> Path:
+        """Returns the folder of a node's storage ``local``, as the test sees it."""
+
+    @abstractmethod
     def volumes(self) -> list[tuple[str, str]]:
         """Returns the node and the id of each file in the folders of disk images, without asking Kvorum."""
 
@@ -88,6 +94,10 @@ class Site(ABC):
     @abstractmethod
     async def recover(self) -> None:
         """End all faults: heal the network, switch the machines on, and free their storages."""
+
+    async def power(self, machine: str) -> None:
+        """Switch one machine on."""
+        raise NotImplementedError
 
     async def partition(self, node: str) -> None:
         """Cut a node off from all other machines."""
@@ -127,6 +137,8 @@ class Stuck(Exception):
 class TaskFailed(KvorumError):
     """A task has failed. The message is its last line."""
 
+    upid = ""
+
 
 class Client:
     """Uses a cluster's API as an administrator would. The methods raise ``KvorumError``."""
@@ -164,7 +176,13 @@ class Client:
 
         await self.until_none(running, patient=False)
         if not status["exitstatus"].startswith(("OK", "WARNINGS")):
-            raise TaskFailed(status["exitstatus"])
+            error = TaskFailed(status["exitstatus"])
+            error.upid = upid
+            raise error
+
+    async def explanation(self, error: KvorumError) -> str:
+        """Returns all that the user of a failed command reads."""
+        return await self.task_log(error.upid) if isinstance(error, TaskFailed) else str(error)
 
     async def task_log(self, upid: str) -> str:
         """Returns a task's id and the end of its log."""

@@ -6,10 +6,11 @@
 Each round takes a snapshot of every guest, runs a few operations, and injects a fault after them or in
 the middle of them. Before the fault, the walk reads HA's outlook, and afterwards it compares the outlook with
 what happened. Then it ends the fault, and the cluster must recover without repair. The guests count and flush
-all the time (``counting_guest.py``).
+all the time (``counting_guest.py``). An incident may follow, which the remedy in Kvorum's message must end.
 
-``crossing_plan`` makes the choices, ``crossing_operations`` carries out the operations, and
-``crossing_judge`` judges. A ``Site`` is the cluster: in one process, or in the lab.
+``crossing_plan`` makes the choices, ``crossing_operations`` and ``crossing_incidents`` carry them out,
+``crossing_remedies`` follows messages, and ``crossing_judge`` judges.
+A ``Site`` is the cluster: in one process, or in the lab.
 """
 
 from __future__ import annotations
@@ -23,31 +24,34 @@ import random
 import re
 import time
 import traceback
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection
 from dataclasses import replace
 
 import pytest
 from counting_guest import Sighting, watch
+from crossing_incidents import Incidents
 from crossing_judge import (
+    ROUNDING_S,
     Judge,
     Outcome,
     Promise,
     broken_promises,
+    lost_copies,
     promise_of_crash,
     promise_of_shutdown,
     renamed_disks,
 )
 from crossing_operations import Administrator, volume_of
-from crossing_plan import GUESTS, HOMEBOUND, UNMANAGED, Guest, Round, Step
+from crossing_plan import GUESTS, HOMEBOUND, REPLICATED, UNMANAGED, Guest, Round, Step
+from crossing_plan import incidents as planned_incidents
 from crossing_plan import rounds as planned_rounds
+from crossing_remedies import Remedies, commands_in
 from crossing_site import Client, Row, Site, Stuck
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 
-_ROUNDING_S = 1.0
-"""The API states times in whole seconds."""
 _CRASHES = ("cut", "partition")
 _RENAMING = ("move-disk", "restore-over")
 _CONCERNING_ALL = ("maintenance", "policy")
@@ -62,6 +66,12 @@ class Walk:
         self._site, self._seed, self._began = site, seed, time.time()
         self._judge, self._api = Judge(), Client(site)
         self._administrator = Administrator(self._api, self._judge)
+        self._remedies = Remedies(self._api, self._judge, self._note)
+        self._incidents = Incidents(self._api, self._judge, self._administrator, self._remedies, self._note)
+        self._copies: dict[int, list[Row]] = {}
+        self._hosts = defaultdict[int, set[str]](set)
+        """The nodes that each guest has been on since its copies were last compared."""
+        self._compared_at = self._began
         self._steps: list[str] = []
         self._counts = Counter[str]()
         self._volumes: dict[int, dict[str, str]] = {}
@@ -78,10 +88,13 @@ class Walk:
                 await self._administrator.create_guests()
                 await self._recover(_VMIDS)
                 end = time.monotonic() + seconds
+                incidents = planned_incidents(self._seed, self._site.incidents)
                 for round in itertools.islice(planned_rounds(self._seed, self._site.faults), rounds):
                     if self._judge.findings or time.monotonic() > end:
                         break
                     await self._round(round)
+                    if not self._judge.findings and (incident := next(incidents, None)):
+                        await self._incident(incident)
                 for check in (self._check_recovery, self._check_backups, self._check_volumes):
                     if not self._judge.findings:
                         await check()
@@ -115,11 +128,6 @@ class Walk:
     def _see(self, sighting: Sighting) -> None:
         if news := self._judge.see(sighting):
             self._note(f"    {news}")
-
-    def _counts_on(self, vmid: int, since: float) -> str:
-        """Returns the node on which a guest was last seen counting, or "" if that was before ``since``."""
-        latest = self._judge.latest.get(vmid)
-        return latest.node if latest and latest.report and latest.asked >= since else ""
 
     # A round
 
@@ -158,7 +166,7 @@ class Walk:
     async def _logged_losses(self, vmid: int, since: float) -> set[str]:
         """Returns the snapshots of a guest that the cluster's log names as lost."""
         lines = await self._api.get("/cluster/log")
-        recent = (line["msg"] for line in lines if line["time"] >= since - _ROUNDING_S)
+        recent = (line["msg"] for line in lines if line["time"] >= since - ROUNDING_S)
         losses = (text for text in recent if f"vm:{vmid}: it has lost the snapshot" in text)
         return {name for text in losses for name in re.findall(r"'(\w+)'", text)}
 
@@ -190,6 +198,8 @@ class Walk:
             tasks = await api.get(f"/nodes/{node}/tasks", source="active")
             unrest += [f"the task {task['upid']} runs" for task in tasks]
         owners, services = await api.owners(), await api.services()
+        for vmid, node in owners.items():
+            self._hosts[vmid].add(node)
         for vmid in (vmid for vmid in _VMIDS if owners.get(vmid) not in api.away):
             status, service = await api.get(f"{await api.vm(vmid)}/status/current"), services.get(vmid)
             if service and service["state"] == "error":
@@ -199,7 +209,7 @@ class Walk:
             elif lock := status.get("lock"):
                 unrest.append(f"VM {vmid} has the lock '{lock}'")
             elif (service["state"] == "started" if service else status["status"] == "running") and (
-                self._counts_on(vmid, since) != owners[vmid]
+                self._judge.counts_on(vmid, since) != owners[vmid]
             ):
                 unrest.append(f"VM {vmid} does not count on {owners[vmid]}")
         return unrest
@@ -211,21 +221,19 @@ class Walk:
             await asyncio.sleep(self._site.poll_s * 2)
             await self._api.until_none(lambda since=since: self._unrest(since))
 
+    async def _absent(self) -> list[str]:
+        status = await self._api.get("/cluster/ha/status/manager_status")
+        states = status["manager_status"].get("node_status", {})
+        present = [node for node in status["lrm_status"] if states.get(node) in _PRESENT]
+        return [f"HA misses {node}" for node in self._site.nodes if node not in present]
+
     async def _recover(self, renamed: Collection[int], *, resume: bool = False) -> None:
-        """Wait until all guests run again, and check their disks' names."""
+        """Wait until all guests run again, and check their disks' names and their copies."""
         api, since = self._api, time.time()
         api.away.clear()
 
         async def obstacles() -> list[str]:
-            status = await api.get("/cluster/ha/status/manager_status")
-            online = [
-                node
-                for node, state in status["manager_status"].get("node_status", {}).items()
-                if state in _PRESENT
-            ]
-            absent = [
-                f"HA misses {n}" for n in self._site.nodes if n not in online or n not in status["lrm_status"]
-            ]
+            absent = await self._absent()
             return absent or await self._administrator.revert(resume=resume) or await self._unrest(since)
 
         await api.until_none(obstacles)
@@ -233,6 +241,24 @@ class Walk:
         self._judge.end_risks()
         self._administrator.knows_counts = True
         await api.until_none(lambda: self._compare_names(renamed))
+        if self._site.incidents:
+            await api.until_none(self._compare_copies)
+
+    async def _compare_copies(self) -> list[str]:
+        now, deleted = time.time(), self._administrator.deleted_jobs
+        lists = {guest: await self._administrator.copies(guest) for guest in REPLICATED}
+        for guest, rows in lists.items():
+            vmid, before = guest.vmid, self._copies.get(guest.vmid, [])
+            hosts = {*self._hosts.pop(vmid, ()), *self._judge.nodes_since(vmid, self._compared_at)}
+            released = deleted | self._remedies.used
+            if lost := lost_copies(guest, before, rows, released=released, hosts=hosts):
+                self._note(f"  the copies were {before}, and are {rows}")
+                self._judge.find(*lost)
+            self._counts["copies compared"] += len(before)
+            self._copies[vmid] = rows
+        self._compared_at = now
+        deleted.clear()
+        return []
 
     async def _compare_names(self, renamed: Collection[int]) -> list[str]:
         for guest in GUESTS:
@@ -351,7 +377,7 @@ class Walk:
                 self._risk_by_status(vmid, [*old_jobs, *jobs])
                 self._unforeseen[vmid] = asked
             elif "replica" in fate:
-                self._judge.put_at_risk(vmid, asked - fate["replica"]["behind"] - _ROUNDING_S)
+                self._judge.put_at_risk(vmid, asked - fate["replica"]["behind"] - ROUNDING_S)
         usable = (job for job in jobs if job["guest"] == UNMANAGED.vmid and _is_usable(job))
         job = next(usable, None) if owners[UNMANAGED.vmid] == node else None
         return replace(promise, undisturbed=() if promise.resets else bystanders), job
@@ -363,7 +389,7 @@ class Walk:
         """Put the writes at risk that came after the oldest restore point in the jobs' status."""
         for job in jobs:
             if job["guest"] == vmid != UNMANAGED.vmid:
-                self._judge.put_at_risk(vmid, job.get("last_sync", 0) - _ROUNDING_S)
+                self._judge.put_at_risk(vmid, job.get("last_sync", 0) - ROUNDING_S)
 
     async def _about_to_move(self) -> list[int]:
         """Returns the guests that HA may move at any moment."""
@@ -410,7 +436,7 @@ class Walk:
         way = rng.choice(("take-over", "mv"))
         self._note(f"  {way} {vmid} on {node}")
         self._counts[way] += 1
-        self._judge.put_at_risk(vmid, job["last_sync"] - _ROUNDING_S)
+        self._judge.put_at_risk(vmid, job["last_sync"] - ROUNDING_S)
         if way == "take-over":
             await api.run(
                 "POST", f"/kvorum/nodes/{node}/replicas/{job['id']}/take-over", {"source-is-off": True}
@@ -443,6 +469,79 @@ class Walk:
             return [f"{node} has not shut down" for node in remaining]
 
         await self._api.until_none(still_up, poll_s=0.1)  # a reboot may be over within two seconds
+
+    # Incidents
+
+    async def _incident(self, step: Step) -> None:
+        self._counts[f"incidents '{step.name}'"] += 1
+        self._note(f"INCIDENT {step}")
+        ways = {
+            "move-config": self._incidents.move_config,
+            "damage": self._incidents.damage,
+            "keep-replica": self._incidents.keep_replica,
+            "cuts-in-turn": self._cut_in_turn,
+            "adopt": self._adopt,
+        }
+        await ways[step.name](step.guest, random.Random(step.dice))
+        await self._site.recover()
+        self._safe_snapshots.clear()
+        self._unforeseen.clear()
+        await self._recover(_VMIDS if step.name == "adopt" else ())
+
+    async def _cut_under(self, guest: Guest, rng: random.Random) -> str:
+        """Cut a guest's node, and get the guest running elsewhere if it has a copy. Returns the node."""
+        api, since = self._api, time.time()
+        node, jobs = await api.owner(guest.vmid), await api.jobs()
+        promise, _ = await self._read_outlook("cut", node, (), jobs)
+        await self._fault("cut", node, promise)
+        rows = await api.get(f"/kvorum/copies/{guest.vmid}")
+        has_copy = any({*guest.keys} <= {*row.get("disks", "").split()} for row in rows)
+        if has_copy and self._judge.counts_on(guest.vmid, since) in ("", node):
+            await self._incidents.start(guest, rng)
+        return node
+
+    async def _cut_in_turn(self, guest: Guest, rng: random.Random) -> None:
+        """Cut a guest's node. Once that is back, cut the next one, perhaps before any replication run."""
+        await self._cut_under(guest, rng)
+        await self._site.recover()
+        self._api.away.clear()
+        await self._api.until_none(self._absent)
+        await self._settle()
+        await self._cut_under(guest, rng)
+
+    async def _adopt(self, guest: Guest, rng: random.Random) -> None:
+        """Cut one of two nodes and then the other. The first one returns alone, and adopts its history."""
+        api, site, jobs = self._api, self._site, await self._api.jobs()
+        first = await self._cut_under(guest, rng)
+        (second,) = set(site.nodes) - {first}
+        await self._settle()
+        for job in jobs:  # the adoption gives up all that has happened since
+            self._judge.put_at_risk(job["guest"], job.get("last_sync", 0) - ROUNDING_S)
+        self._note(f"FAULT cut {second}; {first} returns alone")
+        await site.cut(second)
+        await site.power(first)
+        api.away = {second}
+
+        async def unnamed() -> list[str]:
+            try:
+                await api.call("PUT", "/cluster/options", {"description": "walk"})
+            except KvorumError as error:
+                return [] if "pvecm adopt" in commands_in(str(error)) else [f"no remedy in: {error}"]
+            raise Stuck(f"{first} accepts a write, although {second} has newer ones")
+
+        await api.until_none(unnamed)
+        await self._remedies.type("pvecm adopt --yes")
+        await self._settle()
+        await api.call("PUT", "/cluster/options", {"description": (mark := f"adopted at {time.time()}")})
+        running = {vmid: self._judge.boots(vmid) for vmid, n in (await api.owners()).items() if n == first}
+        running.pop(UNMANAGED.vmid, None)
+        await site.power(second)
+        api.away.clear()
+        await api.until_none(self._absent)
+        if mark not in (await site.call(second, "GET", "/cluster/options", {})).get("description", ""):
+            self._judge.find(f"the return of {second} has undone the adoption")
+        restarted = [vmid for vmid, boots in running.items() if self._judge.boots(vmid) > boots]
+        self._judge.find(*(f"the return of {second} has restarted VM {vmid}" for vmid in restarted))
 
     # The checks at the end
 
@@ -550,7 +649,7 @@ class Walk:
 
 def _runs_about(job: Row, moment: float, site: Site) -> bool:
     """Returns whether a job may make a restore point, or lose one, close to a moment."""
-    has_just_run = job.get("last_try", 0) + job.get("duration", 0) > moment - site.operation_s - _ROUNDING_S
+    has_just_run = job.get("last_try", 0) + job.get("duration", 0) > moment - site.operation_s - ROUNDING_S
     is_due = job.get("next_sync", math.inf) < time.time() + site.operation_s
     return has_just_run or is_due or "pid" in job or not (_is_usable(job) or job.get("disable"))
 

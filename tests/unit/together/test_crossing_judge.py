@@ -13,10 +13,12 @@ from crossing_judge import (
     Promise,
     broken_promises,
     judge_backup,
+    lost_copies,
     promise_of_crash,
     renamed_disks,
 )
-from crossing_plan import FAULTS, OPERATIONS, rounds
+from crossing_plan import FAULTS, GUESTS, INCIDENTS, OPERATIONS, incidents, rounds
+from crossing_remedies import commands_in, request_of
 
 
 def seen(
@@ -135,3 +137,38 @@ def test_a_stopped_guest_that_may_get_a_better_replica_may_change_where_the_othe
     }
     assert promise_of_crash(outlook, (), ()).starts == {773: "n2"}
     assert promise_of_crash(outlook, (), {771}).starts == {773: ANYWHERE}
+
+
+def test_every_incident_comes_before_one_is_repeated() -> None:
+    assert {step.name for step in itertools.islice(incidents(7, INCIDENTS), len(INCIDENTS))} == {*INCIDENTS}
+    assert not list(incidents(7, ()))
+
+
+def copy(time: int, origin: str = "job", node: str = "n2") -> dict[str, object]:
+    return {"copy": f"c{time}", "kind": "copy", "node": node, "time": time, "origin": origin, "job": "772-0"}
+
+
+def test_a_restore_point_may_go_only_for_newer_ones_or_with_its_job_or_as_the_primary() -> None:
+    guest, before = GUESTS[1], [copy(2), copy(1)]
+    assert guest.points == 2 and not lost_copies(guest, before, [copy(3), copy(2)])
+    assert len(lost_copies(guest, before, [copy(3)])) == 2
+    assert len(lost_copies(guest, before, [copy(4, node="n3"), copy(3, node="n3")], hosts=["n3"])) == 2
+    assert not lost_copies(guest, before, [], hosts=["n2"])
+    assert lost_copies(guest, [copy(1, "former-job")], [], hosts=["n2"])
+    assert not lost_copies(guest, before, [], released=["772-0"])
+
+
+@pytest.mark.parametrize("origin", ["failover", "set-aside", "left"])
+def test_any_other_copy_stays_until_the_guest_is_started_from_it(origin: str) -> None:
+    guest, before = GUESTS[1], [copy(1, origin)]
+    assert lost_copies(guest, before, [copy(3), copy(2)], released=["772-0"], hosts=["n2"])
+    assert not lost_copies(guest, before, before) and not lost_copies(guest, before, [], released=["c1"])
+
+
+def test_the_commands_in_a_message_become_requests() -> None:
+    message = "stop it (qm stop 7). To use them, run: pvesr recover 7 disks --node n1\nSee 'pvesr copies 7'."
+    assert [request_of(command, "n2") for command in commands_in(message)] == [
+        ("POST", "/nodes/n2/qemu/7/status/stop", {}),
+        ("POST", "/kvorum/copies/7/recover", {"copy": "disks", "node": "n1"}),
+        ("GET", "/kvorum/copies/7", {"primary": "1"}),
+    ]

@@ -3,6 +3,7 @@
 KVORUM_WALK_SEED names the first seed, KVORUM_WALK_SEEDS the number of seeds, and KVORUM_WALK_ROUNDS the
 length of each walk. A chosen seed gets a longer walk, and KVORUM_SOAK gives twenty such walks. With an odd
 seed, the guests' disks are on LVM. With every second even seed, the shared disks are in a real Ceph cluster.
+A longer walk has an incident after each round. KVORUM_WALK_INCIDENTS names their kinds, with commas between.
 """
 
 from __future__ import annotations
@@ -16,26 +17,31 @@ from typing import Any
 
 import pytest
 from ceph_cluster import Ceph, running_ceph
+from crossing_plan import INCIDENTS
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
 from fake_lvm import FakeLvm
 from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes
 
+from kvorum.core.errors import HandledBy
 from kvorum.interface import Identity
 from kvorum.store import Rename
 
+ROOT = Identity("root@pam")
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 SEED = os.environ.get("KVORUM_WALK_SEED")
 FIRST = int(SEED or 456)
 """The default seed has a power cut for three of the guests in its first five rounds."""
 SEEDS = int(os.environ.get("KVORUM_WALK_SEEDS") or (20 if SOAK and not SEED else 1))
 ROUNDS = int(os.environ.get("KVORUM_WALK_ROUNDS") or (12 if SOAK or SEED else 5))
+WANTED = os.environ.get("KVORUM_WALK_INCIDENTS", ",".join(INCIDENTS) if SOAK or SEED else "").split(",")
 
 
 class OneProcess(Site):
     """Three nodes in this process. They share one store, so the network can't be partitioned."""
 
     nodes, faults, daemons = NAMES, ("cut", "daemon"), ("pvedaemon",)
+    incidents = {*INCIDENTS} & {*WANTED} - {"adopt"}
     schedule = "*:*:0/15"
     poll_s, operation_s, failover_s, deadline_s = 0.25, 1.0, TIMING.fenced + 1, 4 * DEADLINE_S
 
@@ -45,7 +51,10 @@ class OneProcess(Site):
         self.shared.mkdir(exist_ok=True)
 
     async def call(self, node: str, verb: str, path: str, parameters: Mapping[str, object]) -> Any:
-        return await self._cluster[node].answer(Identity("root@pam"), verb, path, parameters, DEADLINE_S)
+        try:
+            return await self._cluster[node].answer(ROOT, verb, path, parameters, DEADLINE_S)
+        except HandledBy as other:
+            return await self.call(other.node, verb, other.path or path, parameters)
 
     def up(self) -> list[str]:
         return [name for name in NAMES if self._cluster[name].is_up]
@@ -56,8 +65,11 @@ class OneProcess(Site):
     def monitors(self, node: str) -> list[Path]:
         return files(self._cluster[node].paths.guests_run, "*.mon")
 
+    def local(self, node: str) -> Path:
+        return self._cluster[node].paths.state / "vz"
+
     def volumes(self) -> list[tuple[str, str]]:
-        return volumes_in({name: self._cluster[name].paths.state / "vz" for name in NAMES}, self.shared)
+        return volumes_in({name: self.local(name) for name in NAMES}, self.shared)
 
     async def names(self, node: str, folder: str) -> list[str]:
         store = self._cluster.store
@@ -86,7 +98,7 @@ class OneProcess(Site):
 class OnLvm(OneProcess):
     """The local disks are in thin pools, and the shared disks in one volume group."""
 
-    has_qcow2 = False
+    has_qcow2, incidents = False, OneProcess.incidents - {"damage"}
 
     def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture, lvm: FakeLvm) -> None:
         super().__init__(cluster, log)

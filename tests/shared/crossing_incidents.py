@@ -1,0 +1,154 @@
+"""Carries out the crossing walk's incidents, after which a guest may need its administrator.
+
+An incident begins while the cluster is at rest. It ends when the guest has been told to run again.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Callable
+
+from crossing_judge import ROUNDING_S, Judge
+from crossing_operations import SPARE, Administrator, volume_of
+from crossing_plan import Guest
+from crossing_remedies import Remedies
+from crossing_site import Client, Row, Stuck
+
+from kvorum.core.errors import KvorumError
+
+_HEADER_BYTES = 64 << 10
+
+
+class Incidents:
+    """Each public method but ``start`` is one of ``crossing_plan.INCIDENTS``."""
+
+    def __init__(
+        self,
+        client: Client,
+        judge: Judge,
+        administrator: Administrator,
+        remedies: Remedies,
+        note: Callable[[str], None],
+    ) -> None:
+        self._api, self._site, self._judge = client, client.site, judge
+        self._administrator, self._remedies, self._note = administrator, remedies, note
+
+    async def move_config(self, guest: Guest, rng: random.Random) -> None:
+        """Move a stopped guest's configuration away from its disks, and work on the guest there."""
+        vmid, home = guest.vmid, await self._stop(guest)
+        node = rng.choice([node for node in self._site.nodes if node != home])
+        self._note(f"  mv {vmid}.conf from {home} to {node}")
+        await self._site.move(node, *(f"nodes/{name}/qemu-server/{vmid}.conf" for name in (home, node)))
+        job, storage = f"{vmid}-0", self._site.disk_storages[guest.storage]
+        attempts = (f"qm set {vmid} --scsi6 {storage}:1", f"pvesr run --id {job}", f"qm snapshot {vmid} away")
+        for command in rng.sample(attempts, len(attempts)):
+            try:
+                await self._remedies.type(command, node)
+            except KvorumError as error:
+                self._note(f"    refused: {error}")
+            else:
+                self._judge.find(f"'{command}' worked on {node}, but the VM's disks are on {home}")
+        if rng.random() < 0.5:
+            await self._remedies.insist(f"pvesr delete {job}")
+        await self.start(guest, rng)
+
+    async def damage(self, guest: Guest, rng: random.Random) -> None:
+        """Remove a stopped guest's disk, or overwrite its header."""
+        vmid = guest.vmid
+        await self._replicas(guest)
+        node = await self._stop(guest)
+        for job in await self._api.jobs():
+            if job["guest"] == vmid and guest.managed:
+                self._judge.put_at_risk(vmid, job.get("last_sync", 0) - ROUNDING_S)
+        volume = volume_of(await self._api.get(f"/nodes/{node}/qemu/{vmid}/config"), rng.choice(guest.keys))
+        image = self._site.local(node) / "images" / volume.partition(":")[2]
+        if image.suffix == ".qcow2" and rng.random() < 0.6:
+            self._note(f"  the header of {volume} on {node} is overwritten")
+            with image.open("r+b") as file:
+                file.write(bytes(_HEADER_BYTES))
+        else:
+            self._note(f"  {volume} on {node} is removed")
+            image.unlink()
+        await self.start(guest, rng)
+
+    async def keep_replica(self, guest: Guest, rng: random.Random) -> None:
+        """Delete a job but keep its replica. Then clone each of its restore points, and delete it."""
+        vmid, job = guest.vmid, rng.choice(await self._replicas(guest))["job"]
+        await self._remedies.type(f"pvesr delete {job} --keep 1")
+
+        async def remains() -> list[str]:
+            return [f"job {job} remains" for row in await self._api.jobs() if row["id"] == job]
+
+        await self._api.until_none(remains)
+        rows = [row for row in await self._administrator.copies(guest) if row.get("job") == job]
+        points = [row for row in rows if row["kind"] != "last-state"]
+        if not points:
+            raise Stuck(f"the replica of job {job} is gone, although it was to be kept")
+        self._administrator.deleted_jobs.add(job)
+        for row in reversed(points):
+            await self._clone(guest, row)
+            await self._remedies.type(f"pvesr delete-copy {vmid} {row['copy']} --node {row['node']}")
+
+    async def _clone(self, guest: Guest, row: Row) -> None:
+        name, node = f"{guest.vmid} {row['copy']}", row["node"]
+        await self._remedies.type(f"pvesr clone-copy {name} {SPARE} --node {node}")
+        for key in guest.keys:
+            await self._api.run(
+                "POST", f"/nodes/{node}/qemu/{SPARE}/move_disk", {"disk": key, "storage": "shared"}
+            )
+        at_least = self._judge.flushed_by(guest.vmid, row["time"] - ROUNDING_S)
+        await self._administrator.check_spare(guest, f"the copy {name}", node, at_least)
+
+    async def _replicas(self, guest: Guest) -> list[Row]:
+        """Run a guest's jobs, and return their replicas."""
+        node, jobs = await self._api.owner(guest.vmid), await self._api.jobs()
+
+        async def failing() -> list[str]:
+            for job in (job for job in jobs if job["guest"] == guest.vmid):
+                await self._api.run("POST", f"/kvorum/nodes/{node}/replication/{job['id']}/run")
+            return []
+
+        await self._api.until_none(failing)
+        rows = await self._administrator.copies(guest)
+        return [row for row in rows if (row["kind"], row["origin"]) == ("replica", "job")]
+
+    async def _stop(self, guest: Guest) -> str:
+        """Stop a guest, and return its node."""
+        api, vmid = self._api, guest.vmid
+        await api.run("POST", f"{await api.vm(vmid)}/status/stop")
+
+        async def running() -> list[str]:
+            state = (await api.services())[vmid]["state"] if guest.managed else "stopped"
+            status = await api.get(f"{await api.vm(vmid)}/status/current")
+            return [f"VM {vmid} does not stop"] * ((state, status["status"]) != ("stopped", "stopped"))
+
+        await api.until_none(running)
+        return await api.owner(vmid)
+
+    async def start(self, guest: Guest, rng: random.Random) -> None:
+        """Start a guest. If that is refused, or HA gives up, follow the message."""
+        api, vmid, since, messages = self._api, guest.vmid, time.time(), list[str]()
+
+        async def undecided() -> list[str]:
+            service = (await api.services())[vmid]
+            if service["state"] in ("error", "recovery") and (trouble := service.get("kvorum-trouble")):
+                messages.append(trouble)
+            return [] if messages or self._judge.counts_on(vmid, since) else [f"HA says {service}"]
+
+        if guest.managed:
+            await api.call("PUT", f"/cluster/ha/resources/vm:{vmid}", {"state": "started"})
+            await api.until_none(undecided)
+        else:
+            owner = await api.owner(vmid)
+            try:
+                await self._remedies.type(f"qm start {vmid}", "" if owner in api.away else owner)
+            except KvorumError as error:
+                messages.append(await api.explanation(error))
+        if messages:
+            await self._remedies.start(guest, messages[0], rng)
+
+        async def off() -> list[str]:
+            return [] if self._judge.counts_on(vmid, since) else [f"VM {vmid} does not run after its remedy"]
+
+        await api.until_none(off)
