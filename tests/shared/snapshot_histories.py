@@ -14,7 +14,9 @@ from three_nodes import Task, ThreeNodes, until
 
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.snapshots import tree
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool
 
@@ -91,9 +93,15 @@ class Guest:
         )
 
     async def arrived(self) -> None:
-        """Wait until the guest's node has cleaned up its former replica, and has reversed the job."""
-        cluster = self.cluster
-        await until(lambda: all(job.target != cluster.node_of(100) for job in jobs(cluster.store).values()))
+        """Wait until the guest's node has cleaned up its former replica, and its jobs have had their runs."""
+        cluster, node = self.cluster, self.cluster[self.cluster.node_of(100)]
+
+        def is_settled(job: Job) -> bool:
+            if job.target == node.name or node.service(Receiver).replicas.read(job.id) is not None:
+                return False
+            return job.disabled or job.removing or not node.service(Runner).is_due(job.id)
+
+        await until(lambda: all(is_settled(job) for job in jobs(cluster.store).values() if job.vmid == 100))
 
     async def fail_over(self, target: str) -> Task:
         """Cut the power of the guest's node, and switch the guest to its replica on ``target``."""
