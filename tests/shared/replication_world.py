@@ -14,6 +14,7 @@ from kvorum.core.errors import Unreachable
 from kvorum.core.features import own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Peers, plain, to_json
+from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.replica import Replica
@@ -28,8 +29,8 @@ UUID = "6e7c2b1a-7f3d-4f0e-9c55-0d1b6a3f8e21"
 class DirectPeers(Peers):
     """Calls the target's receiver directly. The call named in ``gone_at`` raises ``Unreachable``."""
 
-    def __init__(self, receiver: Receiver) -> None:
-        self.receiver = receiver
+    def __init__(self, receiver: Receiver, inventory: Inventory | None = None) -> None:
+        self.receiver, self.inventory = receiver, inventory
         self.gone_at = ""
 
     async def call(
@@ -38,6 +39,8 @@ class DirectPeers(Peers):
     ) -> object:  # fmt: skip
         job, action = path.split("/")[-2:]
         values = dict(parameters or {})
+        if action == "holding" and self.inventory is not None:
+            return as_json(await self.inventory.holding(int(job)))
         if action in (self.gone_at, "holding"):
             raise Unreachable(f"node '{node}' can't be reached")
         if action == "begin":
@@ -72,7 +75,7 @@ class Replication:
         self.source, target = world.nodes["n1"], world.nodes["n2"]
         self.receiver = target.services.get(Receiver)
         self.replicas = self.receiver.replicas
-        self.peers = self.source.peers = DirectPeers(self.receiver)
+        self.peers = self.source.peers = DirectPeers(self.receiver, target.services.get(Inventory))
         self.points, self.sender = self.source.points, self.source.services.get(Sender)
         self.log = Lines()
 

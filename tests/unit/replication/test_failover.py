@@ -332,7 +332,7 @@ async def test_the_reverse_job_sends_the_difference_and_keeps_the_last_state(los
     assert newest is not None and newest.newest is not None
     last_states = await reverse.states.find()
     assert [state.vmid for state in last_states] == [100, 100]
-    volume, snapshot = last_states[0].volume, last_states[0].why.split("snapshot '")[1].split("'")[0]
+    volume, snapshot = last_states[0].volume, (await reverse.states.of(100))[0].snapshot
     kind = lost.replication.source.storages.get("local")
     exported = lost.replication.world.root / "last-state"
     path = kind.path(VolumeId.parse(volume))

@@ -13,6 +13,7 @@ from three_nodes import ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.guests import disk_ids
 from kvorum.replication.copies import failover, legacy, primary, promotion
+from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.record import Role
 from kvorum.replication.jobs.config import jobs
@@ -288,6 +289,16 @@ async def test_a_replica_whose_removal_has_failed_still_saves_its_guest(three_no
     await three_nodes.run("POST", TAKE_OVER, OFF)
     await until(lambda: not jobs(three_nodes.store))
     assert three_nodes.read(100) == 7
+
+
+async def test_a_replica_may_be_the_last_copy_while_the_node_of_the_primary_does_not_answer(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1})
+    three_nodes["n1"].service(Inventory).holding = AsyncMock(side_effect=KvorumError("it hangs"))
+    with pytest.raises(KvorumError, match="node 'n1', which does not answer"):
+        await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
 
 
 async def test_a_migration_to_an_older_node_leaves_the_jobs_to_that_node(three_nodes: ThreeNodes) -> None:

@@ -126,6 +126,8 @@ class Survey:
 
     def doubt(self) -> str:
         """Returns why a copy of the guest may be the last one, or "" if its disks are known to exist."""
+        if self.owner in self.silent:
+            return f"VM {self.vmid} is on node '{self.owner}', which does not answer"
         if not self.owner or self.owner_has_disks:
             return ""
         if self.owner in self.offline:

@@ -192,5 +192,4 @@ class ReplicaCopies(Copies):
         return True
 
     async def doubt(self, vmid: int) -> str:
-        survey = await self._survey(vmid)
-        return f"node '{survey.owner}' does not answer" if survey.owner in survey.silent else survey.doubt()
+        return (await self._survey(vmid)).doubt()
