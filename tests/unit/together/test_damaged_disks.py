@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from depth import soak_only
-from guest_copies import recover
+from guest_copies import OFF, copies, power, recover
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.features import Feature
@@ -176,3 +176,30 @@ async def test_an_undone_failover_is_not_repeated_and_the_named_remedy_works(
     await until(lambda: cluster.runs_on(100) == "n2")
     assert cluster.read(100) == 7
     assert broken in [path.read_bytes() for path in cluster["n1"].paths.state.glob("vz/images/100/*")]
+
+
+async def test_an_earlier_last_state_in_a_damaged_disk_can_be_deleted(three_nodes: ThreeNodes) -> None:
+    """The damaged image is a last state as a whole, and has the snapshot of an earlier one."""
+    cluster = three_nodes
+    await cluster.create(100, scsi0=DISK)
+    await power(cluster, "start")
+    await cluster.write(100, 7)
+    await cluster.replicate(100, "n2")
+    await cluster["n1"].kill()
+    await recover(cluster, *await copies(cluster, ("replica", "n2")), **OFF)
+    await cluster["n1"].boot()
+    await cluster.write(100, 9)
+    await cluster.run_replication(100)
+    await until(lambda: failover.read(cluster.store, 100) is None)
+    await power(cluster, "stop")
+    await cluster.run("POST", "/nodes/n2/qemu/100/migrate", {"target": "n1", "with-local-disks": 1})
+    await cluster.run_replication(100)
+    path = image(cluster, 100)
+    broken = damage(path)
+    await recover(cluster, *await copies(cluster, ("replica", "n2"), kind="replica"))
+    whole, earlier = await copies(cluster, ("last-state", "n1"), ("last-state", "n1"), kind="last-state")
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": earlier["copy"]})
+    assert path.read_bytes() == broken
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": whole["copy"]})
+    await copies(cluster, kind="last-state")
+    assert cluster.read(100) == 9

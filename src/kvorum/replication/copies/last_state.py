@@ -536,8 +536,13 @@ class LastStates(Keeper):
                 for snapshot in snapshots:
                     await Disks(self._storages, state.vmid, guest).delete(disks, snapshot, log)
             elif await self._release(state, volume):
-                for snapshot in (each for each in snapshots if each not in newer):
-                    await self._storages.of(volume).delete_snapshot(volume, snapshot)
+                try:
+                    for snapshot in (each for each in snapshots if each not in newer):
+                        await self._storages.of(volume).delete_snapshot(volume, snapshot)
+                except StorageError:
+                    if not await self._is_damaged(volume):
+                        raise
+                    log.line(f"'{name}' is damaged, so it stays as it is until no other copy needs it")
         # An administrator may have attached an unchanged volume to any guest, to rescue its data.
         for name in state.unchanged_volumes.values():
             if reasons := await self._release(state, VolumeId.parse(name)):
