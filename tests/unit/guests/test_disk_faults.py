@@ -15,6 +15,9 @@ from guests_world import QEMU, World
 from kvorum.core.error_codes import ErrorCode
 from kvorum.guests.errors import DiskDamaged, GuestError, StartFailed
 from kvorum.guests.lifecycle.disk_faults import explaining
+from kvorum.storage import NotADiskImage, StorageError
+from kvorum.storage.images.inspection import check_importable
+from kvorum.storage.model import Part
 
 pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 
@@ -76,3 +79,31 @@ async def test_a_full_storage_is_no_damage_but_its_error_names_the_replica(
             async with explaining(manager.gate, manager.starter, manager.registry.config(100)):
                 raise StartFailed(cause).because(ErrorCode.START_FAILED, vmid=100)
         assert str(raised.value) == message and not isinstance(raised.value, DiskDamaged)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "kill -KILL $$",
+        "echo 'qemu-img: error while loading shared libraries: libaio.so.1' >&2; exit 127",
+        "echo 'GLib: failed to allocate 4096 bytes' >&2; exit 134",
+        "echo \"qemu-img: Could not open 'a': Could not allocate L1 table\" >&2; exit 1",
+        "echo \"qemu-img: Could not open 'a': Resource temporarily unavailable\" >&2; exit 1",
+        "exit 1",
+    ],
+)
+async def test_a_failure_of_qemu_img_itself_is_no_damage_and_allows_no_import(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str
+) -> None:
+    path, manager = await guest_with_disk(world), world.nodes["n1"].manager
+    (program := tmp_path / "qemu-img").write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    with pytest.raises(GuestError, match="no memory") as raised:
+        async with explaining(manager.gate, manager.starter, manager.registry.config(100)):
+            raise StartFailed("no memory")
+    assert not isinstance(raised.value, DiskDamaged)
+    for source in (path, Part(path=path, name="disk", offset=0, size=path.stat().st_size)):
+        with pytest.raises(StorageError, match="qemu-img") as refused:
+            await check_importable(source)
+        assert not isinstance(refused.value, NotADiskImage)

@@ -23,7 +23,8 @@ INFO_TIMEOUT_S = 15.0
 FORMATS = ("raw", "qcow2", "vmdk", "vdi", "vhdx", "vpc")
 
 _READ_ERRORS = tuple(
-    map(os.strerror, (errno.EIO, errno.EACCES, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ESTALE))
+    os.strerror(getattr(errno, name))
+    for name in ("EIO", "EACCES", "EAGAIN", "ENOMEM", "EMFILE", "ENFILE", "ESTALE")
 )
 """The error texts that mean that a file can't be read, such as "Input/output error".
 
@@ -59,7 +60,7 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
     """Inspect an image file, without opening other files that it refers to.
 
     Raises ``NotADiskImage`` if the content is invalid, ``UnreadableImage`` if a read fails, and
-    ``StorageError`` if qemu-img takes longer than ``timeout`` seconds.
+    ``StorageError`` if qemu-img crashes or takes longer than ``timeout`` seconds.
     """
     if not path.is_absolute() and has_file(path):
         raise NotADiskImage(f"'{path}' is not an absolute path; give the image's full path")
@@ -70,8 +71,19 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
     except msgspec.MsgspecError as error:
         raise StorageError(f"'{path}': qemu-img returned an invalid answer: {error}") from error
     except qemu_img.Failed as error:
-        error_class = UnreadableImage if str(error).endswith(_READ_ERRORS) else NotADiskImage
-        raise error_class(f"'{path}' can't be read as a disk image: {error}") from None
+        raise _storage_error(path, error) from None
+
+
+def _storage_error(source: Path | Part, error: qemu_img.Failed) -> StorageError:
+    """Returns ``NotADiskImage`` only if qemu-img has read the image and rejected its content."""
+    is_out_of_memory = str(error).rpartition(": ")[2].startswith(("Could not allocate", "Failed to allocate"))
+    if isinstance(error, qemu_img.Crashed) or is_out_of_memory:
+        return StorageError(
+            f"qemu-img could not examine '{source}': {error}; check the node's free memory and the package "
+            "qemu-utils"
+        )
+    error_class = UnreadableImage if str(error).endswith(_READ_ERRORS) else NotADiskImage
+    return error_class(f"'{source}' can't be read as a disk image: {error}")
 
 
 async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo:
@@ -140,7 +152,7 @@ async def _inspect_part(part: Part) -> ImageInfo:
     except msgspec.MsgspecError as error:
         raise StorageError(f"'{part}': qemu-img returned an invalid answer: {error}") from error
     except qemu_img.Failed as error:
-        raise NotADiskImage(f"'{part}' can't be read as a disk image: {error}") from None
+        raise _storage_error(part, error) from None
 
 
 async def check_file_references(path: Path, format: str, backing_file: str) -> None:

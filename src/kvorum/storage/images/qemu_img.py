@@ -10,10 +10,16 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.model import Part
 
 _MAX_ERROR_BYTES = 4000
+_CHECK_RESULTS = (2, 3, 63)
+"""The exit statuses with which ``qemu-img check`` reports its findings (see qemu-img(1))."""
 
 
 class Failed(Exception):
     """qemu-img failed. The message is the last line of its error output."""
+
+
+class Crashed(Failed):
+    """qemu-img was killed, or could not run. This says nothing about the image."""
 
 
 async def run(arguments: Sequence[str], timeout: float) -> bytes:
@@ -36,10 +42,11 @@ async def run(arguments: Sequence[str], timeout: float) -> bytes:
 
 
 def check(status: int, errors: bytes) -> None:
-    """Raise ``Failed`` if the exit status is not 0."""
+    """Raise ``Failed`` if the exit status is not 0, or ``Crashed`` if qemu-img has not reported an error."""
     if status:
         lines = errors.decode(errors="replace").strip().splitlines()
-        raise Failed(lines[-1] if lines else f"qemu-img ended with status {status}")
+        error_class = Failed if status in _CHECK_RESULTS or (status == 1 and lines) else Crashed
+        raise error_class(lines[-1] if lines else f"qemu-img ended with status {status}")
 
 
 async def read_errors(stream: asyncio.StreamReader) -> bytes:

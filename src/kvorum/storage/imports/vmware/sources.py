@@ -280,6 +280,8 @@ class FolderSource(Source):
                 check = qemu_img.run(["check", "-q", f"json:{json.dumps(node | {'backing': None})}"], CHECK_S)
                 try:
                     await silence.run_with_watchdog(silence.wait_until_unresponsive(self.watched), check)
+                except qemu_img.Crashed as error:
+                    raise StorageError(f"qemu-img could not check '{self.name_of(disk)}': {error}") from None
                 except qemu_img.Failed:
                     raise NotADiskImage(
                         f"a file of '{self.name_of(disk)}' is incomplete or damaged; copy the folder again"
