@@ -291,6 +291,7 @@ def _arm(round: Round) -> None:
                 round.log_event("disarm_location_update", service=sid, node=node)
             # The new uid discards the LRM's earlier results.
             round.change(sid, status.state, node=node, damaged=status.damaged and node == status.node)
+            round.amend(sid, damaged_at=0.0)  # somebody may have run the guest meanwhile
     round.disarm = None
     round.log_event("rearm")
     _sync_resources(round)

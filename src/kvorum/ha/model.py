@@ -259,6 +259,11 @@ class Status:
     In ``request_stop``, HA waits for the node to confirm that the guest stays off, and then fails it over.
     In ``error``, HA waits for a replica that it may use.
     """
+    damaged_at: float = 0.0
+    """When a damaged disk was first reported, in Unix seconds, or 0 if the guest may have run since.
+
+    The guest's replicas fall no further behind after this time.
+    """
     tried_replicas: tuple[str, ...] = ()
     """The nodes to which the guest has failed over because of a damaged disk, since it last ran."""
 

@@ -81,9 +81,10 @@ class Prospects:
         )
         if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))
-            self._resources = self._guests.resources()
+            record = read_status(self._store)
+            self._resources = self._guests.resources(record=record)
             facts = Facts(nodes, self._resources, constraints, self._guests.scheduler())
-            self._cache = key, outlooks(read_status(self._store), facts)
+            self._cache = key, outlooks(record, facts)
         return self._cache[1]
 
     def failover_shortages(self) -> dict[str, Shortage]:

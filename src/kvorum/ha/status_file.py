@@ -74,6 +74,7 @@ def _resource(sid: str, data: Mapping[str, Any]) -> Status:
         error=str(data.get("error", "")),
         refused_revision=int(data.get("refused_revision", 0)),
         damaged=bool(data.get("damaged")),
+        damaged_at=float(data.get("damaged_at", 0)),
         tried_replicas=tuple(data.get("tried_replicas") or ()),
     )
 
@@ -96,6 +97,7 @@ def _status_to_dict(sid: str, status: Status) -> dict[str, Any]:
         "error": status.error,
         "refused_revision": status.refused_revision,
         "damaged": int(status.damaged),
+        "damaged_at": status.damaged_at,
         "tried_replicas": list(status.tried_replicas),
     }
     fields = {key: value for key, value in data.items() if value or (key == "timeout" and value is not None)}

@@ -113,6 +113,8 @@ def _note_running(round: Round, sid: str, status: Status) -> Status:
     """Record that the guest runs, and forget its failed starts. Returns the new status."""
     if status.failed_nodes:
         round.log_event("relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes)
+    if status.damaged_at:
+        status = round.amend(sid, damaged_at=0.0)
     if status.failed_nodes or not status.running:
         avoided = tuple(sorted({*status.avoided_nodes, *status.failed_nodes} - {status.node}))
         status = round.amend(sid, running=True, failed_nodes=(), tried_replicas=(), avoided_nodes=avoided)
@@ -151,7 +153,8 @@ def _disk_damaged(round: Round, sid: str, status: Status) -> None:
     """
     round.log_event("disk_damaged", service=sid, node=status.node)
     failed = tuple(dict.fromkeys((*status.failed_nodes, status.node)))
-    status = round.amend(sid, error=round.resources[sid].error, failed_nodes=failed)
+    since = status.damaged_at or round.facts.now
+    status = round.amend(sid, error=round.resources[sid].error, failed_nodes=failed, damaged_at=since)
     round.change(sid, State.REQUEST_STOP if _replica_node(round, sid, status) else State.ERROR, damaged=True)
 
 
@@ -174,6 +177,7 @@ def _fail_over_when_off(round: Round, sid: str, status: Status) -> None:
     elif result is None:
         return
     elif result is not Result.OK or resource.node != status.node or resource.lock not in _IDLE_LOCKS:
+        round.amend(sid, damaged_at=0.0)  # the guest may run, or an operation may change its disks
         round.change(sid, State.STARTED, node=resource.node)
     elif (target := _replica_node(round, sid, status)) is None or resource.copies is None:
         round.change(sid, State.ERROR, damaged=True)
@@ -437,6 +441,7 @@ def _error(round: Round, sid: str, status: Status) -> None:
         round.wait(sid, Cause.ERROR, "Disable it, fix the cause of the failure, then start it again.")
     elif resource.node not in ("", status.node):  # somebody has recovered the guest from a copy
         round.log_event("location_fixup", service=sid, node=resource.node)
+        round.amend(sid, damaged_at=0.0)
         round.change(sid, wanted(round, sid), node=resource.node)
     elif resource.request is Request.STARTED and _replica_node(round, sid, status):
         round.change(sid, State.STARTED)  # somebody may have repaired the disk

@@ -21,6 +21,7 @@ class Guest:
 
     def __init__(self, **resource: object) -> None:
         self.resource = replace(Resource(SID, node="n1", copies={"n2": 1.0, "n3": 2.0}), **resource)
+        self.now = 0.0
         self.nodes = {name: Node(name) for name in ("n1", "n2", "n3")}
         entry = Status(State.STARTED, "n1", "first", seen=True, running=True)
         self.record = ManagerStatus({SID: entry}, dict.fromkeys(self.nodes, NodeState.ONLINE))
@@ -33,7 +34,7 @@ class Guest:
         """Let the guest's node report a result for its current order, and the manager decide."""
         results = {self.status.uid: result} if result else {}
         nodes = {name: replace(node, results=results) for name, node in self.nodes.items()}
-        decisions = decide(self.record, Facts(nodes, {SID: self.resource}))
+        decisions = decide(self.record, Facts(nodes, {SID: self.resource}, now=self.now))
         self.record = parse_status(render_status(decisions.status, "n1", 0))
         for takeover in decisions.takeovers:
             self.resource = replace(self.resource, node=takeover.target)
@@ -144,3 +145,19 @@ def test_a_node_in_maintenance_is_the_last_resort() -> None:
         guest.nodes["n3"] = Node("n3", mode=Mode.MAINTENANCE)
         guest.record = replace(guest.record, maintenance=frozenset({"n3"}))
         assert guest.fail() == [target]
+
+
+@pytest.mark.parametrize("sign_of_life", [[Result.OK], [Result.DAMAGED, Result.IGNORED]])
+def test_the_time_of_the_first_damage_holds_until_the_guest_runs(sign_of_life: list[Result]) -> None:
+    guest = Guest(copies={})
+    guest.now = 100.0
+    assert guest.fail() == []
+    guest.now, guest.resource = 900.0, replace(guest.resource, copies={"n2": 1.0, "n3": 2.0})
+    guest.report(None)
+    assert guest.fail() == ["n3"]
+    guest.resource = replace(guest.resource, node="n1")
+    guest.report(Result.WRONG_NODE)
+    assert guest.status.damaged_at == 100.0
+    for result in sign_of_life:
+        guest.report(result)
+    assert guest.status.damaged_at == 0.0

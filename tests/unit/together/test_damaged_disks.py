@@ -6,7 +6,9 @@ import asyncio
 import os
 import re
 import signal
+import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,6 +19,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.core.features import Feature
 from kvorum.guests import GuestManager
 from kvorum.ha.changes import read_status
+from kvorum.ha.daemons import facts
 from kvorum.ha.reports import crm_reports
 from kvorum.replication.copies import failover, failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
@@ -203,3 +206,19 @@ async def test_an_earlier_last_state_in_a_damaged_disk_can_be_deleted(three_node
     await cluster.run("DELETE", "/kvorum/copies/100", {"copy": whole["copy"]})
     await copies(cluster, kind="last-state")
     assert cluster.read(100) == 9
+
+
+async def test_a_replica_does_not_age_while_the_guest_waits_with_a_damaged_disk(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, resource = three_nodes, "/cluster/ha/resources/vm:100"
+    await replicated(cluster, 100)
+    await cluster.call("PUT", resource, {"max_relocate": 0, "max_replica_age": 600})
+    damage(image(cluster, 100))
+    crash(cluster, 100)
+    await trouble(cluster, 100)
+    monkeypatch.setattr(facts, "time", SimpleNamespace(time=lambda: time.time() + 3600))
+    await cluster.call("PUT", resource, {"max_relocate": 1})
+    await until(lambda: cluster.runs_on(100) == "n2")
+    record = failover.read(cluster.store, 100)
+    assert cluster.read(100) == 7 and record is not None and record.lost_s < 600

@@ -228,7 +228,9 @@ class Crm:
         orders = [order for order in map(_order, _lines(orders_file)) if order is not None]
         constraints = changes.read(store).constraints(tuple(self._ballots.newest.votes))
         scheduler = self._facts.scheduler()
-        resources = dict(self._facts.resources(measured=scheduler.measured, silent_s=self._silent_s))
+        resources = self._facts.resources(
+            measured=scheduler.measured, silent_s=self._silent_s, record=stored.status
+        )
         for node, report in reports.lrm_reports(store).items():
             for sid in report.failed.keys() & resources.keys():
                 if resources[sid].node == node:
@@ -365,9 +367,7 @@ class Crm:
                 events += takeover.losses(decision, verdict)
             elif decision.sid in configs:
                 replica_operations, _ = self._facts.replicas.takeover(
-                    configs[decision.sid][1],
-                    decision,
-                    self._facts.lost_at(decision.source, self._silent_s(decision.source)),
+                    configs[decision.sid][1], decision, self._ran_until(decision.sid, decision.source)
                 )
                 operations += replica_operations
                 expected.add(failover.path(vmid_of(decision.sid)))
@@ -376,6 +376,12 @@ class Crm:
         operations += map(takeover.permit, fenced)
         expected |= {file.path for _, file in configs.values()}
         return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events
+
+    def _ran_until(self, sid: str, node: str) -> float:
+        """Returns the time up to which a guest may have run on the node that it is taken from."""
+        status = self._status.of(self._store.read(FILE)).resources.get(sid)
+        damaged_at = status.damaged_at if status is not None else 0.0
+        return damaged_at or self._facts.lost_at(node, self._silent_s(node))
 
     def _off_records(self, decisions: Decisions) -> list[Operation]:
         """Returns the operations that record which lost nodes are off, and which guests have ended there."""

@@ -22,7 +22,7 @@ from kvorum.ha.config import GROUPS, RESOURCES
 from kvorum.ha.daemons import records, waivers
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
-from kvorum.ha.model import NOTHING, Mode, Request, Resource, Usage, sid_of, vmid_of
+from kvorum.ha.model import NOTHING, ManagerStatus, Mode, Request, Resource, Usage, sid_of, vmid_of
 from kvorum.ha.placement import Scheduler
 from kvorum.ha.reports import LrmReport
 from kvorum.ha.rules import obey_group
@@ -49,16 +49,19 @@ class GuestFacts:
         measured: bool = False,
         placed: bool = True,
         silent_s: Callable[[str], float] = lambda node: 0.0,
+        record: ManagerStatus | None = None,
     ) -> dict[str, Resource]:
         """Returns the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage.
 
         Without ``placed``, ``copies`` and ``fit`` are left out. They cost most, and only choose nodes.
-        ``silent_s`` returns the seconds since a node's last heartbeat.
+        ``silent_s`` returns the seconds since a node's last heartbeat. ``record`` tells since when a guest
+        is off with a damaged disk.
         """
         resources = dict(self._configured.of((self._store.read(RESOURCES), self._store.read(GROUPS))))
         cluster = self.fits.cluster() if placed else None
         default_age = replica_age.cluster_limit(self._store)
         lost_at = functools.cache(lambda node: self.lost_at(node, silent_s(node)))
+        damaged_at = {sid: entry.damaged_at for sid, entry in record.resources.items()} if record else {}
         for sid, (node, file) in self.configs(resources).items():
             size = self._sizes.of(vmid_of(sid), file)
             copies = self.replicas.copies(vmid_of(sid), file) if placed else None
@@ -66,6 +69,7 @@ class GuestFacts:
             own_age, stays_off = resources[sid].max_replica_age, resources[sid].request is not Request.STARTED
             is_intact = bool(copies) and self.has_left_in_order(node)
             minds_age = stays_off or is_intact or own_age is not None or default_age is not None
+            until = damaged_at.get(sid) or lost_at(node)
             resources[sid] = replace(
                 resources[sid],
                 node=node,
@@ -73,15 +77,15 @@ class GuestFacts:
                 size=size,
                 copies=copies,
                 max_replica_age=default_age if own_age is None else own_age,
-                lags=self.replicas.lags(vmid_of(sid), file, lost_at) if copies and minds_age else {},
+                lags=self.replicas.lags(vmid_of(sid), file, until) if copies and minds_age else {},
                 is_intact=is_intact,
                 fit=fit,
                 revision=file.version,
             )
         for guests in read_records(self._store).values() if measured else ():
-            for record in guests:
-                if record.status == "running" and (sid := sid_of(record.vmid)) in resources:
-                    usage = Usage(record.cpu * record.cpus, float(record.mem))
+            for guest in guests:
+                if guest.status == "running" and (sid := sid_of(guest.vmid)) in resources:
+                    usage = Usage(guest.cpu * guest.cpus, float(guest.mem))
                     resources[sid] = replace(resources[sid], usage=usage)
         return resources
 

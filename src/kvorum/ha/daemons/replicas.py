@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -86,14 +85,14 @@ class ReplicaFacts:
             return ""
         return node if node in self._store.membership.nodes else ""
 
-    def lags(self, vmid: int, file: File, lost_at: Callable[[str], float]) -> dict[str, float]:
+    def lags(self, vmid: int, file: File, ran_until: float) -> dict[str, float]:
         """Returns the value for ``Resource.lags``. ``file`` is the guest's configuration.
 
-        ``lost_at`` returns the time up to which a node may have run guests, in Unix seconds.
+        ``ran_until`` is the time up to which the guest may have run, in Unix seconds.
         """
         record, node = failover.unfinished(self._store, vmid), file.path.split("/")[1]
         with_disks = (node, self.origin(vmid, file))
-        until = lost_at(node) if record is None else record.last_heartbeat
+        until = ran_until if record is None else record.last_heartbeat
         states = [state for state in self._freshness.of(vmid) if state.at and state.node not in with_disks]
         complete = {state.node for state in states if state.has_everything}
         best_last = sorted(states, key=lambda state: (state.usable, state.at))
@@ -143,8 +142,8 @@ class ReplicaFacts:
         """Returns the store operations that take over a guest with local disks, and a ``Failover``.
 
         The ``Failover`` says which replica the guest will use. It is ``None`` if the guest goes back to the
-        node that has its original disks. ``last_heartbeat`` is the time of the lost node's last heartbeat, in
-        Unix seconds.
+        node that has its original disks. ``last_heartbeat`` is the time of the lost node's last heartbeat, or
+        ``Status.damaged_at``, in Unix seconds.
         """
         vmid = vmid_of(decision.sid)
         store, needs = self._store, self.needs(vmid, file)
