@@ -11,6 +11,7 @@ The calls are authenticated with root's password or a join token. The peer answe
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Mapping
 
@@ -27,6 +28,7 @@ from kvorum.cluster.reachability import Ring, reach_refusals, silent_links
 from kvorum.cluster.remote import PORT, RemoteNode
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.features import OLDEST_PEER, version_key
 from kvorum.core.paths import Paths
 
 ADMIT = "/kvorum/cluster/join/admit"
@@ -53,6 +55,12 @@ async def check_cluster(
         refusals.append(
             f"{remote.host} uses version {version} of the join protocol, this node uses version "
             f"{JOIN_API_VERSION}; upgrade the older one"
+        )
+    release = await _release(remote) if secret is None and version != JOIN_API_VERSION else ""
+    if release and version_key(release) < version_key(OLDEST_PEER):
+        refusals.append(
+            f"{remote.host} has Kvorum {release}, and this node needs {OLDEST_PEER} or later; upgrade the "
+            "cluster's nodes first"
         )
     device = secret is None and await remote.call("GET", "/cluster/config/qdevice")
     if device and not LocalDevice(Paths.system()).installed():
@@ -100,6 +108,14 @@ async def _information(remote: RemoteNode, secret: str | None) -> tuple[object, 
     if not isinstance(rows, list):
         raise KvorumError(f"{remote.host} did not send the list of nodes of its cluster")
     return version, rows
+
+
+async def _release(remote: RemoteNode) -> str:
+    """Returns the peer's version of Kvorum, or "". Needs a login. ``repoid`` is that version in hex."""
+    answer, release = await remote.call("GET", "/version"), ""
+    with contextlib.suppress(ValueError):
+        release = bytes.fromhex(str(answer.get("repoid")) if isinstance(answer, dict) else "").decode()
+    return release if re.match(r"\d+\.\d+", release) else ""
 
 
 def _ring(row: Mapping[str, object]) -> Ring:

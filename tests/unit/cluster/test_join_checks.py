@@ -22,6 +22,7 @@ class Cluster:
             {"name": f"n{number}", "ring0_addr": f"192.0.2.{number}", "pve_fp": "AA"} for number in (1, 2)
         ]
         self.answers: dict[str, object] = {
+            "/version": {"repoid": b"0.3.0".hex()},
             "/cluster/config/apiversion": 1,
             "/cluster/config/join": {"nodelist": rows},
             "/cluster/config/qdevice": {},
@@ -65,6 +66,11 @@ async def test_a_node_that_fits_may_join(secret: str | None) -> None:
 async def test_a_node_uses_the_protocol_version_of_the_cluster(version: int) -> None:
     cluster: Any = Cluster(**{"/cluster/config/apiversion": version})
     assert await check_cluster(cluster, "n3", {0: "192.0.2.3"}, None) == version
+
+
+async def test_a_cluster_before_the_previous_release_is_refused() -> None:
+    cluster = Cluster(**{"/version": {"repoid": b"0.2.0".hex()}})
+    assert "n1 has Kvorum 0.2.0, and this node needs 0.3" in await refusal(cluster, {0: "192.0.2.3"})
 
 
 async def test_all_reasons_are_named_at_once() -> None:
