@@ -29,7 +29,8 @@ OLDEST_PEER = "0.3"
 """The oldest release beside which HA, migration and replication work. That is the previous release.
 
 Beside an older one, only the store, quorum, the page and running guests must work. So HA, migration and
-replication need not check a feature that this release has. packaging/debian/preinst repeats the value.
+replication need not check a feature that this release has. Only what keeps a guest from running twice
+still checks (``old_manager_message``). packaging/debian/preinst repeats the value.
 """
 
 
@@ -155,17 +156,18 @@ class NodeVersions:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
         return _needs(f"{feature.title} needs Kvorum {feature.since}", self._nodes_lacking(feature))
 
-    def too_old_message(self, activity: str) -> str:
+    def too_old_message(self, activity: str, *, only_known: bool = False) -> str:
         """Returns a message that names the nodes older than ``OLDEST_PEER``, or "" if there are none.
 
         ``activity`` is what has to wait, such as ``Migration``. An offline node of unknown version is too
         old, because 0.1.0 recorded no version. An online one has just joined, and will soon publish it.
+        With ``only_known``, no node of unknown version counts.
         """
         old = [
             entry
             for entry in self.nodes
             if version_key(entry.advertised.version) < version_key(OLDEST_PEER)
-            and (entry.advertised.version or not entry.online)
+            and (entry.advertised.version or not (entry.online or only_known))
         ]
         message = _needs(f"{activity} needs Kvorum {OLDEST_PEER} or later", old)
         online = [entry.node for entry in old if entry.online]

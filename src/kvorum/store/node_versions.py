@@ -58,6 +58,15 @@ def check_peers(store: Store, activity: str) -> None:
         raise KvorumError(message)
 
 
+def old_manager_message(store: Store) -> str:
+    """Returns a message if a member's HA manager would ignore waivers and late watchdogs, or "".
+
+    An old node can arm HA itself, so ``check_peers`` is not enough. A node of unknown version does not
+    count: 0.2 records its version, and 0.1 has no HA.
+    """
+    return node_versions(store).too_old_message("HA", only_known=True)
+
+
 async def need_feature(store: Store, feature: Feature) -> None:
     """Raise ``KvorumError`` if a node lacks a feature.
 

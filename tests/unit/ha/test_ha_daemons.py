@@ -23,6 +23,7 @@ from stream_server import unix_server
 from kvorum.cluster.methods.keys import renew
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
+from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.core.paths import Paths
 from kvorum.ha import closing, departure, reports, status_file, watchdogs
 from kvorum.ha.agent import Leaving
@@ -53,7 +54,7 @@ from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.reports import lrm_reports
 from kvorum.ha.timing import Timing
 from kvorum.interface import NoParameters, TaskLog
-from kvorum.store import Delete, Expect, Operation, Store, Write
+from kvorum.store import Delete, Expect, Operation, Store, Write, node_versions
 from kvorum.store.memory import MemoryStore
 from kvorum.systemd.descriptors import DescriptorStore
 from kvorum.tasks import TaskRunner
@@ -254,6 +255,20 @@ async def test_a_slow_watchdog_is_armed_only_after_the_store_has_its_time(
     monkeypatch.undo()
     async with world.running():
         await until(lambda: late_resets.read(world.store, ["n1"]) == {})
+
+
+async def test_a_slow_watchdog_is_not_armed_while_a_member_is_known_to_be_too_old(
+    world: World, monkeypatch: Patch
+) -> None:
+    members = [NodeVersion("n2", True, Advertised("0.2.0"))]
+    monkeypatch.setattr(node_versions, "node_versions", lambda store: NodeVersions(members))
+    monkeypatch.setattr(watchdogs, "PUNCTUAL", frozenset())
+    async with world.running() as lrm:
+        await world.configure("vm: 100\n")
+        await until(lambda: lrm._needs_lease and "n2 has 0.2.0" in lrm._watchdog_report().problem)
+        assert not (world.device.connections or late_resets.read(world.store, ["n1"]))
+        members[:] = [NodeVersion("n2", True, Advertised()), NodeVersion("n3", False, Advertised())]
+        await until(lambda: world.guests.started == {100})
 
 
 async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_once(world: World) -> None:

@@ -14,6 +14,7 @@ from kvorum.ha.daemons import records
 from kvorum.ha.daemons.watchdog import MAX_TIMEOUT_S
 from kvorum.ha.reports import LateReset
 from kvorum.store import Delete, Expect, Operation, Store, Write
+from kvorum.store.node_versions import old_manager_message
 
 _UNREADABLE = LateReset(4.0 * MAX_TIMEOUT_S, "Its file ha-watchdog.json is damaged.")
 """Stands in for a record that can't be read. No watchdog that HA accepts is expected to take longer."""
@@ -58,7 +59,9 @@ class OwnRecord:
         stored, wanted_s = self._stored(), wanted.reset_s if wanted is not None else 0.0
         if stored == wanted and self.acknowledged_s == wanted_s:
             return False
-        return may_shorten or stored is None or wanted_s >= stored.reset_s
+        if stored is not None and wanted_s < stored.reset_s and not may_shorten:
+            return False
+        return wanted is None or not old_manager_message(self._store)
 
     async def update(self, wanted: LateReset | None) -> None:
         """Write or delete the record. Raises ``KvorumError``."""

@@ -30,6 +30,7 @@ from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.freshness import NO_RUNS
 from kvorum.store import Store
+from kvorum.store.node_versions import old_manager_message
 from kvorum.store.options import cluster_option
 
 _IN_STATUS = (Kind.IMMOVABLE, Kind.NEGLECTED, Kind.MAJORITY)
@@ -160,6 +161,9 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     }
     remarks = prospects.remarks(situation, targets)
 
+    # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
+    gives_notice = frozenset() if old_manager_message(ctx.store) else situation.lrms
+
     def fates(guests: tuple[Consequence, ...]) -> list[GuestFate]:
         return [_fate(guest, prospects, remarks.get(sid_of(guest.vmid), [])) for guest in guests]
 
@@ -173,8 +177,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
             online=ctx.store.membership.is_online(loss.node),
             stopped=fates(loss.stopped),
             resets=[NodeReset(node=reset.node, guests=list(reset.guests)) for reset in loss.resets],
-            # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
-            shutdown_resets=bool(loss.resets) and loss.node not in situation.lrms,
+            shutdown_resets=bool(loss.resets) and loss.node not in gives_notice,
         )
         for loss in losses
     ]
