@@ -71,7 +71,7 @@ async def test_a_stray_volume_with_the_name_of_a_disk_is_neither_started_nor_rep
     await three_nodes.call("POST", "/nodes/n3/storage/local/content", stray)
     await mv(three_nodes, "n3")
     with pytest.raises(
-        KvorumError, match=r"(?s)without its present disks.*node 'n3': pvesr recover 100 disks"
+        KvorumError, match=r"(?s)without its present disks.*Node 'n3' has volumes.*pvesr recover 100 disks"
     ):
         await power(three_nodes, "start")
     with pytest.raises(KvorumError, match="without its present disks"):
