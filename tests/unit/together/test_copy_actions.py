@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import shutil
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from depth import soak_only
-from guest_copies import OFF, advice, cloned, copies, delete, power, replicated
+from guest_copies import OFF, advice, cloned, copies, delete, power, recover, replicated
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.config import jobs
 
 COPIES, JOB = "/kvorum/copies/100", "/cluster/replication/100-0"
@@ -142,6 +144,32 @@ async def test_disks_on_several_nodes_need_the_node_and_the_right_to_destroy(thr
     await delete(three_nodes, row, node="n2")
     assert three_nodes["n2"].images() == [] and await cloned(three_nodes, row, 900) == 7
     assert three_nodes.read(100) == 7
+
+
+@pytest.mark.parametrize("has_job", [False, True])
+async def test_a_node_that_sees_the_files_of_the_primary_has_no_copy(
+    three_nodes: ThreeNodes, has_job: bool
+) -> None:
+    """The storage is on a file server, but is not marked as shared."""
+    await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
+    image = three_nodes.image("n1", three_nodes.config(100).disks["scsi0"].volume)
+    for node in ("n2", "n3"):
+        (images := three_nodes[node].paths.state / "vz/images").mkdir(parents=True, exist_ok=True)
+        (images / "100").symlink_to(image.parent)
+    if has_job:
+        await three_nodes.replicate(100, "n2")
+    before, row = image.read_bytes(), {"copy": "disks", "node": "n3"}
+    for force in (0, 1):
+        with pytest.raises(KvorumError, match="seem to use the same directory"):
+            await delete(three_nodes, row, node="n3", force=force)
+    with pytest.raises(KvorumError, match="seem to use the same directory"):
+        await recover(three_nodes, row)
+    await copies(three_nodes, kind="disks")
+    if has_job:
+        three_nodes.patch.setattr(Inventory, "_ask", AsyncMock(return_value=None))  # n1 does not answer
+        with pytest.raises(KvorumError, match="does not exist on node 'n2'"):
+            await delete(three_nodes, row, node="n2", force=1)
+    assert image.read_bytes() == before
 
 
 async def test_the_remedy_for_a_rollback_of_a_damaged_disk_works(three_nodes: ThreeNodes) -> None:

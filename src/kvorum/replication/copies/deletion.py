@@ -57,6 +57,8 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
             f"the disks on node '{node}' are the primary of VM {vmid}, and can't be deleted as a copy; they "
             f"are deleted with the VM: qm destroy {vmid}"
         )
+    if isinstance(target, KeptCopy) and (reason := _doubt_about_files(survey, target, force=force)):
+        return reason
     if _kind(target) == "disks" and node == survey.owner:
         return (
             f"the configuration of VM {vmid} is on node '{node}' and names these volumes; first move it back "
@@ -74,6 +76,17 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
             "anyway with --force 1"
         )
     return ""
+
+
+def _doubt_about_files(survey: Survey, copy: KeptCopy, *, force: bool) -> str:
+    """Returns why a set of disks may be the primary's own files, or ""."""
+    original = survey.primary_disks
+    if original is not None and not force and copy.stamps and not original.stamps:
+        return (
+            f"node '{original.node}' can't tell whether it uses the same files as node '{copy.node}'; "
+            "upgrade it, or use --force 1 if the storage is not on a file server"
+        )
+    return survey.shared_files(copy)
 
 
 def is_primary(survey: Survey, copy: KeptCopy) -> bool:

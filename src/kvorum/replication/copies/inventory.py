@@ -26,6 +26,8 @@ from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.replica import Point, Replica, same_guest, space
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, identities
+from kvorum.storage.model import Stamp
+from kvorum.storage.renames import stamp_of
 
 ANSWER_S = 10.0
 
@@ -122,7 +124,11 @@ class Inventory:
         # Kvorum 0.3 would take any such volumes for the primary.
         if present and (is_primary or primary.is_in_force(self._store, vmid)):
             volumes = {key: (volume, "") for key, volume in present.items()}
-            copies.append(KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=volumes))
+            stamps = await self._stamps(present)
+            if is_primary or not _are_the_sources_files(stamps, replicas):
+                copies.append(
+                    KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=volumes, stamps=stamps)
+                )
         return Holding(
             runs=(guest := self._manager.running(vmid)) is not None and not guest.record.incoming,
             is_busy=self._manager.gate.busy(vmid) is not None,
@@ -156,6 +162,14 @@ class Inventory:
                     found[key] = name
         return found
 
+    async def _stamps(self, disks: Mapping[str, str]) -> dict[str, Stamp]:
+        found = {}
+        for key, name in disks.items():
+            with contextlib.suppress(StorageError):
+                if stamp := await stamp_of(self._storages.of(volume := VolumeId.parse(name)), volume):
+                    found[key] = stamp
+        return found
+
     async def _ask(self, node: str, vmid: int) -> Holding | None:
         """Returns a node's answer, or ``None``."""
         try:
@@ -175,6 +189,12 @@ def _only_copy(owner: str, holdings: Mapping[str, Holding]) -> str:
     """Returns the node with the disks of a guest that has no record, because it was never replicated."""
     complete = sorted(node for node, holding in holdings.items() if not holding.missing)
     return complete[0] if complete and owner in holdings.keys() - complete else owner
+
+
+def _are_the_sources_files(stamps: Mapping[str, Stamp], replicas: Iterable[Replica]) -> bool:
+    """Returns whether a replica was copied from one of these files. This needs no answer from its source."""
+    earlier = (each for replica in replicas if replica.newest for each in replica.newest.stamps.items())
+    return any(key in stamps and stamps[key].is_of(stamp) for key, stamp in earlier)
 
 
 def _is_outdated(replica: Replica, point: Point, needs: contents.Needs) -> bool:

@@ -233,7 +233,8 @@ class Recoveries:
         await self._promoter.tidy(msgspec.structs.replace(record, job=job), log)
         if source and copy.at:
             log.line(f"the VM lacks up to {span(record.lost_s)} of its writes on node '{source}'")
-        for newer in survey.copies[: survey.copies.index(copy)]:
+        place = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
+        for newer in survey.copies[:place]:
             log.warn(f"{newer.describe(survey.now)} has newer data, and stays; see 'pvesr copies {vmid}'")
 
     def _lag_s(self, copy: KeptCopy, source: str) -> float | None:

@@ -14,6 +14,7 @@ import msgspec
 
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job
+from kvorum.storage.model import Stamp
 
 DISKS = "disks"
 """The id of the copy that consists of the volumes which the guest's configuration names."""
@@ -48,6 +49,8 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     """The identity of the copy's guest (``storage.identities``), if the copy carries one."""
     size: int = 0
     """Roughly the number of bytes that the deletion of an earlier restore point frees; else 0."""
+    stamps: Mapping[str, Stamp] = {}
+    """The stamps of a set of disks, by key. Kvorum 0.3 sends none."""
 
     @property
     def storages(self) -> frozenset[str]:
@@ -102,8 +105,31 @@ class Survey:
             for holding in self.holdings.values()
             for copy in holding.copies
             if copy.kind != "disks" or not copy.node == self.owner == self.primary
+            if not self.shared_files(copy)
         ]
         return sorted(found, key=lambda copy: (copy.is_foreign, -self._time(copy), copy.node))
+
+    @property
+    def primary_disks(self) -> KeptCopy | None:
+        """The primary, as its node has described it."""
+        copies = self.holdings.get(self.primary, Holding()).copies
+        return next((copy for copy in copies if copy.kind == "disks"), None)
+
+    def shared_files(self, copy: KeptCopy) -> str:
+        """Returns a refusal if a set of disks has files of the primary, which another node sees too, or "".
+
+        The stamps' times don't count, because the guest may be writing, and a node caches a server's answers.
+        """
+        if (original := self.primary_disks) is None or copy.node == original.node:
+            return ""
+        for key in sorted(copy.stamps.keys() & original.stamps.keys()):
+            if copy.stamps[key].inode == original.stamps[key].inode:
+                return (
+                    f"'{copy.volumes[key][0]}' on node '{copy.node}' is no copy, but the disk that VM "
+                    f"{self.vmid} has on node '{original.node}': both nodes seem to use the same directory; "
+                    "if they do, mark the storage as shared"
+                )
+        return ""
 
     @property
     def owner_has_disks(self) -> bool:
@@ -156,6 +182,8 @@ class Survey:
         clone = f"pvesr clone-copy {self.arguments(copy)} NEWID"
         if not owner:
             return f"VM {vmid} no longer exists; make a new VM from the copy: {clone}"
+        if refusal := self.shared_files(copy):
+            return refusal
         if copy.is_foreign:
             return (
                 f"the replica of job {copy.job} is of another VM that had the id {vmid}, or the VM's SMBIOS "
