@@ -27,6 +27,7 @@ from kvorum.guests.migration.source import Migration
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.migration.transfer import MemoryTransfer
 from kvorum.guests.snapshots import tree
+from kvorum.replication.copies.point_snapshots import expiring
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.replica import Point
@@ -394,3 +395,30 @@ async def test_a_target_that_can_not_keep_the_restore_points_gets_the_guest_and_
     assert "WARN: the restore points of job 100-0 on node 'n2' are lost" in (await guest.migrate()).log
     assert await content(three_nodes, "n2", three_nodes.config(100).disks["efidisk0"].file) == efi
     assert not tree.snapshots(three_nodes.config(100))
+
+
+async def with_points_as_snapshots(cluster: ThreeNodes) -> tuple[Guest, list[bytes]]:
+    """The guest has migrated to n2, and has its job's two restore points as snapshots."""
+    guest = await Guest(cluster).create("local")
+    await cluster.replicate(100, "n2")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"points": 2})
+    await guest.run("POST", "status/start")
+    states = [await new_point(guest, byte) for byte in (1, 2)]
+    await guest.write(3, 0)
+    await migrate_and_run(guest, "n2")
+    return guest, states
+
+
+@pytest.mark.parametrize("target", ["n1", "n3"])
+async def test_a_restore_point_with_a_changed_note_migrates_like_a_snapshot(
+    three_nodes: ThreeNodes, target: str
+) -> None:
+    guest, states = await with_points_as_snapshots(three_nodes)
+    kept = expiring(three_nodes.config(100), "100-0")[0].name
+    await three_nodes.call("PUT", f"{three_nodes.vm(100)}/snapshot/{kept}/config", {"description": "mine"})
+    await guest.migrate(target)
+    await guest.arrived()
+    await three_nodes.run_replication(100)
+    assert await disk(three_nodes) == guest.present
+    await guest.run("POST", f"snapshot/{kept}/rollback")
+    assert await disk(three_nodes) == states[0]

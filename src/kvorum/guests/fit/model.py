@@ -19,6 +19,7 @@ from kvorum.guests.config.references import VolumeReference, volume_references
 from kvorum.guests.passthrough.model import Mapped
 from kvorum.guests.qemu.devices import DeviceNeeds, devices_of
 from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.snapshots import tree
 from kvorum.storage import StorageEntry
 
 
@@ -215,6 +216,11 @@ class Guest:
     def references(self) -> list[VolumeReference]:
         """Every reference to a volume, also in pending changes and snapshots."""
         return volume_references(self.config)
+
+    @cached_property
+    def restore_points(self) -> frozenset[str]:
+        """The snapshots that are restore points."""
+        return frozenset(tree.restore_points(self.config))
 
     @cached_property
     def now(self) -> Needs:

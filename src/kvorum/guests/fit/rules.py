@@ -81,7 +81,7 @@ class _Case:
         """Returns whether the node must get the volume, or have it."""
         if not ref.snapshot:
             return ref.key != "vmstate"
-        is_left = tree.is_restore_point(ref.snapshot) or is_cloudinit(ref.disk) or not ref.is_owned
+        is_left = ref.snapshot in self._guest.restore_points or is_cloudinit(ref.disk) or not ref.is_owned
         return not (is_left or self._stays(ref))
 
     def _stays(self, ref: VolumeReference) -> bool:
@@ -106,7 +106,7 @@ class _Case:
         if ref.is_foreign:
             message = foreign_message(ref)
             self.obstacles.append(Finding(Code.FOREIGN, message, f"{ref.remedy} first", ref.key, str(volume)))
-        elif tree.is_restore_point(ref.snapshot):
+        elif ref.snapshot and ref.snapshot in self._guest.restore_points:
             message = f"snapshot '{ref.snapshot}' is a restore point, and stays behind"
             remedy = (
                 "it becomes a restore point again if a replication job has this target, or else is removed"

@@ -143,16 +143,26 @@ def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
 
 
 def restore_points(config: GuestConfig) -> dict[str, Snapshot]:
-    """Returns the snapshots that a failover has made from a replica's earlier restore points.
+    """Returns the snapshots that a failover or a migration has made from a replica's restore points.
 
     Unlike a user's snapshots, they never keep the guest from migrating.
     """
-    return {name: each for name, each in snapshots(config).items() if is_restore_point(name)}
+    return {name: each for name, each in snapshots(config).items() if is_restore_point(each)}
 
 
-def is_restore_point(name: str) -> bool:
-    """Returns whether a snapshot has the name of a replica's restore point."""
-    return re.fullmatch("replica-[0-9a-f]{16}", name) is not None
+def is_restore_point(snapshot: Snapshot) -> bool:
+    """Returns whether a snapshot has a restore point's name and note. With another note, it is the user's."""
+    if not re.fullmatch("replica-[0-9a-f]{16}", snapshot.name):
+        return False
+    note = snapshot.description.strip()
+    job = re.search(r"\d+-\d+", note)
+    return job is not None and note in (point_note(job[0], expires=each) for each in (False, True))
+
+
+def point_note(job: str, *, expires: bool) -> str:
+    """Returns the note of a restore point. Stored snapshots are recognized by it, so never change it."""
+    note = f"Restore point of replication job {job}"
+    return f"{note}. It expires, unless you change this note." if expires else note
 
 
 def unsettled(config: GuestConfig) -> bool:

@@ -66,7 +66,7 @@ def with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica)
         earlier = GuestConfig.parse(replica.vmid, point.config)
         point_config = judge.verdict(earlier, disks_of(replica, point)).config
         point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
-        text = f"Restore point of replication job {replica.job}"
+        text = tree.point_note(replica.job, expires=False)
         with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
         section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)
         del section["snapstate"]
@@ -81,7 +81,7 @@ def with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica)
 
 
 def _note(job: str) -> str:
-    return f"Restore point of replication job {job}. It expires, unless you change this note."
+    return tree.point_note(job, expires=True)
 
 
 def expiring(config: GuestConfig, job: str) -> list[tree.Snapshot]:

@@ -46,7 +46,7 @@ def _complete(config: GuestConfig) -> dict[str, tree.Snapshot]:
     return {
         name: snapshot
         for name, snapshot in tree.snapshots(config).items()
-        if not tree.is_restore_point(name) and snapshot.step in (None, tree.Step.ROLL_BACK)
+        if not tree.is_restore_point(snapshot) and snapshot.step in (None, tree.Step.ROLL_BACK)
     }
 
 

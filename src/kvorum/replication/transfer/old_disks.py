@@ -75,7 +75,8 @@ class _NewReplica:
             if name not in found:
                 await self._volumes.snapshot(new[key], name)
         wanted = carried.wanted(config, self._shared, old)
-        held = await _held(self._storages, wanted, old, reused, tree.snapshots(config))
+        listed = tree.snapshots(config).keys() - tree.restore_points(config).keys()
+        held = await _held(self._storages, wanted, old, reused, listed)
         renamed = {str(volume): new[key] for key, volume in old.items()}
         ids = {key: id for key, id in left.ids.items() if id}
         last = Point(id=left.point, at=left.at, disks=new, config=left.moved_text, ids=ids, extra=left.extra)
@@ -129,13 +130,12 @@ async def _held(
     A snapshot in ``listed`` that is not wanted gets an empty label, so that it is deleted.
     """
     held: dict[str, Labels] = {}
-    names = {*filter(lambda name: not tree.is_restore_point(name), listed)}
-    for key in {*disks, *wanted} if names else ():
+    for key in {*disks, *wanted} if listed else ():
         volume, labels = disks.get(key) or VolumeId.parse(key), wanted.get(key, {})
         if (key in disks and str(volume) not in reused) or not await storages.of(volume).exists(volume):
             continue
         found = labels.keys() if carried.is_memory(labels) else await storages.of(volume).snapshots(volume)
-        held[str(volume)] = {name: labels.get(name, "") for name in sorted(names) if name in found}
+        held[str(volume)] = {name: labels.get(name, "") for name in sorted(listed) if name in found}
     return held
 
 

@@ -121,6 +121,8 @@ class SnapshotSender:
         """Returns whether a missing snapshot is from before the newest restore point."""
         if (newest := self.ready.replica.newest) is None:
             return True
+        if any(step.state.startswith(PREFIX) for step in plan.steps):
+            return True  # a former restore point, which had no label until the user changed its note
         then = carried.labels_of(GuestConfig.parse(self._job.vmid, newest.config), ())
         known = {item for labels in then.values() for item in labels.items()}
         return any((step.state, plan.labels.get(step.state)) in known for step in plan.steps)
