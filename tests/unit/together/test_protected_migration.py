@@ -33,7 +33,7 @@ from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.replica import Point
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import Storages, convert
+from kvorum.storage import Storages, convert, identities
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.renames import Renames
 
@@ -199,7 +199,7 @@ async def test_the_old_disks_become_the_replica_after_a_full_copy(
 # Power cuts after the commit
 
 
-async def both_fail(guest: Guest, owner: type, method: str) -> None:
+async def both_fail(guest: Guest, owner: type, method: str, *, boot: bool = True) -> None:
     """Migrate the guest to n2. Both nodes lose their power when the source calls the given method."""
     cluster, reached, original = guest.cluster, asyncio.Event(), getattr(owner, method)
 
@@ -217,8 +217,9 @@ async def both_fail(guest: Guest, owner: type, method: str) -> None:
         await until(reached.is_set)
         await cluster["n2"].kill()
         await cluster["n1"].kill()
-    await cluster["n1"].boot()
-    await cluster["n1"].service(Recovery).finish_now(DaemonLog())
+    if boot:
+        await cluster["n1"].boot()
+        await cluster["n1"].service(Recovery).finish_now(DaemonLog())
 
 
 @pytest.mark.parametrize(
@@ -247,6 +248,25 @@ async def test_a_node_that_fails_after_the_commit_makes_the_replica_at_its_boot(
     task = await three_nodes.run("POST", "/kvorum/nodes/n1/replicas/100-0/take-over", OFF)
     assert "from before" not in task.log, "the restore point counts for the present disks"
     assert await disk(three_nodes) == guest.present
+
+
+@pytest.mark.parametrize(("owner", "method"), [(Migration, "_resume_target"), (Renames, "rename")])
+async def test_the_old_disks_do_not_pass_to_a_new_guest_with_the_same_id(
+    three_nodes: ThreeNodes, owner: type, method: str
+) -> None:
+    guest = await running(three_nodes)
+    await three_nodes.replicate(100, "n2")
+    without_runs(three_nodes, "n2")
+    await both_fail(guest, owner, method, boot=False)
+    three_nodes.set_online("n2", True)  # for quorum
+    await three_nodes.store.write(identities.path(100), f"{identities.new_token()}\n")
+    await three_nodes["n1"].boot()
+    await three_nodes["n1"].service(Recovery).finish_now(DaemonLog())
+    receiver = three_nodes["n1"].service(Receiver)
+    (replica,) = receiver.replicas.all()
+    assert receiver.is_earlier(replica)
+    point = replica.newest
+    assert await content(three_nodes, "n1", point.disks["scsi0"], point.snapshot) == guest.present
 
 
 @pytest.mark.parametrize("target_has_disk", [True, False])

@@ -64,7 +64,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
 from kvorum.guests.volumes.unfinished import Departure, Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
-from kvorum.storage import Storages
+from kvorum.storage import Storages, identities
 from kvorum.store import Edit, File, Write
 
 RESUME_DEADLINE_S = 10.0
@@ -348,6 +348,7 @@ class Migration:
             left = Departure(
                 job=plan.job, config=self._config_text, moved_text=self._moved, point=secrets.token_hex(8),
                 at=time.time(), ids=plan.ids, earlier=tuple(plan.staying), extra=plan.extra,
+                identity=identities.token_of(self._manager.store, self._options.vmid),
             )  # fmt: skip
         if self._operation.needs_cleanup:
             data = self._target_write().data

@@ -68,6 +68,8 @@ class Departure(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's snapshots that become earlier restore points, the oldest first."""
     extra: bool = False
     """Whether the restore point lasts only until the next one."""
+    identity: str = ""
+    """The guest's identity (``storage.identities``). Another guest may have its id by the clean-up."""
 
 
 class OldDisks(Protocol):

@@ -10,6 +10,7 @@ their own names then, and are renamed last.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
@@ -38,6 +39,10 @@ async def keep_as_replica(
     """Make the replica of a guest that had ``config`` here. Raises ``KvorumError``, and can be repeated."""
     replicas, job = receiver.replicas, left.job
     async with receiver.exclusive(job):
+        for made in await asyncio.to_thread(replicas.all):
+            if any(point.id == left.point for point in made.points):  # it may have been set aside since
+                await receiver.names.take_back(job)
+                return
         stored = await replicas.current(job)
         if stored is not None and stored.points and (stored.abandoned or receiver.is_earlier(stored)):
             await replicas.set_aside(job)
@@ -46,10 +51,10 @@ async def keep_as_replica(
             await replicas.remove(job)  # what an interrupted call or a first run has begun
             blank = Replica(
                 job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=target,
-                identity=receiver.identity(config.vmid),
+                identity=left.identity,
             )  # fmt: skip
             await _NewReplica(receiver, storages, store, blank).make(config, left)
-        elif all(point.id != left.point for point in stored.points):
+        else:
             raise ReplicationError(f"replication job {job} already has a replica on this node")
         await receiver.names.take_back(job)
 
