@@ -15,7 +15,7 @@ from depth import soak_only
 from guest_copies import OFF, mv
 from msgspec.structs import replace
 from snapshot_histories import KINDS, Guest, add_kinds, tool
-from three_nodes import ThreeNodes, until
+from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
@@ -27,9 +27,12 @@ from kvorum.guests.migration.source import Migration
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.migration.transfer import MemoryTransfer
 from kvorum.guests.snapshots import tree
+from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.replication.copies.point_snapshots import expiring
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.transfer.old_disks import _NewReplica
 from kvorum.replication.transfer.replica import Point
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
@@ -442,3 +445,43 @@ async def test_a_restore_point_with_a_changed_note_migrates_like_a_snapshot(
     assert await disk(three_nodes) == guest.present
     await guest.run("POST", f"snapshot/{kept}/rollback")
     assert await disk(three_nodes) == states[0]
+
+
+@pytest.mark.parametrize("then", ["retry", "new replica"])
+async def test_old_disks_that_fail_to_become_the_replica_stay(three_nodes: ThreeNodes, then: str) -> None:
+    guest, source = await running(three_nodes), three_nodes["n1"]
+    old = three_nodes.config(100).disks["scsi0"].file
+    await three_nodes.replicate(100, "n2")
+    if then == "retry":
+        without_runs(three_nodes, "n2")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_NewReplica, "make", AsyncMock(side_effect=KvorumError("no space")))
+        task = await guest.migrate()
+        if then == "new replica":
+            await guest.arrived()
+            await three_nodes.run_replication(100)
+        else:
+            assert await content(three_nodes, "n1", old) == guest.present
+        assert "no space; they stay" in task.log and task.status.startswith("WARNINGS")
+        if then == "retry":
+            assert old in str(await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers"))
+    await source.service(Recovery).finish_now(DaemonLog())
+    assert await newest(three_nodes, "n1") == guest.present and len(source.images()) == 1
+    assert not await source.service(Unfinished).interrupted()
+
+
+async def test_a_migration_fails_if_it_can_not_read_the_restore_points(three_nodes: ThreeNodes) -> None:
+    guest, protection = await running(three_nodes), ReplicaCopies.protection
+
+    async def unanswered(*arguments: Any) -> object:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(ReplicaCopies, "_replica", AsyncMock(side_effect=KvorumError("timeout")))
+            return await protection(*arguments)
+
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
+    states = [await new_point(guest, byte) for byte in (1, 2)]
+    three_nodes.patch.setattr(ReplicaCopies, "protection", unanswered)
+    with pytest.raises(TaskFailed, match="can't read the restore points of job 100-0"):
+        await guest.migrate()
+    assert three_nodes.runs_on(100) == "n1" and await history(three_nodes) == states

@@ -119,14 +119,15 @@ class Copies(ABC):
         """Plan how a migration keeps the guest protected, and log which restore points it can't keep.
 
         Returns ``None`` if no job replicates the guest to ``target``. The caller must hold the guest.
+        Raises ``KvorumError``.
         """
 
     @abstractmethod
-    async def keep(self, vmid: int, target: str, left: Departure) -> bool:
+    async def keep(self, vmid: int, target: str, left: Departure) -> str:
         """Keep the old disks of a guest that has migrated to ``target`` as its replica, with its snapshots.
 
-        Returns ``False`` if no job wants a replica here. Raises ``KvorumError``. After an error or a power
-        cut, the call can be repeated.
+        Returns "" if it did, or else why no such replica is needed. Raises ``KvorumError``. After an error or
+        a power cut, the call can be repeated.
         """
 
     @abstractmethod

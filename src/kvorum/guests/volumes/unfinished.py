@@ -75,8 +75,8 @@ class Departure(msgspec.Struct, frozen=True, kw_only=True):
 class OldDisks(Protocol):
     """Looks after the disks that a migration leaves behind."""
 
-    async def keep(self, vmid: int, target: str, left: Departure) -> bool:
-        """Make the disks the guest's replica. Returns ``False`` without a job. Raises ``KvorumError``."""
+    async def keep(self, vmid: int, target: str, left: Departure) -> str:
+        """Make the disks the guest's replica. Returns why none is needed, or "". Raises ``KvorumError``."""
 
     async def doubt(self, vmid: int) -> str:
         """Returns why the disks may be the guest's last copy, or "" if its node confirms its own disks."""
@@ -423,7 +423,10 @@ class Unfinished:
         )
 
     async def _keep_old_disks(self, note: Note, task_log: TaskLog) -> Note:
-        """Turn a committed migration's old disks into a replica. Returns the record of what is left to do."""
+        """Turn a committed migration's old disks into a replica. Returns the record of what is left to do.
+
+        Raises ``KvorumError`` if the disks must stay for another try.
+        """
         vmid, registry, left = note.vmid, self._manager.registry, note.departure
         if (guest := self._manager.running(vmid)) is not None and not registry.exists(vmid):
             if guest.record.incoming or await guest.refresh() != "postmigrate":
@@ -434,18 +437,21 @@ class Unfinished:
         if (commit := await self._arrival(note)) is not None and commit.node == self._store.node:
             left = msgspec.structs.replace(left, at=max(left.at, commit.time))
         try:
-            is_kept = await self._old_disks().keep(vmid, note.target, left)
+            unneeded = await self._old_disks().keep(vmid, note.target, left)
         except KvorumError as error:
-            lost = f", nor are the restore points {', '.join(left.earlier)}" if left.earlier else ""
-            task_log.warn(f"VM {vmid}: its old disks are not kept as its replica{lost}: {error}")
-            return note
-        if is_kept:
+            raise GuestError(
+                f"the old disks are not the VM's replica yet: {error}; they stay, and the node tries again "
+                "every minute (see 'qm disk leftovers')"
+            ) from error
+        if unneeded:
+            task_log.line(f"VM {vmid}: its old disks do not become its replica, because {unneeded}")
+        else:
             task_log.line(f"VM {vmid}: the disks on this node are now the VM's replica")
         for name in left.earlier:
-            if is_kept:
-                task_log.line(f"snapshot '{name}' is now a restore point of job {left.job}")
+            if unneeded:
+                task_log.warn(f"snapshot '{name}', a restore point, is not kept, because {unneeded}")
             else:
-                task_log.warn(f"snapshot '{name}', a restore point, is removed with job {left.job}")
+                task_log.line(f"snapshot '{name}' is now a restore point of job {left.job}")
         return msgspec.structs.replace(note, departure=None)
 
     async def _may_remove_old_disks(self, note: Note, task_log: TaskLog) -> bool:

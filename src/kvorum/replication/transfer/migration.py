@@ -5,6 +5,7 @@ After the migration, the guest's disks on its old node become the new replica.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import replace
 from typing import Protocol
@@ -38,6 +39,9 @@ from kvorum.storage import Storages
 from kvorum.store import Edit, File
 from kvorum.store.node_versions import node_versions
 
+INTERRUPTING_TRIES = 3
+"""How often the making of a replica from old disks may discard a first copy, which must finish some time."""
+
 
 class Run(Protocol):
     """Runs a job and waits until it ends. With ``extra``, the restore point displaces no other."""
@@ -68,6 +72,8 @@ class ReplicaCopies(Copies):
         self._receiver = receiver
         self._run = run
         self._survey = survey
+        self._failures = Counter[str]()
+        """How often ``keep`` has failed, by the id of the departure's restore point."""
 
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
         await self._settle(vmid)
@@ -165,6 +171,10 @@ class ReplicaCopies(Copies):
         try:
             replica = await self._replica(job)
         except KvorumError as error:
+            if request.copies or request.arrived:  # the target would delete them from the guest's new disks
+                raise KvorumError(
+                    f"can't read the restore points of job {job.id} on node '{target}': {error}; try again"
+                ) from error
             log.warn(f"the restore points of job {job.id} are lost, because they can't be read: {error}")
             replica = None
         is_unused = replica is not None and replica.points and not (request.copies or request.arrived)
@@ -179,17 +189,22 @@ class ReplicaCopies(Copies):
         ids = {key: disk_ids.of(known, volume).id for key, volume in disks.items()}
         return replace(plan, ids=ids) if disks else None
 
-    async def keep(self, vmid: int, target: str, left: Departure) -> bool:
+    async def keep(self, vmid: int, target: str, left: Departure) -> str:
         store = self._manager.store
         job = jobs(store).get(left.job)
         if job is None or job.removing or job.target not in (store.node, target):
-            return False
+            return f"job {left.job} no longer replicates to this node"
         if primary.node_of(store, vmid) == store.node:
-            raise KvorumError("they are its present disks again")
-        await keep_as_replica(
-            self._receiver, self._storages, store, GuestConfig.parse(vmid, left.config), target, left
-        )
-        return True
+            return "this node has the VM's primary again"
+        if self._failures[left.point] >= INTERRUPTING_TRIES:
+            begun = await self._receiver.replicas.current(job.id)
+            if begun is not None and begun.volumes and not begun.points:
+                raise KvorumError(f"job {job.id} is making a new replica instead")
+        config = GuestConfig.parse(vmid, left.config)
+        self._failures[left.point] += 1
+        is_kept = await keep_as_replica(self._receiver, self._storages, store, config, target, left)
+        del self._failures[left.point]
+        return "" if is_kept else f"job {job.id} has a complete replica on this node already"
 
     async def doubt(self, vmid: int) -> str:
         return (await self._survey(vmid)).doubt()

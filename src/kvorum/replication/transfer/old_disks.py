@@ -24,7 +24,7 @@ from kvorum.guests.volumes.unfinished import Departure
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.replica import PREFIX, Labels, Point, Replica
-from kvorum.replication.transfer.replicas import ReplicationError, name_suffix
+from kvorum.replication.transfer.replicas import name_suffix
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, convert
@@ -35,14 +35,17 @@ _USER = "a replication"
 
 async def keep_as_replica(
     receiver: Receiver, storages: Storages, store: Store, config: GuestConfig, target: str, left: Departure
-) -> None:
-    """Make the replica of a guest that had ``config`` here. Raises ``KvorumError``, and can be repeated."""
+) -> bool:
+    """Make the replica of a guest that had ``config`` here. Raises ``KvorumError``, and can be repeated.
+
+    Returns ``False`` if the job has another complete replica here.
+    """
     replicas, job = receiver.replicas, left.job
     async with receiver.exclusive(job):
         for made in await asyncio.to_thread(replicas.all):
             if any(point.id == left.point for point in made.points):  # it may have been set aside since
                 await receiver.names.take_back(job)
-                return
+                return True
         stored = await replicas.current(job)
         if stored is not None and stored.points and (stored.abandoned or receiver.is_earlier(stored)):
             await replicas.set_aside(job)
@@ -55,8 +58,9 @@ async def keep_as_replica(
             )  # fmt: skip
             await _NewReplica(receiver, storages, store, blank).make(config, left)
         else:
-            raise ReplicationError(f"replication job {job} already has a replica on this node")
+            return False
         await receiver.names.take_back(job)
+        return True
 
 
 class _NewReplica:
