@@ -485,3 +485,9 @@ async def test_a_migration_fails_if_it_can_not_read_the_restore_points(three_nod
     with pytest.raises(TaskFailed, match="can't read the restore points of job 100-0"):
         await guest.migrate()
     assert three_nodes.runs_on(100) == "n1" and await history(three_nodes) == states
+
+
+async def test_a_verification_without_findings_displaces_no_snapshot(three_nodes: ThreeNodes) -> None:
+    _, states = await with_points_as_snapshots(three_nodes)
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replication/100-0/verify")
+    assert await history(three_nodes) == states

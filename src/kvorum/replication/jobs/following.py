@@ -151,7 +151,7 @@ class Follower:
             if verification:
                 verification.gave_way = True
             raise
-        if not extra:
+        if not sent.extra:
             await self._expire_snapshots(job, log)
         marked = False
         if look.stopped is not None and self._manager.running(job.vmid) is None:

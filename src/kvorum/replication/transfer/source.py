@@ -67,6 +67,8 @@ class Sent:
     bytes: int
     id: str = ""
     """The restore point's id."""
+    extra: bool = False
+    """Whether the restore point displaces no other."""
 
 
 class Sender:
@@ -148,7 +150,7 @@ class Sender:
             await completing
         self._last_points[job.id, job.target] = point.id
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
-        return Sent(point.at, total, point.id)
+        return Sent(point.at, total, point.id, extra)
 
     async def _transfer(
         self,
