@@ -12,6 +12,7 @@ import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import guests_world
 import pytest
@@ -248,6 +249,17 @@ async def test_a_copy_that_fails_after_it_was_in_sync_is_not_committed(
         await restored.restore()
     restored.assert_nothing_left()
     assert "scsi0: the copy was interrupted" in str(raised.value)
+
+
+async def test_an_error_after_the_commit_says_that_the_vm_stays(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    when_in_sync(monkeypatch, write_and_flush)
+    with monkeypatch.context() as patch, pytest.raises(BackupError, match="no answer; the VM stays"):
+        patch.setattr(live.hooks, "run_or_warn", AsyncMock(side_effect=GuestError("no answer")))
+        await restored.restore()
+    await restored.node.manager.end(101, "the test reads its disks")
+    restored.read("scsi0", "read -P 1 1M 3M", "read -P 9 6M 64k")
 
 
 async def test_a_live_restore_overwrites_no_vm_and_needs_a_backup_that_allows_it(restored: Restored) -> None:

@@ -60,7 +60,7 @@ class LiveRestore:
     async def run(self, archive: Archive, disks: Sequence[ArchiveDisk], rate_kib_s: int, who: str) -> None:
         """Start the VM, and return when it no longer needs the archive. Raises ``KvorumError``.
 
-        After an error, the caller removes the VM.
+        After an error, the caller removes the VM if it still has the lock ``create``.
         """
         await asyncio.to_thread(self._scratch.mkdir, 0o700, True, True)
         async with self._served(archive):

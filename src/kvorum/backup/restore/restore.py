@@ -25,7 +25,7 @@ from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Extract, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestError, GuestManager, storage_daemon
 from kvorum.guests.cloudinit import CloudInit
@@ -245,9 +245,13 @@ class Restores:
         try:
             await (source.run_with_watchdog(work) if source is not None else work)
         except KvorumError as error:
+            fate = "the VM is removed, with what it has written since its start"
+            if self._registry.exists(after.vmid) and self._registry.lock(after.vmid) != CREATE_LOCK:
+                fate = "the VM stays, because its disks are completely restored; check that it runs"
+            elif isinstance(error, OutcomeUnknown):
+                fate = f"unless the cluster has recorded the end of the restore, {fate}"
             raise BackupError(
-                f"the live restore of VM {after.vmid} failed: {error}; the VM is removed, with what it has "
-                "written since its start; the backup is unchanged"
+                f"the live restore of VM {after.vmid} failed: {error}; {fate}; the backup is unchanged"
             ) from error
 
     async def _extract(
