@@ -1,6 +1,6 @@
 """Spreads a node's newest restore points over several published values, and joins them again.
 
-One value has room for about 330 guests with two disks each. Kvorum 0.2 reads only the first value.
+One value has room for about 330 guests with two disks each.
 """
 
 from __future__ import annotations
