@@ -222,7 +222,8 @@ class ViewChange:
             self._on_all_states()
 
     def _on_all_states(self) -> None:
-        if self._round.states[self._state.nodeid].ballot.adopt:
+        own = self._round.states.get(self._state.nodeid)  # a node that has left the group has sent none
+        if own is not None and own.ballot.adopt:
             self._adoption = None
         foreign = views.foreign_cluster_errors(self._round.states, self._ballots)
         if foreign:
