@@ -237,6 +237,9 @@ def _bootstrap(
     mirror = os.environ.get("KVORUM_DEBIAN_MIRROR") or MIRROR
     _run(
         [
+            # mmdebstrap mounts the host's /dev/shm into the root. If it is killed, the removal of the
+            # unfinished root must not reach through that mount.
+            *("unshare", "--mount", "--propagation=private"),
             "mmdebstrap",
             "--quiet",
             "--variant=minbase",
