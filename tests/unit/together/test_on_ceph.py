@@ -23,6 +23,7 @@ from kvorum.storage.images.protocol import RbdAddress
 from kvorum.storage.kinds.rbd import client
 from kvorum.storage.problems import ceph_pools, unsettled_ceph
 
+pytestmark = pytest.mark.timeout(1200)  # the first test with Ceph builds a Debian root for its daemons
 DISK = f"ceph:{1 / 256}"
 """A new disk of 4 MiB."""
 
