@@ -36,7 +36,10 @@ from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.mounts import Mounts
 from kvorum.store.memory import MemoryStore
 
-pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+pytestmark = [
+    pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here"),
+    pytest.mark.timeout(1200),  # the first test with Ceph builds a Debian root for its daemons
+]
 
 MIB = 1 << 20
 Open = Callable[..., StorageKind]
