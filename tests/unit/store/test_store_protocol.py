@@ -426,6 +426,16 @@ def test_a_member_without_the_leaders_history_does_not_come_directly_from_the_ne
     assert replica.view.number == 6 and not replica._view_change._kept_quorum
 
 
+def test_a_member_that_has_left_the_group_survives_the_view_change_of_the_others() -> None:
+    """Corosync delivers the others' states until the process has closed its connection."""
+    replica = Replica(2, "n2", "n2/1", Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3), Ballot(1, 3))
+    replica.step(MembersChanged((1, 7), frozenset({(1, 10)}), 0.0))
+    others = replace(state(1, replica.view), tag=replica._view_change._round.tag, last_view=3)
+    for frame in Wire().frames(others):
+        assert not any(isinstance(effect, Changed) for effect in replica.step(Deliver(1, frame)))
+    assert replica._view_change._round.complete
+
+
 def two_with_a_device() -> Replica:
     """Returns n2's replica in an active view of two nodes. Both nodes see the QDevice's vote."""
     stored = Stored(view=View(3, {1: "n1", 2: "n2"}), last_view=3)
