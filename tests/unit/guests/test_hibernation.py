@@ -26,6 +26,7 @@ from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import AgentAbsent, GuestError, GuestLocked, QmpError, QmpLost
 from kvorum.guests.hibernate import state
+from kvorum.guests.lifecycle import disk_faults
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError
@@ -325,6 +326,13 @@ async def test_a_full_storage_under_the_memory_leaves_the_guest_running(tmp_path
     assert world.qemu is qemu and world.text == TEXT
 
 
+@pytest.fixture
+def whole_disks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The fake QEMU needs no image, so a failed start would report a missing disk."""
+    monkeypatch.setattr(disk_faults, "_fault", AsyncMock(return_value=""))
+
+
+@pytest.mark.usefixtures("whole_disks")
 async def test_memory_that_cant_be_loaded_stays_and_the_guest_stays_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -343,6 +351,7 @@ async def test_memory_that_cant_be_loaded_stays_and_the_guest_stays_off(
     world.assert_sound()
 
 
+@pytest.mark.usefixtures("whole_disks")
 async def test_missing_memory_is_reported_with_the_remedy(tmp_path: Path) -> None:
     world = await hibernated_world(tmp_path)
     for path in world.images.iterdir():

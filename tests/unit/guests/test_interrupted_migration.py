@@ -29,6 +29,7 @@ from kvorum.guests.qemu import block_nodes
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
 from kvorum.storage.renames import Renames
 from kvorum.store import MakeDirectory, Rename
+from kvorum.store.edits import ATTEMPTS
 
 pytestmark = [
     pytest.mark.slow,
@@ -53,7 +54,8 @@ async def test_a_commit_that_did_not_happen_leaves_the_guest_running_at_the_sour
     commit = migration._commit
 
     async def failing_commit() -> None:
-        world.nodes["n1"].store.failures = [error]
+        # A conflict is tried again, because it may concern only replication.cfg.
+        world.nodes["n1"].store.failures = [error] * (ATTEMPTS if isinstance(error, Conflict) else 1)
         await commit()
 
     migration._commit = failing_commit

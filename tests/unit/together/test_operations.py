@@ -70,7 +70,7 @@ def expected(kind: Kind, origin: Origin, situation: Is, *, skiplock: bool = Fals
     by_ha = Is.UNDER_HA in situation and kind in TAKEN_BY_HA and origin in (USER, BULK)
     if Is.BACKED_UP in situation and not (by_ha and kind is Kind.START):
         skips = skiplock and (kind in WITH_SKIPLOCK or (kind, origin) == (Kind.START, BACKUP))
-        if not (skips or kind in BESIDE_A_BACKUP):
+        if not (skips or kind in BESIDE_A_BACKUP or (kind, origin) == (Kind.READ_DISKS, REPLICATION)):
             return "refused"
     return "HA" if by_ha else "runs"
 
