@@ -62,7 +62,7 @@ class Qemu:
         values = arguments or {}
         match command:
             case "query-status":
-                return {"status": self.status}
+                return {"status": self.status, "running": self.status == "running"}
             case "cont":
                 assert self.migration not in ("setup", "active", "pre-switchover"), (
                     "resumed during a migration"
