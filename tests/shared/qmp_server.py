@@ -161,8 +161,8 @@ class QmpServer:
     def do_query_balloon(self) -> dict[str, int]:
         return {"actual": 16 << 20}
 
-    def do_query_status(self) -> dict[str, str]:
-        return {"status": self.status}
+    def do_query_status(self) -> dict[str, object]:
+        return {"status": self.status, "running": self.status == "running"}
 
     def do_stop(self) -> None:
         self.status = "paused"
