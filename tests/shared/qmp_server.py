@@ -290,7 +290,7 @@ class QmpServer:
                 properties["drive"] = job["target"]
         self.emit("BLOCK_JOB_COMPLETED", device=device)
 
-    def do_block_job_cancel(self, device: str, force: bool) -> None:
+    def do_block_job_cancel(self, device: str, force: bool = False) -> None:
         self._pop_job(device)
         self.emit("BLOCK_JOB_CANCELLED" if force else "BLOCK_JOB_COMPLETED", device=device)
 

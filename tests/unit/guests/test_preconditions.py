@@ -18,6 +18,7 @@ from guests_world import Node, World
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests.errors import DiskDamaged
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.interface import Context, Identity, Method, Work
 from kvorum.server import packages
@@ -162,3 +163,5 @@ async def test_predictable_errors_are_raised_before_a_task_starts(
         await work.run(Lines())
     except ReachedQemuError:
         pass
+    except DiskDamaged as error:  # a failed start looks at the disks
+        assert isinstance(error.__cause__, ReachedQemuError)
