@@ -22,6 +22,7 @@ from kvorum.interface import Context, Identity, Services
 from kvorum.node.methods import datacenter, realm_sync
 from kvorum.notifications.methods import matchers
 from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.primary import Move
 from kvorum.replication.copies.promotion import commit
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import jobs as replication_jobs
@@ -142,7 +143,8 @@ async def test_many_guests_that_fail_over_at_once_all_get_their_job_reversed(sto
         file = store.read(config_path("n1", vmid))
         assert file is not None
         record = Failover(vmid=vmid, job=f"{vmid}-0", source="n2", target="n1", at=1.0, lost_s=0.0)
-        await commit(store, record, file, GuestConfig.parse(vmid, "cores: 2\n"), "root@pam")
+        move = Move("n1", GuestConfig.parse(vmid, "cores: 2\n"), {}, None, record.at, record)
+        await commit(store, file, move, "root@pam")
 
     await asyncio.gather(*map(fail_over, WRITERS))
     assert [(job.source, job.target) for job in jobs(store).values()] == [("n1", "n2")] * len(WRITERS)
