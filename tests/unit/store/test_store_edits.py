@@ -28,7 +28,7 @@ from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import jobs as replication_jobs
 from kvorum.storage import Storages
 from kvorum.storage.methods import storages
-from kvorum.store import Delete, Edit, Expect, Operation, edit_file, edit_files
+from kvorum.store import Delete, Edit, Expect, Member, Membership, Operation, edit_file, edit_files
 from kvorum.store.memory import MemoryStore
 
 WRITERS = range(100, 120)
@@ -134,6 +134,8 @@ async def test_twenty_concurrent_edits_of_one_file_all_succeed(
 
 
 async def test_many_guests_that_fail_over_at_once_all_get_their_job_reversed(store: SlowStore) -> None:
+    members = tuple(Member(f"n{id}", id, "127.0.0.1", id == 1) for id in (1, 2))
+    store.set_membership(Membership("test", members, True, 1))
     await store.write(
         "replication.cfg", "".join(f"local: {n}-0\n\ttarget n1\n\tsource n2\n" for n in WRITERS)
     )
