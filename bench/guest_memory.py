@@ -21,11 +21,11 @@ from typing import Any
 
 from figures import median, show
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.qemu import heartbeat
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.vm.config import VmConfig
 
 GUESTS, QEMUS, ROUNDS, ROUND_S = 500, 25, 7, 7.5
 
@@ -72,7 +72,7 @@ async def measure(sockets: Sequence[Path], pids: Sequence[int]) -> dict[str, dic
         monitor = await Monitor.connect(f"VM {vmid}", str(path), 60)
         record: Any = SimpleNamespace(vmid=vmid)
         process: Any = LivingProcess()
-        guests.append(RunningGuest(GuestConfig.parse(vmid, ""), record, process, monitor))
+        guests.append(RunningGuest(VmConfig.parse(vmid, ""), record, process, monitor))
         await asyncio.sleep(heartbeat.ASK_EVERY_S / len(sockets))
         guests[-1].memory.share_with(GUESTS)
     assert all(guest.memory.has_balloon for guest in guests)

@@ -27,8 +27,8 @@ import kvorum
 from kvorum.backup.jobs import overdue
 from kvorum.core import features
 from kvorum.guests import GuestRecord
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.status import statistics
+from kvorum.guests.vm.config import VmConfig
 from kvorum.ha import reports, status_file
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.model import ManagerStatus, Mode, State, Status, Usage
@@ -64,7 +64,7 @@ async def cluster() -> ClusterStore:
         disk = f"local:{vmid}/vm-{vmid}-disk-0.qcow2"
         text = f"memory: 64\nscsi0: {disk},size=1G\n"
         await store.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
-        identity = contents.identity(GuestConfig.parse(vmid, text))
+        identity = contents.identity(VmConfig.parse(vmid, text))
         copies.append(
             contents.Announced(job=f"{vmid}-0", vmid=vmid, guest=identity, at=now, disks={"scsi0": disk})
         )

@@ -46,8 +46,8 @@ from kvorum.guests import GuestManager
 from kvorum.guests.nbd import NbdClient
 from kvorum.guests.qemu import nbd_server, secret
 from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.qemu.synchronous import nodes
-from kvorum.guests.qemu.synchronous.server import ReplicaServer
+from kvorum.guests.synchronous import nodes
+from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.lab import Lab
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.demo import DemoCluster

@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.qemu.host_resources import BACKGROUND_WEIGHT, DEFAULT_WEIGHT, PlainHostResources
+from kvorum.guests.vm.config import VmConfig
 
 
 class Scopes(PlainHostResources):
@@ -19,7 +19,7 @@ class Scopes(PlainHostResources):
     def __init__(self, group: Path) -> None:
         self._group = group
 
-    async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
+    async def move_to_scope(self, config: VmConfig, pids: Sequence[int]) -> None:
         self._move(f"guest-{config.vmid}", pids, DEFAULT_WEIGHT)
 
     async def lower_priority(self, pid: int, name: str) -> None:

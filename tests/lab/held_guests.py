@@ -20,10 +20,10 @@ from held_daemon import CONTROL_DIR, reach
 
 from kvorum.guests.clone import clone, running
 from kvorum.guests.disk_move import mirror, move
-from kvorum.guests.hibernate import hibernation
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.vm.hibernate import hibernation
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.storage import volumes
 from kvorum.storage.images import disk_files, operations

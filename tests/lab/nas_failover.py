@@ -24,7 +24,6 @@ import msgspec
 from kvorum.core import features
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
@@ -34,11 +33,12 @@ from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
-from kvorum.guests.qemu import starter
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.process import Identity
 from kvorum.guests.registry import config_path
 from kvorum.guests.status import statistics
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.machine import starter
 from kvorum.ha.daemons import takeover
 from kvorum.ha.round import Lock, Takeover
 from kvorum.storage import Storages, inspect, mounts, opened

@@ -14,12 +14,13 @@ import guests_world
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import usb_watch
-from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.passthrough import host_devices, sysfs
-from kvorum.guests.qemu import inquiry, plug, starter
+from kvorum.guests.qemu import inquiry
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.process import Identity
+from kvorum.guests.vm import usb_watch
+from kvorum.guests.vm.attach import attach_all
+from kvorum.guests.vm.machine import plug, starter
+from kvorum.guests.vm.passthrough import host_devices, sysfs
 from kvorum.store.memory import MemoryStore
 
 EDU, NVME, CARD, SPARE_CARD, PAIR = (f"0000:00:{slot}.0" for slot in ("10", "11", "12", "13", "15"))

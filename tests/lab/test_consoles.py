@@ -19,7 +19,7 @@ from lab_cluster import address
 from lab_http import session
 from test_migration import GUEST_OS, boot
 
-from kvorum.guests.console import rfb
+from kvorum.guests.vm.console import rfb
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

@@ -25,14 +25,14 @@ import asyncio, json, subprocess, types
 from pathlib import Path
 from unittest.mock import AsyncMock
 from kvorum.core.errors import KvorumError
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.migration import fit, processors
-from kvorum.guests.qemu.accelerator import KvmTest
-from kvorum.guests.qemu.capabilities import BINARY, find_facts
+from kvorum.guests.vm.machine.accelerator import KvmTest
+from kvorum.guests.vm.machine.capabilities import BINARY, find_facts
 from kvorum.guests.qemu.host_resources import PlainHostResources, SystemHostResources
-from kvorum.guests.qemu.hotplug import Hotplug
+from kvorum.guests.vm.machine.hotplug import Hotplug
 from kvorum.guests.qemu.runtime import RunFiles
-from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.vm.machine.starter import QemuStarter
 
 class Resources(PlainHostResources):
     _one_way = False
@@ -40,7 +40,7 @@ class Resources(PlainHostResources):
     open_link = SystemHostResources.open_link
 
 def config(text):
-    return GuestConfig.parse(100, text.replace("; ", "\\n") + "\\nvga: none\\nballoon: 0\\n")
+    return VmConfig.parse(100, text.replace("; ", "\\n") + "\\nvga: none\\nballoon: 0\\n")
 
 async def attempt(text, then=None, **options):
     '''Starts a guest. Returns the result of ``then``, or else its accelerator, or an error message.'''

@@ -36,7 +36,7 @@ PFLASH = """
 import json, subprocess
 from kvorum.guests.config import Disk
 from kvorum.guests.qemu.disks import Drive, blockdev, node_name
-from kvorum.guests.qemu.firmware import guest_visible_bytes
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
 
 path = "/dev/zvol/tank/vms/other-100-disk-0"
 drive = Drive(path, "raw", True, size_bytes=guest_visible_bytes("efidisk0", 1 << 20))

@@ -36,8 +36,8 @@ CARDS = ("vmbr0", "vmbr0,tag=20", "vmbr0,tag=20,trunks=1;30;40-42", "vmbr0,trunk
 RECONNECT = """
 import asyncio, json, subprocess, sys
 from unittest.mock import Mock
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu.nic import tap
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.network import tap
 from kvorum.node import network, network_taps
 from kvorum.node.network_host import NetworkHost
 
@@ -51,7 +51,7 @@ def state():
 
 async def main():
     tap.DEADLINE_S = network.DEADLINE_S = 200.0  # an emulated processor is slow
-    for key, nic in GuestConfig.parse(100, sys.argv[1]).nics.items():
+    for key, nic in VmConfig.parse(100, sys.argv[1]).nics.items():
         await tap.open_tap(100, key, nic)
     host, states = NetworkHost(), [state()]
     before = await host.running()

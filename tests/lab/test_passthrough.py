@@ -17,12 +17,12 @@ from depth import soak_only
 from lab_cluster import roots_of
 from test_lvm import copy_test_helpers
 
-from kvorum.guests.config.passthrough import Virtiofs
 from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.passthrough.host_devices import VIRTIOFSD
-from kvorum.guests.qemu.devices import virtiofs
 from kvorum.guests.qemu.process import Process
+from kvorum.guests.vm.attach import attach_all
+from kvorum.guests.vm.config.passthrough import Virtiofs
+from kvorum.guests.vm.machine.devices import virtiofs
+from kvorum.guests.vm.passthrough.host_devices import VIRTIOFSD
 from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.guest.packages import Apt
 from kvorum.lab.plan import Plan

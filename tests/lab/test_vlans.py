@@ -37,12 +37,13 @@ ip link set eno1 master vmbr1
 PLUG = """
 import asyncio, json, os, select, subprocess, sys, time
 from pathlib import Path
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu.nic import announce, arguments, tap
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine import announce, cards as arguments
+from kvorum.guests.network import tap
 
 FORWARDING = "3\\n"
 tap.DEADLINE_S = 100.0  # an emulated processor is slow
-config = GuestConfig.parse(100, sys.argv[1])
+config = VmConfig.parse(100, sys.argv[1])
 taps = {key: asyncio.run(tap.open_tap(100, key, nic)) for key, nic in config.nics.items()}
 for name in (f"tap100i{key[3:]}" for key in taps):  # the kernel opens a bridge's ports by itself
     while Path(f"/sys/class/net/{name}/brport/state").read_text() != FORWARDING:

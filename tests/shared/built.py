@@ -16,9 +16,9 @@ from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
 from kvorum.guests import GuestManager
 from kvorum.guests.gate import Participant
-from kvorum.guests.qemu.accelerator import Accelerator
-from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.vm.machine.accelerator import Accelerator
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.interface import Peers, Services
 from kvorum.node.host_files import HostFiles
 from kvorum.server import pvedaemon

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu.commandline import NodeFacts, Wiring, command_line, socket_names
 from kvorum.guests.qemu.disks import Drive
-from kvorum.guests.qemu.nic.arguments import Link
+from kvorum.guests.qemu.host_resources import Link
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.commandline import NodeFacts, Wiring, command_line, socket_names
 
 FACTS = NodeFacts("qemu-system-x86_64", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0", "q35": "pc-q35-10.0"})
 
 
 def build(text: str, **options: object) -> list[str]:
     """Returns the QEMU command line for the configuration ``text``."""
-    config = GuestConfig.parse(100, text)
+    config = VmConfig.parse(100, text)
     sockets = {name: 10 + index for index, name in enumerate(socket_names(config))}
     drives = {
         key: Drive(f"/vz/{disk.volume.name}", disk.volume.name.rpartition(".")[2])

@@ -15,8 +15,8 @@ from uuid import uuid4
 import pytest
 
 from kvorum.guests.errors import GuestError
-from kvorum.guests.passthrough.sysfs import VFIO, Sysfs
-from kvorum.guests.qemu import starter, usb
+from kvorum.guests.vm.machine import starter, usb
+from kvorum.guests.vm.passthrough.sysfs import VFIO, Sysfs
 
 
 class Hardware:

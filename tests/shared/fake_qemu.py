@@ -9,16 +9,16 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import QmpLost, QmpRefused
 from kvorum.guests.qemu.qmp import Event, Subscription
 from kvorum.guests.qemu.runtime import RunRecord
+from kvorum.guests.vm.config import VmConfig
 
 
 class Qemu:
     """A fake QEMU with a run state, a migration state, and snapshots in its disks."""
 
-    def __init__(self, config: GuestConfig, *, ends: str = "completed", status: str = "running") -> None:
+    def __init__(self, config: VmConfig, *, ends: str = "completed", status: str = "running") -> None:
         self.vmid = 100
         self.config = config
         self.record = RunRecord(

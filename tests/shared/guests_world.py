@@ -18,7 +18,6 @@ from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
-from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.options import MigrationOptions
@@ -26,9 +25,10 @@ from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.qemu.capabilities import query_features
-from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.snapshots.snapshots import Snapshots
+from kvorum.guests.vm.hibernate.hibernation import Hibernator
+from kvorum.guests.vm.machine.capabilities import query_features
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Peers
 from kvorum.storage import Storages

@@ -16,7 +16,7 @@ import pytest
 from guests_world import Lines, MemoryStore, Node
 from moments import around
 
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.vm.config import VmConfig
 
 FACTS: Any = None
 """A placeholder for the facts about the node's QEMU. They are not needed, because no guest is started."""
@@ -54,8 +54,8 @@ class ImagesWorld:
         files = {vmid: self.store.read(config_path(vmid)) for vmid in VMIDS}
         return {vmid: file.text for vmid, file in files.items() if file is not None}
 
-    def config(self, vmid: int = 100) -> GuestConfig:
-        return GuestConfig.parse(vmid, self.texts[vmid])
+    def config(self, vmid: int = 100) -> VmConfig:
+        return VmConfig.parse(vmid, self.texts[vmid])
 
     def assert_nothing_noted(self) -> None:
         assert list(self.node.paths.state.glob("unfinished/*")) == []

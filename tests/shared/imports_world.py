@@ -10,7 +10,7 @@ from guests_world import Lines, MemoryStore, Node
 from stand_ins import Everything
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.methods import imports
+from kvorum.guests.vm.methods import imports
 from kvorum.interface import Context, Identity
 from kvorum.storage.methods import storages
 

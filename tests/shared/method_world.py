@@ -10,7 +10,7 @@ from typing import Any
 from guests_world import Lines, MemoryStore, Node
 from stand_ins import Everything
 
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, Identity, Work
 
 CONF = "nodes/n1/qemu-server/100.conf"
@@ -50,9 +50,9 @@ class World:
     def notes(self) -> list[Path]:
         return list(self.node.paths.state.glob("unfinished/*"))
 
-    def config(self) -> GuestConfig | None:
+    def config(self) -> VmConfig | None:
         file = self.store.read(CONF)
-        return GuestConfig.parse(100, file.text) if file is not None else None
+        return VmConfig.parse(100, file.text) if file is not None else None
 
     def assert_sound(self) -> None:
         """Asserts that the guest is complete or absent, with no orphaned image and no intent log entry."""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.qemu.synchronous.graph import MIN_QEMU
+from kvorum.guests.synchronous.graph import MIN_QEMU
 from kvorum.lab.cache import cache_dir, hold
 
 _PROGRAMS = ("qemu-system-x86_64", "qemu-storage-daemon")

@@ -17,8 +17,8 @@ from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.notice import Result
 from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.guests import GuestConfig
 from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.vm.config import VmConfig
 
 MIB = 1 << 20
 needs_qemu = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
@@ -81,14 +81,14 @@ class Saved:
     def backups(self) -> list[Path]:
         return sorted(self.dump.glob("*.vma*"))
 
-    async def restored(self, archive: Path) -> GuestConfig:
+    async def restored(self, archive: Path) -> VmConfig:
         """Restores a backup as VM 101 and returns its configuration."""
         restores = self.node.services.get(Restores)
         prepared = await restores.prepare(RestoreOptions(101, ""), str(archive))
         await restores.restore(prepared, who="root@pam", log=self.log)
         return self.node.manager.registry.config(101)
 
-    def read(self, config: GuestConfig, key: str, pattern: int, at: str = "1M 4M") -> None:
+    def read(self, config: VmConfig, key: str, pattern: int, at: str = "1M 4M") -> None:
         volume = config.disks[key].volume
         assert volume is not None
         storage = self.node.storages.of(volume)

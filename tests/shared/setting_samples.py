@@ -1,6 +1,6 @@
 """A sample value for each setting of a guest, and the privilege that the setting needs."""
 
-from kvorum.guests.config import options
+from kvorum.guests.vm.config import options
 
 ROOT = "root"
 DISK, DISC, IMAGE = "VM.Config.Disk", "VM.Config.CDROM", "local:100/vm-100-disk-1.raw"
@@ -56,5 +56,5 @@ def samples() -> dict[str, tuple[str, str]]:
     """Returns each setting's required privilege and a value."""
     by_family = {name: (needs, value) for needs, all_ in NEEDS.items() for name, value in all_.items()}
     # ``cdrom`` is another word for ide2 and never reaches the check.
-    keys = [key for key in options.names() if key[-1] in "01" or not key[-1].isdigit()]
+    keys = [key for key in options.SCHEMA.names() if key[-1] in "01" or not key[-1].isdigit()]
     return {key: by_family[family(key)] for key in keys if key != "cdrom"} | {"unused0": (DISK, IMAGE)}

@@ -19,7 +19,7 @@ from write_witness import Witness
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
-from kvorum.guests.qemu.synchronous.server import ReplicaServer
+from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.interface import Identity
 from kvorum.replication.copies import primary
 from kvorum.replication.jobs.freshness import Freshness

@@ -49,9 +49,10 @@ from kvorum.core.features import (
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.guests import GuestConfig, GuestManager, config_path, owners
-from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests import GuestManager, config_path, owners
 from kvorum.guests.registry import missing_folders
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.ha import reports
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons import agent, watchdog_devices
@@ -470,11 +471,11 @@ class ThreeNodes:
         """Returns a guest's path in the API, such as ``/nodes/n1/qemu/100``."""
         return f"/nodes/{self.node_of(vmid)}/qemu/{vmid}"
 
-    def config(self, vmid: int) -> GuestConfig:
+    def config(self, vmid: int) -> VmConfig:
         """Returns a guest's configuration."""
         file = self.store.read(config_path(self.node_of(vmid), vmid))
         assert file is not None
-        return GuestConfig.parse(vmid, file.text)
+        return VmConfig.parse(vmid, file.text)
 
     async def create(self, vmid: int, node: str = "n1", **settings: object) -> None:
         """Create a tiny guest with no operating system. Pass disks like ``scsi0="local:0.01"``."""

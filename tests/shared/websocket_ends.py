@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from kvorum.guests.console.rfb import ByteStream
+from kvorum.guests.vm.console.rfb import ByteStream
 
 
 class Ends:

@@ -26,12 +26,14 @@ from kvorum.interface import Command, Method, NodeOnly, declared
 from kvorum.interface.openapi import directories
 
 _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
+_TYPES_OF_GUESTS = ("guests.container", "guests.vm")
 _SKIPPED_PACKAGES = frozenset(("cli", "lab"))
 
 
 def all_methods() -> tuple[Method, ...]:
     """Import the ``methods`` of every package and return the declared methods."""
-    for package in sorted(m.name for m in pkgutil.iter_modules(kvorum.__path__) if m.ispkg):
+    packages = sorted(m.name for m in pkgutil.iter_modules(kvorum.__path__) if m.ispkg)
+    for package in (*packages, *_TYPES_OF_GUESTS):
         name = f"kvorum.{package}.methods"
         if package in _SKIPPED_PACKAGES or importlib.util.find_spec(name) is None:
             continue

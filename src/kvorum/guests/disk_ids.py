@@ -25,6 +25,7 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.store import Edit, File, Store, Write, edit_files
 
 FOLDER = "disk-ids"
@@ -93,7 +94,7 @@ async def assign(store: Store, file: File, volumes: Collection[str]) -> Ids | No
         missing = [name for name in volumes if not of(ids, name).id]
         if not missing or not edit.exists(file.path):
             return ids
-        config = GuestConfig.parse(vmid, edit.text(file.path))
+        config = parse_config(vmid, edit.text(file.path), file.path)
         after = {volume: of(ids, volume) for volume in volumes_of(config)}
         for volume in after.keys() & missing:
             after[volume] = msgspec.structs.replace(after[volume], id=secrets.token_hex(12))

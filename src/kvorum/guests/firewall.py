@@ -8,6 +8,7 @@ from kvorum.core import comments, property_string
 from kvorum.core.entry_checks import Known
 from kvorum.core.plain_text import lines, stripped, with_newlines
 from kvorum.core.sections import Problem
+from kvorum.guests.config import GuestConfig
 from kvorum.store import Store
 
 GUEST_FILE = "firewall/{vmid}.fw"
@@ -15,12 +16,12 @@ GUEST_FILE = "firewall/{vmid}.fw"
 CLUSTER_FILE, HOST_FILE = "firewall/cluster.fw", "nodes/{node}/host.fw"
 
 
-def start_warning(store: Store, vmid: int) -> str:
+def start_warning(store: Store, config: GuestConfig) -> str:
     """Returns a warning if a guest's file turns the firewall on, else ""."""
-    file = store.read(GUEST_FILE.format(vmid=vmid))
+    file = store.read(GUEST_FILE.format(vmid=config.vmid))
     if file is None or not _enabling_line(file.text, default=False):
         return ""
-    return f"VM {vmid} starts unprotected: Kvorum has no firewall, so /etc/pve/{file.path} has no effect"
+    return f"{config.label} starts unprotected: Kvorum has no firewall, so /etc/pve/{file.path} has no effect"
 
 
 def problems(text: str, known: Known, *, default: bool = False) -> Iterator[Problem]:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, Any, TypeVar
 
 from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, create_model
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.config import options
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.config.meanings import meaning
+from kvorum.guests.config.schema import Schema, refuse_empty_parts
+from kvorum.guests.registry import Registry
+from kvorum.guests.vm.config.meanings import meaning
+from kvorum.guests.vm.config.options import SCHEMA
 from kvorum.interface import NodeName, Parameters, RootBoolean, Vmid
+from kvorum.store import Store
 
 P = TypeVar("P", bound=Parameters)
 
@@ -54,14 +58,31 @@ class GuestPath(Parameters):
     vmid: Vmid = Field(description="The VM's id.")
 
 
-def with_settings(base: type[P]) -> type[P]:
+class VmPath(GuestPath):
+    """The path parameters of a method that only VMs have."""
+
+    def check_objects(self, store: Store) -> None:
+        Registry(store).check_type(self.vmid, GuestType.VM)
+
+
+class ContainerPath(GuestPath):
+    """The path parameters of a method that only containers have."""
+
+    node: NodeName = Field(description="The node that the container is on.")
+    vmid: Vmid = Field(description="The container's id.")
+
+    def check_objects(self, store: Store) -> None:
+        Registry(store).check_type(self.vmid, GuestType.CONTAINER)
+
+
+def with_settings(base: type[P], schema: Schema = SCHEMA, meaning: Callable[[str], str] = meaning) -> type[P]:
     """Add a parameter for every setting (``cores``, ``scsi0``, ``net0``, …) to the parameters of ``base``."""
     fields: dict[str, Any] = {}
-    for key in options.names():
+    for key in schema.names():
         field = re.sub(r"[-.]", "_", key)
         if field not in base.model_fields:
             alias = key if key != field else None
-            setting = options.option(key)
+            setting = schema.option(key)
             description = (
                 meaning(key) if setting.type == "boolean" else f"{meaning(key)} Allowed: {setting.allowed}."
             )
@@ -74,22 +95,26 @@ def with_settings(base: type[P]) -> type[P]:
     )
 
 
-def settings_of(parameters: Parameters, non_settings: frozenset[str]) -> dict[str, str]:
+def settings_of(
+    parameters: Parameters, non_settings: frozenset[str], schema: Schema = SCHEMA
+) -> dict[str, str]:
     """Returns the given settings, checked and normalized. Leaves out those without a value.
 
     ``non_settings`` names the parameters that are not settings. Raises ``ParameterError`` with a message for
     each invalid setting.
     """
-    return {key: value for key, value in _checked_settings(parameters, non_settings).items() if value}
+    return {key: value for key, value in _checked_settings(parameters, non_settings, schema).items() if value}
 
 
-def emptied(parameters: Parameters, non_settings: frozenset[str]) -> frozenset[str]:
+def emptied(parameters: Parameters, non_settings: frozenset[str], schema: Schema = SCHEMA) -> frozenset[str]:
     """Returns the keys of the settings that are empty in the request. An empty value deletes a setting.
 
     Raises ``ParameterError`` if a drive has an empty value, because drives must be removed with the parameter
     ``delete``.
     """
-    keys = frozenset(key for key, value in _checked_settings(parameters, non_settings).items() if not value)
+    keys = frozenset(
+        key for key, value in _checked_settings(parameters, non_settings, schema).items() if not value
+    )
     if drives := sorted(key for key in keys if is_disk_key(key) or key == "cdrom"):
         raise ParameterError(
             {key: f"the value is empty; to remove the drive, use delete={key}" for key in drives}
@@ -97,15 +122,15 @@ def emptied(parameters: Parameters, non_settings: frozenset[str]) -> frozenset[s
     return keys
 
 
-def _checked_settings(parameters: Parameters, non_settings: frozenset[str]) -> dict[str, str]:
+def _checked_settings(parameters: Parameters, non_settings: frozenset[str], schema: Schema) -> dict[str, str]:
     values = parameters.model_dump(exclude_none=True, by_alias=True)
     result, errors = {}, {}
     for key, value in values.items():
         try:
             if key not in non_settings:
                 _check_length(key, str(value))
-                options.refuse_empty_parts(key, str(value))
-                result[key] = options.normalize(key, str(value))
+                refuse_empty_parts(key, str(value))
+                result[key] = schema.normalize(key, str(value))
         except ValueError as error:
             errors[key] = str(error).removeprefix(f"key '{key}': ")
     if errors:

@@ -9,20 +9,26 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Collection, Mapping, Sequence
+from typing import TypeVar
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.errors import Conflict, Failure, KvorumError
+from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
-from kvorum.guests import disk_ids, windows_passwords
+from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.configs import parse_config
+from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.errors import GuestError
-from kvorum.guests.windows_passwords import Passwords
+from kvorum.guests.vm import windows_passwords
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.windows_passwords import Passwords
 from kvorum.storage import identities
 from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
+C = TypeVar("C", bound=GuestConfig)
 _NAME = re.compile(r"(\d+)\.conf")
-_PATH = re.compile(r"nodes/([^/]+)/qemu-server/(\d+)\.conf")
 
 SUSPENDED = "suspended"
 """The lock of a hibernated guest."""
@@ -30,13 +36,13 @@ _LOCK = re.compile(r"^lock:\s*(\S+)\s*$", re.MULTILINE)
 
 
 def config_path(node: str, vmid: int) -> str:
-    """Returns the path of a guest's configuration on a node."""
-    return f"{config_folder(node)}/{vmid}.conf"
+    """Returns the path of a VM's configuration on a node."""
+    return GuestType.VM.config_path(node, vmid)
 
 
 def config_folder(node: str) -> str:
-    """Returns the folder with the configurations of a node's guests."""
-    return f"nodes/{node}/qemu-server"
+    """Returns the folder with the configurations of a node's VMs."""
+    return GuestType.VM.config_folder(node)
 
 
 def fenced_record(vmid: int, fenced_node: str, new_node: str) -> Write:
@@ -66,8 +72,18 @@ def lock_of(text: str) -> str:
 
 def owners(guests: Mapping[str, str]) -> dict[int, str]:
     """Maps each guest's id to its node, sorted by id. ``guests`` is the result of ``Store.guests``."""
-    nodes = {int(match[2]): match[1] for path in guests.values() if (match := _PATH.fullmatch(path))}
+    nodes = {
+        int(match["vmid"]): match["node"] for match in map(CONFIG_PATH.fullmatch, guests.values()) if match
+    }
     return dict(sorted(nodes.items()))
+
+
+def wrong_type(vmid: int, actual: GuestType) -> GuestError:
+    """Returns the error for a request that takes a guest for one of the other type."""
+    what = "a container, not a VM" if actual is GuestType.CONTAINER else "a VM, not a container"
+    return GuestError(
+        f"guest {vmid} is {what}; use '{actual.command}', or /nodes/NODE/{actual.api}/{vmid} in the API"
+    ).meaning(Failure.NEVER)
 
 
 class Registry:
@@ -76,38 +92,58 @@ class Registry:
     def __init__(self, store: Store) -> None:
         self.store = store
         self._parsed: MemoEach[int, File, GuestConfig] = MemoEach(
-            lambda vmid, file: GuestConfig.parse(vmid, file.text, file.path, file.version)
+            lambda vmid, file: parse_config(vmid, file.text, file.path, file.version)
         )
         self._written: dict[int, tuple[GuestConfig, int]] = {}
         """The configuration that this registry wrote last, and its version in the store, by VM id."""
 
     def path(self, vmid: int) -> str:
         """Returns the path of a guest's configuration on this node."""
-        return config_path(self.store.node, vmid)
+        return self.type_of(vmid).config_path(self.store.node, vmid)
+
+    def type_of(self, vmid: int) -> GuestType:
+        """Returns the type of a guest on any node. An id that no guest has counts as a VM's."""
+        file = self.find_file(vmid)
+        return GuestType.VM if file is None else GuestType.of_path(file.path)
+
+    def label(self, vmid: int) -> str:
+        """Returns a guest's name in messages, such as ``VM 100``."""
+        return self.type_of(vmid).label(vmid)
+
+    def check_type(self, vmid: int, expected: GuestType) -> None:
+        """Raise ``GuestError`` if a guest of the other type has this id."""
+        if (file := self.find_file(vmid)) is not None and GuestType.of_path(file.path) is not expected:
+            raise wrong_type(vmid, GuestType.of_path(file.path))
 
     def owner(self, vmid: int) -> str | None:
         """Returns the node that has a guest's configuration, or ``None`` if no guest has this id."""
-        for node in self.store.names("nodes"):
-            if self.store.read(config_path(node, vmid)) is not None:
-                return node
-        return None
+        file = self.find_file(vmid)
+        return None if file is None else file.path.split("/")[1]
+
+    def vmids_of(self, type: GuestType) -> list[int]:
+        """Returns the ids of this node's guests of one type, sorted."""
+        names = self.store.names(type.config_folder(self.store.node))
+        return sorted(int(match[1]) for name in names if (match := _NAME.fullmatch(name)))
 
     def vmids(self) -> list[int]:
         """Returns the ids of this node's guests, sorted."""
-        names = self.store.names(config_folder(self.store.node))
-        vmids = sorted(int(match[1]) for name in names if (match := _NAME.fullmatch(name)))
+        vmids = sorted(vmid for type in GuestType for vmid in self.vmids_of(type))
         self._parsed.keep_only(frozenset(vmids))
         for vmid in self._written.keys() - set(vmids):
             del self._written[vmid]
         return vmids
 
-    def file(self, vmid: int) -> File:
-        """Returns a guest's configuration file. Raises ``GuestError`` if this node has no such guest."""
-        path = self.path(vmid)
-        file = self.store.read(path)
+    def file(self, vmid: int, expected: GuestType = GuestType.VM) -> File:
+        """Returns a guest's configuration file. Raises ``GuestError`` if this node has no such guest.
+
+        The error names the ``expected`` type if no guest has the id.
+        """
+        file = self._file_on(self.store.node, vmid)
         if file is None:
             owner = self.owner(vmid)
-            where = f"VM {vmid} is on node '{owner}'" if owner else f"no node has a VM {vmid}"
+            type = self.type_of(vmid) if owner else expected
+            path, label = type.config_path(self.store.node, vmid), type.label(vmid)
+            where = f"{label} is on node '{owner}'" if owner else f"no node has a {label}"
             cause = (
                 ErrorCode.GUEST_MOVED.cause(vmid=vmid, node=owner)
                 if owner
@@ -123,16 +159,24 @@ class Registry:
 
     def exists(self, vmid: int) -> bool:
         """Returns whether this node has a guest's configuration, even one that can't be read."""
-        return self.store.read(self.path(vmid)) is not None
+        return self._file_on(self.store.node, vmid) is not None
 
     def find_file(self, vmid: int) -> File | None:
         """Returns a guest's configuration file, whichever node has it. Returns ``None`` if no node does."""
-        node = self.owner(vmid)
-        return None if node is None else self.store.read(config_path(node, vmid))
+        if (file := self._file_on(self.store.node, vmid)) is not None:
+            return file
+        files = (self._file_on(node, vmid) for node in self.store.names("nodes"))
+        return next((file for file in files if file is not None), None)
+
+    def _file_on(self, node: str, vmid: int) -> File | None:
+        for type in GuestType:
+            if (file := self.store.read(type.config_path(node, vmid))) is not None:
+                return file
+        return None
 
     def lock(self, vmid: int) -> str:
         """Returns the ``lock`` of a guest on this node, or an empty string. Works on a broken file too."""
-        file = self.store.read(self.path(vmid))
+        file = self._file_on(self.store.node, vmid)
         return "" if file is None else lock_of(file.text)
 
     def check_digest(self, vmid: int, digest: str | None) -> None:
@@ -149,13 +193,27 @@ class Registry:
         """
         return self._parsed.of(vmid, self.file(vmid))
 
-    def next_configs(self, pattern: str) -> list[GuestConfig]:
-        """Returns the next start's configuration of each guest whose file matches. Templates are left out."""
+    def vm_config(self, vmid: int) -> VmConfig:
+        """Like ``config``, but also raises ``GuestError`` for a container."""
+        return self._config_as(VmConfig, vmid)
+
+    def container_config(self, vmid: int) -> ContainerConfig:
+        """Like ``config``, but also raises ``GuestError`` for a VM."""
+        return self._config_as(ContainerConfig, vmid)
+
+    def _config_as(self, wanted: type[C], vmid: int) -> C:
+        config = self._parsed.of(vmid, self.file(vmid, wanted.schema.type))
+        if not isinstance(config, wanted):
+            raise wrong_type(vmid, config.type)
+        return config
+
+    def next_configs(self, pattern: str) -> list[VmConfig]:
+        """Returns the next start's configuration of each VM whose file matches. Templates are left out."""
         configs = []
-        for vmid in self.vmids():
+        for vmid in self.vmids_of(GuestType.VM):
             with contextlib.suppress(KvorumError):  # the guest has just left
                 if re.search(pattern, self.file(vmid).text):
-                    configs.append(self.config(vmid).applied())
+                    configs.append(self.vm_config(vmid).applied())
         return [config for config in configs if not config.template]
 
     async def read_all(self) -> None:
@@ -174,12 +232,13 @@ class Registry:
         text of a new ``cipassword``, here and in the other methods that write.
         """
         if owner := self.owner(config.vmid):
-            raise Conflict(f"VM {config.vmid} already exists on node '{owner}'").because(
+            raise Conflict(f"{self.label(config.vmid)} already exists on node '{owner}'").because(
                 ErrorCode.GUEST_ID_TAKEN, vmid=config.vmid, node=owner
             )
         ids = disk_ids.following(self.store, None, config)
         ids.append(Write.of(identities.path(config.vmid), f"{identity or identities.new_token()}\n"))
-        await self._write(config, Expect(self.path(config.vmid), None), who, ids, passwords)
+        path = config.type.config_path(self.store.node, config.vmid)
+        await self._write(config, Expect(path, None), who, ids, passwords)
 
     async def edit(
         self,
@@ -197,7 +256,7 @@ class Registry:
         given and does not match the current configuration.
         """
         file = self.file(vmid)
-        before = GuestConfig.parse(vmid, file.text, file.path, file.version)
+        before = parse_config(vmid, file.text, file.path, file.version)
         config = before.edit(changes, delete)
         expect = expect_digest(file, file.path, digest) if digest else Expect(file.path, file.version)
         await self._write(config, expect, who, disk_ids.following(self.store, before, config), passwords)

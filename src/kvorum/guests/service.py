@@ -9,10 +9,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.guests.fit import offers
-from kvorum.guests.found_running import FoundRunning
-from kvorum.guests.late_removals import LateRemovals
-from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.lifecycle.ballooning import Ballooning
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.recalls import Recalls
@@ -20,7 +16,11 @@ from kvorum.guests.migration.target import Incoming
 from kvorum.guests.qemu.host_resources import SystemHostResources
 from kvorum.guests.qemu.process import end, left_over
 from kvorum.guests.registry import config_folder
-from kvorum.guests.usb_watch import UsbWatch
+from kvorum.guests.vm.attach import attach_all
+from kvorum.guests.vm.ballooning import Ballooning
+from kvorum.guests.vm.found_running import FoundRunning
+from kvorum.guests.vm.late_removals import LateRemovals
+from kvorum.guests.vm.usb_watch import UsbWatch
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ async def attached(
         incoming.attach(await attach_all(manager))
         stack.push_async_callback(manager.detach)
         stack.push_async_callback(incoming.close)
-        found.note(manager.all_running())
+        found.note(manager.all_qemus())
         if isinstance(manager.starter.resources, SystemHostResources):
             await asyncio.to_thread(_kill_leftover_processes)
         yield
@@ -47,7 +47,7 @@ async def attached(
 @asynccontextmanager
 async def running(manager: GuestManager, host: HostGuests) -> AsyncIterator[None]:
     """Publish the guests' status while the context is open. The daemon must be ``attached``."""
-    store, storages = manager.store, manager.starter.storages
+    store, storages = manager.store, manager.storages
     host_devices, configs = manager.starter.host_devices, f"{config_folder(store.node)}/"
     tasks = [
         keep_running("locks of fenced nodes", manager.stale_locks.run),

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests.config.values import Startup
 from kvorum.ha.model import vmid_of
 
 PATIENCE_S = 30.0

@@ -185,6 +185,7 @@ class Caller:
             for name in _root_only_parameters(type(parameters)):
                 if getattr(parameters, name):
                     raise PermissionDenied(f"only root can use '{name}'")
+        parameters.check_objects(self._store)
         context = Context(self._store, self._services, caller, self._authority, upload)
         is_change = method.verb != "GET" and identity is not None and identity.node is None
         observers = self._services.observers if is_change else ()

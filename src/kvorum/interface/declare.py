@@ -52,6 +52,12 @@ class Parameters(BaseModel):
         extra="forbid", populate_by_name=True, frozen=True, defer_build=True, allow_inf_nan=False
     )
 
+    def check_objects(self, store: Store) -> None:
+        """Raise ``KvorumError`` if the parameters name an object that their method must never work on.
+
+        This runs after the check of the permissions, and before the method.
+        """
+
 
 class NoParameters(Parameters):
     """The parameter model of a method that takes no parameters."""

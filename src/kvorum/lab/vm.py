@@ -25,7 +25,7 @@ from typing import IO, Any, Self
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import AgentAbsent, GuestError
-from kvorum.guests.qemu.agent import DEADLINE_S, AgentChannel
+from kvorum.guests.vm.machine.agent import DEADLINE_S, AgentChannel
 from kvorum.lab import vm_image
 from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.vm_image import VmImage

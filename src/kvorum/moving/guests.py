@@ -9,12 +9,12 @@ from kvorum.core import ids
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import lines
 from kvorum.guests import firewall
-from kvorum.guests.cloudinit import secured
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.layout import moved_in
-from kvorum.guests.qemu import layout, substitutes
-from kvorum.guests.qemu.commandline import refuse_unsupported
 from kvorum.guests.registry import SUSPENDED
+from kvorum.guests.vm.cloudinit import secured
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.layout import moved_in
+from kvorum.guests.vm.machine import layout, substitutes
+from kvorum.guests.vm.machine.commandline import refuse_unsupported
 from kvorum.moving import provenance
 from kvorum.moving.plan import Move, Part
 from kvorum.storage import StorageConfig
@@ -86,14 +86,14 @@ def _add(move: Move, vmid: int, path: str) -> None:
     if "/lxc/" in path:
         move.plan.add(Part.ADOPTED, "containers, which don't run here, but keep their volumes", vmid)
     else:
-        text = _adopted(move, GuestConfig.parse(vmid, text)).document.render()
+        text = _adopted(move, VmConfig.parse(vmid, text)).document.render()
         if move.copy(firewall.GUEST_FILE.format(vmid=vmid)):
             move.plan.add(Part.NOTE, "Kvorum has no firewall, so the rules of these VMs do nothing", vmid)
     move.edit.write(target, text)
     provenance.write(move.edit, move.archive, vmid, move.old, old=old, adopted=text)
 
 
-def _adopted(move: Move, config: GuestConfig) -> GuestConfig:
+def _adopted(move: Move, config: VmConfig) -> VmConfig:
     vmid, note = config.vmid, move.plan.add
     note(Part.ADOPTED, "templates" if config.template else "VMs", vmid)
     config, operations = secured(move.edit.store, moved_in(config))

@@ -16,9 +16,9 @@ from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import MemoEach
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.gate.kinds import Disks
 from kvorum.storage import names, prune
@@ -142,7 +142,7 @@ class Hold(Participant, Claimant):
         """Returns the volumes in a guest's configuration, which may be those of another guest."""
         path = self._store.guests().get(str(vmid))
         file = self._store.read(path) if path else None
-        references = volume_references(GuestConfig.parse(vmid, file.text)) if file else ()
+        references = volume_references(parse_config(vmid, file.text)) if file else ()
         return [each.volume for each in references if not each.is_cd]
 
     def _all(self) -> Iterator[_Held]:

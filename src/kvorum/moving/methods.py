@@ -170,7 +170,7 @@ async def _keep_instance_ids(ctx: Context, log: TaskLog) -> None:
     for vmid in filter(registry.exists, sorted(move.guests if move else ())):
         try:
             async with manager.gate.hold(Operation(Kind.CONFIGURE, vmid, Origin.USER, skiplock=True)):
-                await with_instance_id(registry, ctx.service(Storages), registry.config(vmid))
+                await with_instance_id(registry, ctx.service(Storages), registry.vm_config(vmid))
         except KvorumError as error:
             log.line(f"VM {vmid} gets its instance id for cloud-init at its first start: {error}")
 

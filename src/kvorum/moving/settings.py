@@ -8,8 +8,8 @@ from collections.abc import Collection
 from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import Section, SectionFile
-from kvorum.guests.config import cpu_models
-from kvorum.guests.passthrough import mappings, removed
+from kvorum.guests.vm.config import cpu_models
+from kvorum.guests.vm.passthrough import mappings, removed
 from kvorum.metrics import configuration as metrics
 from kvorum.moving.plan import Move, Part
 from kvorum.node import datacenter, node_config

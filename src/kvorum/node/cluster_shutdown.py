@@ -13,8 +13,9 @@ from enum import StrEnum
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, config_path, owners
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests import config_path, owners
+from kvorum.guests.config.values import Startup
+from kvorum.guests.configs import parse_config
 from kvorum.guests.lifecycle.start_order import backwards
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing
@@ -175,5 +176,5 @@ async def _each(nodes: Iterable[str], action: Callable[[str], Awaitable[None]], 
 def _startup(store: Store, node: str, vmid: int) -> Startup:
     file = store.read(config_path(node, vmid))
     with contextlib.suppress(KvorumError):
-        return GuestConfig.parse(vmid, file.text if file is not None else "").startup
+        return parse_config(vmid, file.text if file is not None else "").startup
     return Startup(None, None, None)

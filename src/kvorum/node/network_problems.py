@@ -35,7 +35,7 @@ async def find(store: Store, files: HostFiles, host: NetworkHost, change: Networ
         with contextlib.suppress(KvorumError):  # a guest that has just left, or whose file is damaged
             config = registry.config(vmid)
             if not config.template:
-                guests[vmid] = {nic.bridge for nic in config.nics.values() if nic.bridge}
+                guests[vmid] = {*config.bridges.values()}
         await asyncio.sleep(0)  # a node may have a thousand guests
     return list(problems_of(store.node, file, tools, running, guests))
 

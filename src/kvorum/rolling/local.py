@@ -122,7 +122,7 @@ class LocalNode:
         if guest is not None and full:
             others = [node for node in self._store.membership.online if node != self._store.node]
             try:
-                record, config = manager.record(vmid), manager.registry.config(vmid)
+                record, config = manager.record(vmid), manager.registry.vm_config(vmid)
                 memory = record.mem or record.maxmem
                 judged = await verdicts(manager, self._storages, config, others)
                 obstacles = {node: str(one.obstacles[0]) for node, one in judged.items() if one.obstacles}
@@ -132,5 +132,5 @@ class LocalNode:
                     local[disk.volume.storage] = local.get(disk.volume.storage, 0) + (disk.size_bytes or 0)
             except KvorumError as error:
                 obstacles = dict.fromkeys(others, str(error))
-        is_busy = manager.gate.busy(vmid) is not None or (guest is not None and guest.record.incoming)
+        is_busy = manager.gate.busy(vmid) is not None or (guest is not None and guest.is_incoming)
         return GuestReport(vmid, guest is not None, memory, lock, is_busy, obstacles, local)

@@ -19,6 +19,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from kvorum.access import (
     AccessAuthority,
@@ -59,27 +60,18 @@ from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import Journal
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.core import durable
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.core.recovery import Finisher, Recovery, Urgency
-from kvorum.guests import device_problems, emulation, start_problems
 from kvorum.guests import service as guests_service
-from kvorum.guests.change import Changes
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
-from kvorum.guests.config import GuestConfig, cpu_models
-from kvorum.guests.console import SerialPorts
-from kvorum.guests.console.spice import SpiceSessions
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.reconcile import DiskReconciler
-from kvorum.guests.found_running import FoundRunning
 from kvorum.guests.gate import Participant
-from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.importing.imports import Imports
-from kvorum.guests.importing.partial import PartialCopies, PartialCopyClaims
-from kvorum.guests.late_removals import LateRemovals
 from kvorum.guests.leftovers import Keeper, Leftovers
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -90,14 +82,26 @@ from kvorum.guests.migration.recovery import stopped_finisher
 from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
 from kvorum.guests.migration.target import Arrivals, Incoming
-from kvorum.guests.passthrough.host_devices import HostDevices
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.runtime import RunFiles
-from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.restoring import Restoring
+from kvorum.guests.running import Runner as GuestRunner
 from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.efi_disks import EfiDisks
-from kvorum.guests.volumes.tpm_states import TpmStates
+from kvorum.guests.vm import device_problems, emulation, start_problems
+from kvorum.guests.vm.change import Changes
+from kvorum.guests.vm.config import VmConfig, cpu_models
+from kvorum.guests.vm.console import SerialPorts
+from kvorum.guests.vm.console.spice import SpiceSessions
+from kvorum.guests.vm.efi_disks import EfiDisks
+from kvorum.guests.vm.found_running import FoundRunning
+from kvorum.guests.vm.hibernate.hibernation import Hibernator
+from kvorum.guests.vm.importing.imports import Imports
+from kvorum.guests.vm.importing.partial import PartialCopies, PartialCopyClaims
+from kvorum.guests.vm.late_removals import LateRemovals
+from kvorum.guests.vm.machine.starter import QemuStarter
+from kvorum.guests.vm.passthrough.host_devices import HostDevices
+from kvorum.guests.vm.runner import VmRunner
+from kvorum.guests.vm.tpm_states import TpmStates
 from kvorum.guests.volumes.unfinished import DepartureClaims, ReassignmentClaims, Unfinished
 from kvorum.ha import notices as ha_notices
 from kvorum.ha import problems as ha_problems
@@ -393,7 +397,7 @@ def _tasks(store: Store, paths: Paths, services: Services) -> tuple[TaskRunner, 
     return tasks, cluster_log, tasks_service.running(store, tasks, changed, cluster_log)
 
 
-async def _convert_disks(services: Services, config: GuestConfig, log: Callable[[str], None]) -> GuestConfig:
+async def _convert_disks(services: Services, config: VmConfig, log: Callable[[str], None]) -> VmConfig:
     config = await services.get(EfiDisks).convert_outdated(config, log)
     return await services.get(TpmStates).convert_outdated(config, log)
 
@@ -448,8 +452,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         CLUSTER_FILES,
         report_crash=lambda text: base.cluster_log.note(ROOT, text, Severity.ERROR),
         participants=lambda: [*participants(), points, arrivals],
-        wake=lambda config, log_line: hibernator.wake(config, log_line),
-        convert_disks=lambda config, log_line: _convert_disks(base.services, config, log_line),
+        runners=lambda: runners,
     )
     add(GuestManager, manager)
     restore = DiskReconciler(manager, storages).restore
@@ -460,6 +463,8 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     incomplete = add(IncompleteVolumes, IncompleteVolumes(storages, state / "half-made"))
     points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
     hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
+    vms = add(VmRunner, VmRunner(manager, hibernator.wake, partial(_convert_disks, base.services)))
+    runners: Mapping[GuestType, GuestRunner[Any, Any]] = {GuestType.VM: vms}
     add(EfiDisks, EfiDisks(manager, storages, unfinished))
     add(TpmStates, TpmStates(manager.registry, storages, unfinished))
     add(Clones, Clones(manager, storages, unfinished))

@@ -39,14 +39,14 @@ class NodeGuests:
 
     def running(self) -> frozenset[int]:
         """Returns the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
-        return frozenset(guest.vmid for guest in self._manager.all_running() if not guest.record.incoming)
+        return frozenset(guest.vmid for guest in self._manager.all_running() if not guest.is_incoming)
 
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count.
 
         An incoming migration counts. The switch to a replica doesn't, because ``start`` joins it.
         """
-        if (guest := self._manager.running(vmid)) is not None and guest.record.incoming:
+        if (guest := self._manager.running(vmid)) is not None and guest.is_incoming:
             return True
         return self._manager.gate.busy(vmid) is not None and not self._failovers.is_settling(vmid)
 

@@ -13,10 +13,10 @@ from pathlib import Path
 from kvorum.access import Realm
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.guests.qemu.accelerator import Accelerator, KvmTest
-from kvorum.guests.qemu.capabilities import BINARY, find_facts
-from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources, SystemHostResources
+from kvorum.guests.vm.machine.accelerator import Accelerator, KvmTest
+from kvorum.guests.vm.machine.capabilities import BINARY, find_facts
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.node.host_files import HostFiles
 from kvorum.notifications.senders import SENDMAIL
 from kvorum.notifications.service import full_name

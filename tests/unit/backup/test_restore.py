@@ -25,9 +25,9 @@ from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.guests.methods.configuration import create
-from kvorum.guests.methods.settings import CreateParameters
 from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.vm.methods.configuration import create
+from kvorum.guests.vm.methods.settings import CreateParameters
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.interface import Context, Identity, Work
 from kvorum.storage.images import operations

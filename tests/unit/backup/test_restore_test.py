@@ -28,9 +28,10 @@ from kvorum.backup.worker import client
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
-from kvorum.guests import GuestConfig, GuestError, GuestManager
+from kvorum.guests import GuestError, GuestManager
 from kvorum.guests.destroy import Removal
 from kvorum.guests.nbd import NbdError
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Authority, Services, Work
 from kvorum.storage import NoSpace, Storages, StorageStatus, Verification, Volume
 from kvorum.tasks import TaskRunner
@@ -76,7 +77,7 @@ def test_a_test_vm_reaches_nothing_outside_it() -> None:
     "memory, message", [(4, ""), (2, "the VM needs 2048 MiB of memory plus a reserve of 1024 MiB")]
 )
 def test_a_test_needs_memory(memory: int, message: str) -> None:
-    reason = memory_shortage(GuestConfig.parse(100, "").edit(plan().settings), memory * GIB)
+    reason = memory_shortage(VmConfig.parse(100, "").edit(plan().settings), memory * GIB)
     assert message in reason if message else reason == ""
 
 

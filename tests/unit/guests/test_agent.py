@@ -16,10 +16,13 @@ import pytest
 from fake_qemu import Qemu
 from stream_server import ConnectionHandler, unix_server
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.agent import (
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine import agent
+from kvorum.guests.vm.machine.agent import AgentChannel
+from kvorum.guests.vm.machine.power import switch_off
+from kvorum.guests.vm.methods.agent import (
     CommandParameters,
     ReadParameters,
     RunParameters,
@@ -29,9 +32,6 @@ from kvorum.guests.methods.agent import (
     file_write,
     run,
 )
-from kvorum.guests.qemu import agent
-from kvorum.guests.qemu.agent import AgentChannel
-from kvorum.guests.qemu.power import switch_off
 
 Handler = Callable[[str, dict[str, Any]], Any]
 
@@ -131,7 +131,7 @@ async def test_a_refusal_to_shut_down_or_sleep_is_reported(tmp_path: Path, comma
     def refuse(name: str, arguments: dict[str, Any]) -> Any:
         raise ValueError("child process has failed")
 
-    qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
+    qemu = Qemu(VmConfig.parse(100, "agent: 1\n"))
     async with fake_agent(tmp_path / "qga", refuse) as channel:
         params = CommandParameters(node="n1", vmid=100, command=command)
         with pytest.raises(GuestError, match=f"refused 'guest-{command}': child process has failed"):
@@ -139,7 +139,7 @@ async def test_a_refusal_to_shut_down_or_sleep_is_reported(tmp_path: Path, comma
 
 
 async def test_a_guest_that_sleeps_is_not_waited_for_any_longer(tmp_path: Path) -> None:
-    qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
+    qemu = Qemu(VmConfig.parse(100, "agent: 1\n"))
 
     async def sleeps() -> None:
         qemu.emit("SUSPEND")
@@ -156,8 +156,8 @@ async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
     tmp_path: Path, answer: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(agent, "SYNC_S", 0.1)
-    monkeypatch.setattr("kvorum.guests.qemu.power.END_S", 0.1)
-    qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
+    monkeypatch.setattr("kvorum.guests.vm.machine.power.END_S", 0.1)
+    qemu = Qemu(VmConfig.parse(100, "agent: 1\n"))
 
     async def delay_answer() -> None:
         if answer == "none":
@@ -175,7 +175,7 @@ async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
 
 
 async def test_the_power_button_is_not_pressed_if_the_agent_shuts_down(tmp_path: Path) -> None:
-    qemu = Qemu(GuestConfig.parse(100, "agent: 1\n"))
+    qemu = Qemu(VmConfig.parse(100, "agent: 1\n"))
 
     async def ends(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = json.loads((await reader.readline()).lstrip(b"\xff"))
@@ -284,7 +284,7 @@ async def test_files_are_read_in_pieces_and_written(tmp_path: Path) -> None:
 
 
 async def test_a_program_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.guests.methods.agent._POLL_S", 0.01)
+    monkeypatch.setattr("kvorum.guests.vm.methods.agent._POLL_S", 0.01)
     guest = Files()
     async with fake_agent(tmp_path / "qga", guest) as channel:
         ctx = context(channel)
@@ -318,5 +318,5 @@ async def test_a_file_ends_when_the_agent_sends_no_more_bytes(tmp_path: Path) ->
         return {"count": 1, "buf-b64": "", "eof": False} if name == "guest-file-read" else 1
 
     async with fake_agent(tmp_path / "qga", claim_a_byte) as channel, asyncio.timeout(30):
-        ctx = context(channel, Qemu(GuestConfig.parse(100, "agent: 1\n")))
+        ctx = context(channel, Qemu(VmConfig.parse(100, "agent: 1\n")))
         assert (await file_read(ctx, ReadParameters(node="n1", vmid=100, file="/a")))["bytes-read"] == 0

@@ -12,7 +12,7 @@ from sample_appliance import DISK, OVF, write_ova
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.methods import appliance, configuration
+from kvorum.guests.vm.methods import appliance, configuration
 from kvorum.interface import Context, Identity
 from kvorum.storage import NotAnAppliance
 from kvorum.storage.methods import appliance as content

@@ -14,7 +14,7 @@ from guests_world import World
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.interface import Context, Identity, Method
 from kvorum.interface.decode import Decoder
 from kvorum.server import packages
@@ -27,7 +27,7 @@ TEXTS = (
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 CONF = "nodes/n1/qemu-server/100.conf"
 PATH = {"node": "n1", "vmid": "100"}
-OUTSIDE = ("kvorum.guests.methods.host", "kvorum.guests.methods.console", "kvorum.guests.methods.spice")
+OUTSIDE = ("kvorum.guests.methods.host", "kvorum.guests.vm.methods.console", "kvorum.guests.vm.methods.spice")
 METHODS = [
     method
     for method in packages.methods()

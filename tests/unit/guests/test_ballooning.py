@@ -10,10 +10,10 @@ import guests_world
 import pytest
 from guests_world import MemoryStore, Node
 
-from kvorum.guests.change import Changes, ConfigChange
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.lifecycle.ballooning import CALM_ROUNDS, Ballooning
-from kvorum.guests.qemu.balloon import Limits, next_sizes
+from kvorum.guests.vm.ballooning import CALM_ROUNDS, Ballooning
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.balloon import Limits, next_sizes
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ from kvorum.guests.qemu.balloon import Limits, next_sizes
     ],
 )
 def test_the_settings_give_the_limits(text: str, least: int, most: int) -> None:
-    limits = Limits.of(GuestConfig.parse(100, f"memory: 4096\n{text}\n"))
+    limits = Limits.of(VmConfig.parse(100, f"memory: 4096\n{text}\n"))
     assert (limits.least, limits.most) == (least, most)
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from method_world import World
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.boot import boot_order_for_new_disk
-from kvorum.guests.methods import configuration, disks
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.boot import boot_order_for_new_disk
+from kvorum.guests.vm.methods import configuration, disks
 
 CARD = "net0: virtio=BC:24:11:00:00:01\n"
 DRIVE = "ide2: none,media=cdrom\n"
@@ -32,7 +32,7 @@ DISK = "local:100/vm-100-disk-0.raw,size=1M"
     ],
 )
 def test_the_first_disk_joins_the_default_boot_order(settings: str, boot: str | None) -> None:
-    config = GuestConfig.parse(100, settings)
+    config = VmConfig.parse(100, settings)
     assert boot_order_for_new_disk(config, {"scsi10": DISK, "scsi0": DISK})[0].get("boot") == boot
 
 
@@ -40,12 +40,12 @@ def test_the_first_disk_joins_the_default_boot_order(settings: str, boot: str | 
     "changes", [{"ide0": "none,media=cdrom"}, {"efidisk0": DISK}, {"scsi0": DISK, "boot": "order=net0"}]
 )
 def test_other_drives_and_explicit_orders_change_nothing(changes: dict[str, str]) -> None:
-    assert boot_order_for_new_disk(GuestConfig.parse(100, f"boot: order=net0\n{CARD}"), changes) == ({}, "")
+    assert boot_order_for_new_disk(VmConfig.parse(100, f"boot: order=net0\n{CARD}"), changes) == ({}, "")
 
 
 @pytest.mark.parametrize("new", ["ide0", "sata0", "scsi0", "scsi3", "virtio0"])
 def test_a_further_disk_never_takes_the_place_of_the_one_that_the_guest_boots_from(new: str) -> None:
-    config = GuestConfig.parse(100, f"{DRIVE}{CARD}scsi1: {DISK}\n")
+    config = VmConfig.parse(100, f"{DRIVE}{CARD}scsi1: {DISK}\n")
     edited = config.edit({new: DISK}).edit(boot_order_for_new_disk(config, {new: DISK})[0])
     assert edited.boot_devices == config.boot_devices == ("scsi1", "ide2", "net0")
 

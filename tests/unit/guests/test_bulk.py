@@ -11,7 +11,7 @@ import pytest
 from built import add_participant
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests.config.values import Startup
 from kvorum.guests.gate import Operation, Participant
 from kvorum.guests.lifecycle.start_order import Group, backwards, groups
 from kvorum.interface import Caller, Identity, NoAudit, Router, Work

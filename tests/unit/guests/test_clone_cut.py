@@ -22,9 +22,9 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.recovery import Recovery
 from kvorum.guests.clone import clone as clone_room
 from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.cloudinit.drive import allocate_drive
 from kvorum.guests.errors import GuestError
-from kvorum.guests.methods import configuration
+from kvorum.guests.vm.cloudinit.drive import allocate_drive
+from kvorum.guests.vm.methods import configuration
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.interface import Context, Identity
 from kvorum.storage import StorageError

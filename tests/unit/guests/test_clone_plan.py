@@ -6,8 +6,9 @@ import pytest
 
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.config import GuestConfig, Nic
+from kvorum.guests.config import Nic
 from kvorum.guests.errors import GuestError
+from kvorum.guests.vm.config import VmConfig
 
 UUID = "11111111-1111-1111-1111-111111111111"
 TEXT = f"""#notes of it
@@ -37,8 +38,8 @@ runningmachine: pc-i440fx-10.0
 """
 
 
-def config(text: str = TEXT) -> GuestConfig:
-    return GuestConfig.parse(100, text)
+def config(text: str = TEXT) -> VmConfig:
+    return VmConfig.parse(100, text)
 
 
 def test_a_clone_has_the_settings_and_an_identity_of_its_own() -> None:

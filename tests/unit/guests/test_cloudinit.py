@@ -19,17 +19,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.core.resolver import Resolver
-from kvorum.guests.change import Changes, ConfigChange
-from kvorum.guests.cloudinit import Cloud, CloudInit, hashed, node_dns, notices
-from kvorum.guests.cloudinit.disc import Disc, disc, read_disc
-from kvorum.guests.cloudinit.documents import delivered, files, generated, meta_data
-from kvorum.guests.cloudinit.drive import pending_rows
-from kvorum.guests.cloudinit.instance import foreign_id, instance_id
-from kvorum.guests.cloudinit.password import is_hash, without_plain_passwords
-from kvorum.guests.cloudinit.settings import written_settings
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import GuestError
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.cloudinit import Cloud, CloudInit, hashed, node_dns, notices
+from kvorum.guests.vm.cloudinit.disc import Disc, disc, read_disc
+from kvorum.guests.vm.cloudinit.documents import delivered, files, generated, meta_data
+from kvorum.guests.vm.cloudinit.drive import pending_rows
+from kvorum.guests.vm.cloudinit.instance import foreign_id, instance_id
+from kvorum.guests.vm.cloudinit.password import is_hash, without_plain_passwords
+from kvorum.guests.vm.cloudinit.settings import written_settings
+from kvorum.guests.vm.config import VmConfig
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ7 admin@example.org"
 TEXT = f"""name: web
@@ -48,7 +48,7 @@ ipconfig1: ip=dhcp,ip6=auto
 
 
 def generated_from(text: str) -> dict[str, str]:
-    cloud = Cloud.of(GuestConfig.parse(100, text))
+    cloud = Cloud.of(VmConfig.parse(100, text))
     return {**generated(cloud), "meta": meta_data(cloud, instance_id(cloud, generated(cloud)))}
 
 
@@ -127,7 +127,7 @@ def test_the_instance_id_is_that_of_the_releases(text: str, id: str) -> None:
 
 def test_a_drive_of_an_earlier_release_is_not_foreign() -> None:
     for text in (TEXT, TEXT + "ostype: win11\n"):
-        label, texts = files(Cloud.of(GuestConfig.parse(100, text)), generated_from(text))
+        label, texts = files(Cloud.of(VmConfig.parse(100, text)), generated_from(text))
         assert foreign_id(Disc(label, False, texts)) == ""
 
 
@@ -196,14 +196,14 @@ def test_a_guest_gets_the_name_servers_that_it_can_reach(
     ],
 )
 def test_a_start_says_what_the_guest_will_lack(text: str, warning: str) -> None:
-    cloud = Cloud.of(GuestConfig.parse(100, f"net0: virtio=BC:24:11:00:00:01\n{text}\n"))
+    cloud = Cloud.of(VmConfig.parse(100, f"net0: virtio=BC:24:11:00:00:01\n{text}\n"))
     found = list(notices.warnings(100, cloud, Resolver(), has_password="plain" in text))
     assert [warning in each for each in found] == ([True] if warning else [])
 
 
 def test_plain_passwords_leave_every_part_of_a_configuration() -> None:
     text = "cipassword: one # 1\r\n[PENDING]\r\ncipassword: t w o\r\n[a]\r\ncipassword: one # 1\r\nname: one"
-    after, passwords = without_plain_passwords(GuestConfig.parse(100, text))
+    after, passwords = without_plain_passwords(VmConfig.parse(100, text))
     assert sorted(passwords.values()) == ["one # 1", "t w o"] and all(map(is_hash, passwords))
     for password_hash, password in passwords.items():
         text = text.replace(password, password_hash)
@@ -213,7 +213,7 @@ def test_plain_passwords_leave_every_part_of_a_configuration() -> None:
 
 def test_windows_gets_one_static_stanza_for_each_card_with_its_name_servers() -> None:
     text = TEXT.replace("nameserver:", "#").replace("searchdomain:", "#")
-    cloud = Cloud.of(GuestConfig.parse(100, f"{text}ipconfig2: ip=dhcp,ip6=2001:db8::9/64\nostype: win11\n"))
+    cloud = Cloud.of(VmConfig.parse(100, f"{text}ipconfig2: ip=dhcp,ip6=2001:db8::9/64\nostype: win11\n"))
     network = delivered(cloud, Resolver(("192.0.2.53",)))["network"]
     assert [line.strip() for line in network.splitlines()[2:] if line] == [
         *("auto eth0", "iface eth0 inet static", "address 192.0.2.7", "netmask 255.255.255.0"),
@@ -232,7 +232,7 @@ def test_root_may_log_in_when_it_is_the_user() -> None:
 
 
 def test_a_config_drive_has_openstacks_file_layout() -> None:
-    cloud = Cloud.of(GuestConfig.parse(100, TEXT + "citype: configdrive2\n"))
+    cloud = Cloud.of(VmConfig.parse(100, TEXT + "citype: configdrive2\n"))
     label, drive_files = files(cloud, generated_from(TEXT + "citype: configdrive2\n"))
     assert label == "config-2"
     meta = json.loads(drive_files["/openstack/latest/meta_data.json"])
@@ -242,7 +242,7 @@ def test_a_config_drive_has_openstacks_file_layout() -> None:
     assert "iface eth0 inet6 static\n        address 2001:db8::7\n        netmask 64\n" in network
     assert "dns-nameservers 192.0.2.53 2001:db8::53\n" in network
     assert "iface eth1 inet dhcp\niface eth1 inet6 auto\n" in network
-    assert Cloud.of(GuestConfig.parse(100, "ostype: win11\n")).kind == "configdrive2"
+    assert Cloud.of(VmConfig.parse(100, "ostype: win11\n")).kind == "configdrive2"
 
 
 @given(
@@ -272,7 +272,7 @@ def test_a_comment_of_a_key_stays_in_its_place(comment: str) -> None:
     ],
 )
 def test_a_wrong_value_is_one_sentence(line: str, reason: str) -> None:
-    assert reason in GuestConfig.parse(100, line + "\n").fault_summary
+    assert reason in VmConfig.parse(100, line + "\n").fault_summary
 
 
 def test_a_password_is_hashed_with_a_new_salt_and_a_hash_is_kept() -> None:
@@ -308,7 +308,7 @@ def contents(image: bytes) -> tuple[str, dict[str, str]]:
 
 def test_a_drive_reads_as_it_was_written() -> None:
     for citype in ("nocloud", "configdrive2"):
-        cloud = Cloud.of(GuestConfig.parse(100, TEXT + f"citype: {citype}\n"))
+        cloud = Cloud.of(VmConfig.parse(100, TEXT + f"citype: {citype}\n"))
         label, texts = files(cloud, generated(cloud))
         assert contents(disc(label, texts)) == (label, texts)
 
@@ -336,8 +336,8 @@ async def change(node: Node, changes: dict[str, str], *delete: str) -> None:
     await changer.make(100, ConfigChange(changes, frozenset(delete)), who="root@pam")
 
 
-def config(node: Node) -> GuestConfig:
-    current: GuestConfig = node.manager.registry.config(100)
+def config(node: Node) -> VmConfig:
+    current: VmConfig = node.manager.registry.config(100)
     return current
 
 

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from command_lines import build
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.qemu import firmware
-from kvorum.guests.qemu.iothreads import ignored_iothread_warning, threads
-from kvorum.guests.qemu.memory import dimms
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine import firmware
+from kvorum.guests.vm.machine.iothreads import ignored_iothread_warning, threads
+from kvorum.guests.vm.machine.memory import dimms
 
 GOLDEN = Path(__file__).with_name("golden")
 
@@ -25,10 +25,10 @@ def test_uefi_without_its_package_is_refused_with_the_package(
 ) -> None:
     monkeypatch.setattr(firmware, "OVMF", tmp_path)
     monkeypatch.setattr(firmware, "WITHOUT_VARIABLES", str(tmp_path / "OVMF.fd"))
-    firmware.check_installed(GuestConfig.parse(100, "memory: 64\n"))
+    firmware.check_installed(VmConfig.parse(100, "memory: 64\n"))
     for more in ("", "efidisk0: local:100/vm-100-disk-0.raw,efitype=4m\n"):
         with pytest.raises(GuestConfigError, match="install Debian's package ovmf"):
-            firmware.check_installed(GuestConfig.parse(100, f"bios: ovmf\n{more}"))
+            firmware.check_installed(VmConfig.parse(100, f"bios: ovmf\n{more}"))
 
 
 CONFIGS = {
@@ -166,17 +166,17 @@ def test_a_guest_without_an_efi_disk_still_has_uefi() -> None:
 
 def test_modules_of_memory_are_the_same_for_the_same_amount() -> None:
     """A migration's target must derive the same memory modules (DIMMs) from the memory size alone."""
-    sizes = [(d.name, d.mib) for d in dimms(GuestConfig.parse(100, "hotplug: memory\nmemory: 18432\n"))]
+    sizes = [(d.name, d.mib) for d in dimms(VmConfig.parse(100, "hotplug: memory\nmemory: 18432\n"))]
     assert sizes[:2] == [("dimm0", 512), ("dimm1", 512)]
     assert sizes[-1] == ("dimm32", 1024)
     assert 1024 + sum(mib for _, mib in sizes) == 18432
-    assert dimms(GuestConfig.parse(100, "hotplug: memory\nmemory: 512\n")) == ()
-    assert dimms(GuestConfig.parse(100, "memory: 4096\n")) == ()
+    assert dimms(VmConfig.parse(100, "hotplug: memory\nmemory: 512\n")) == ()
+    assert dimms(VmConfig.parse(100, "memory: 4096\n")) == ()
 
 
 def test_an_ineffective_iothread_is_reported_with_its_disks() -> None:
     text = "scsihw: virtio-scsi-pci\nscsi1: local:100/a.raw,iothread=1\nvirtio0: local:100/b.raw,iothread=1\n"
-    config = GuestConfig.parse(100, text)
+    config = VmConfig.parse(100, text)
     assert threads(config) == ["iothread-virtio0"]
     assert ignored_iothread_warning(config).startswith("scsi1: iothread only works")
     assert ignored_iothread_warning(config.edit({"scsihw": "virtio-scsi-single"})) == ""

@@ -11,19 +11,20 @@ from guests_world import MemoryStore
 from method_world import World
 
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.guests.config import Disk, GuestConfig, options
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key, kept_volumes, reattached_unused_keys
 from kvorum.guests.errors import GuestError
-from kvorum.guests.methods import configuration, disks
-from kvorum.guests.methods.configuration import ConfigParameters
 from kvorum.guests.parameters import emptied, settings_of
-from kvorum.guests.preconditions import check_drives
 from kvorum.guests.registry import Registry
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.config import VmConfig, options
+from kvorum.guests.vm.methods import configuration, disks
+from kvorum.guests.vm.methods.configuration import ConfigParameters
+from kvorum.guests.vm.preconditions import check_drives
 from kvorum.guests.volumes.creation import with_generated_values
 from kvorum.replication.jobs.requirements import Requirements
 
-CONFIG = GuestConfig.parse(
+CONFIG = VmConfig.parse(
     100, "scsi0: local:100/a.qcow2,size=1G\nunused0: local:100/b.qcow2\nunused1: local:100/c.qcow2\n"
 )
 
@@ -70,7 +71,7 @@ def test_a_request_is_stored_in_its_canonical_spelling(key: str, typed: object, 
     assert settings_of(parameters_with(**{key: typed}), NON_SETTINGS) == {key: stored}
 
 
-@pytest.mark.parametrize("key", sorted(set(options.names()) - {"cdrom"}))
+@pytest.mark.parametrize("key", sorted(set(options.SCHEMA.names()) - {"cdrom"}))
 @pytest.mark.parametrize("value", ["", " "])
 def test_a_setting_without_a_value_goes_and_a_drive_refers_to_delete(key: str, value: str) -> None:
     request = parameters_with(**{key.replace("-", "_"): value})

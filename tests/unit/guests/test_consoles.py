@@ -15,9 +15,9 @@ from guests_world import MemoryStore, Node
 from websocket_ends import Ends
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.console import SerialPorts, display, rfb
 from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu import commandline
+from kvorum.guests.vm.console import SerialPorts, display, rfb
+from kvorum.guests.vm.machine import commandline
 from kvorum.store import Rename
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -137,7 +137,7 @@ async def test_the_console_of_a_migrated_guest_names_the_new_node(node: Node) ->
 async def test_a_guest_of_an_earlier_version_is_named(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     real_command_line = commandline.command_line
     monkeypatch.setattr(
-        "kvorum.guests.qemu.starter.command_line",
+        "kvorum.guests.vm.machine.starter.command_line",
         lambda *a, **k: [w for w in real_command_line(*a, **k) if w not in ("-vnc", commandline.VNC_OPTIONS)],
     )
     await start(node)

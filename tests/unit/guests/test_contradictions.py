@@ -24,7 +24,7 @@ from stand_ins import Everything
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.gate import gate as gate_module
-from kvorum.guests.methods import clone, configuration, disks, migrate, snapshots, status
+from kvorum.guests.vm.methods import clone, configuration, disks, migrate, snapshots, status
 from kvorum.interface import Context, Identity, Work
 
 pytestmark = pytest.mark.skipif(

@@ -6,16 +6,16 @@ import itertools
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.qemu import cpu, limits, memory
-from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine import cpu, limits, memory
+from kvorum.guests.vm.machine.processor import Processor
 
 HOTPLUG = "numa: 1\nhotplug: memory\n"
 
 
-def config(text: str) -> GuestConfig:
-    return GuestConfig.parse(100, text + "\n")
+def config(text: str) -> VmConfig:
+    return VmConfig.parse(100, text + "\n")
 
 
 def words(text: str, accelerator: str = "kvm", host_bits: int = 46) -> list[str]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.config import Cpu, GuestConfig, cpu_models
 from kvorum.guests.fit import Guest, Node, Offer, Way, judge
-from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.vm.config import Cpu, VmConfig, cpu_models
+from kvorum.guests.vm.machine.processor import Processor
 
 TEXT = """# ours
 cpu-model: avx
@@ -60,7 +60,7 @@ def test_an_invalid_model_is_left_out_and_spoils_no_other(line: str) -> None:
 )
 def test_a_failover_needs_the_model_and_a_migration_warns(type: str, models: str | None, reason: str) -> None:
     offer = Offer("kvm", "", Processor(), cpu_models=None if models is None else cpu_models.parse(models))
-    guest, node = Guest(GuestConfig.parse(100, f"cpu: {type}\n"), "n1", {}), Node("n2", offer)
+    guest, node = Guest(VmConfig.parse(100, f"cpu: {type}\n"), "n1", {}), Node("n2", offer)
     obstacles = judge(guest, node, Way.FAILOVER).obstacles
     assert [reason in found.message for found in obstacles] == [True] * bool(reason)
     assert judge(guest, node, Way.OFFLINE).warnings == obstacles

@@ -9,7 +9,7 @@ from guests_world import World
 
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.guests.destroy import Removal
-from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.storage.images import marks
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})

@@ -11,7 +11,7 @@ from tenants import MINE, Tenants
 
 from kvorum.access import read_users
 from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
-from kvorum.guests.methods import configuration
+from kvorum.guests.vm.methods import configuration
 from kvorum.interface import Context, Identity, Work
 from kvorum.store import Expect, Operation
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu.devices import DeviceNeeds, device_for, devices_of
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.devices import DeviceNeeds, device_for, devices_of
 
 
 def test_devices_are_acquired_by_kind_and_number() -> None:
     text = "net10: e1000\nusb0: spice\nnet2: e1000\nscsihw: lsi\nunused0: local:100/a.raw\nscsi1: /dev/sdb\n"
-    keys = [device.key for device in devices_of(GuestConfig.parse(100, text))]
+    keys = [device.key for device in devices_of(VmConfig.parse(100, text))]
     assert keys == ["scsi1", "net2", "net10", "usb0"]
 
 

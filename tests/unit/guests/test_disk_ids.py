@@ -9,7 +9,8 @@ import msgspec
 import pytest
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.guests import GuestConfig, Registry, disk_ids
+from kvorum.guests import Registry, disk_ids
+from kvorum.guests.vm.config import VmConfig
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import Delete, Member, Membership, edit_files
@@ -45,14 +46,14 @@ class Guest:
     async def become(
         self, text: str, moved: Mapping[str, str] | None = None, rewritten: tuple[str, ...] = ()
     ) -> None:
-        before, after = self.registry.config(100), GuestConfig.parse(100, text)
+        before, after = self.registry.config(100), VmConfig.parse(100, text)
         await self.registry.replace(before, after, who="root@pam", moved=moved, rewritten=rewritten)
 
 
 @pytest.fixture(params=["a copy with ids", "a copy from 0.2.0", "a copy from 0.2.0 and a newer one"])
 async def copied(request: pytest.FixtureRequest) -> tuple[Guest, Announced]:
     guest = Guest()
-    await guest.registry.create(GuestConfig.parse(100, TEXT), "root@pam")
+    await guest.registry.create(VmConfig.parse(100, TEXT), "root@pam")
     await guest.store.write("replication.cfg", "")
     copy = await guest.copy()
     if "0.2.0" in request.param:  # that version has neither the file nor ids in its restore points
@@ -89,7 +90,7 @@ async def test_a_copy_does_not_count_for_other_content_under_the_same_name(
         await edit_files(guest.store, lambda edit: disk_ids.write(edit, 100, {}), who="root@pam")
     elif way == "destroyed VM":
         await guest.registry.remove(100, "root@pam")
-        await guest.registry.create(GuestConfig.parse(100, TEXT), "root@pam")
+        await guest.registry.create(VmConfig.parse(100, TEXT), "root@pam")
     else:
         await guest.store.write(disk_ids.path(100), "{")
     assert not guest.counts(copy)

@@ -18,14 +18,14 @@ from guests_world import QEMU, Lines, Node, World
 
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
-from kvorum.guests.change import Changes
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move import mirror
 from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
 from kvorum.guests.disk_move.options import check, moved, snapshots_with
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu import block_nodes, descriptors
 from kvorum.guests.qemu.disks import fd_set
+from kvorum.guests.vm.change import Changes
+from kvorum.guests.vm.config import VmConfig
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 MIB = 1 << 20
@@ -70,7 +70,7 @@ class Moves:
         await self.mover.move(DiskMoveOptions(100, key, storage, **options), self.log)  # type: ignore[arg-type]
 
     @property
-    def config(self) -> GuestConfig:
+    def config(self) -> VmConfig:
         return self.node.manager.registry.config(100)
 
     def images(self) -> set[str]:
@@ -497,8 +497,8 @@ async def test_wrong_options_are_refused_before_anything_is_created(moves: Moves
     assert moves.images() == before
 
 
-def config(text: str) -> GuestConfig:
-    return GuestConfig.parse(100, text)
+def config(text: str) -> VmConfig:
+    return VmConfig.parse(100, text)
 
 
 WITH_SNAPSHOT = "scsi0: local:100/vm-100-disk-0.raw,size=1G\n\n[one]\nscsi0: local:100/vm-100-disk-0.raw\n"

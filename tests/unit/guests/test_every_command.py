@@ -20,24 +20,24 @@ from guests_world import Lines, MemoryStore, Node
 from qmp_server import LATE_S, QmpServer
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.clone.running import copy_running
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
-from kvorum.guests.late_removals import LateRemovals
 from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import Answer
 from kvorum.guests.migration.source import Migration, Services
-from kvorum.guests.qemu import iothreads
 from kvorum.guests.qemu.block_nodes import names
-from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.disks import fd_set
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunRecord
 from kvorum.guests.snapshots.quiesce import Quiesce
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.late_removals import LateRemovals
+from kvorum.guests.vm.machine import iothreads
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.interface import Peers
 from kvorum.store import Member, Membership
 
@@ -117,8 +117,8 @@ class World:
             await monitor.execute("device_add", device)
 
     @property
-    def config(self) -> GuestConfig:
-        current: GuestConfig = self.manager.registry.config(100)
+    def config(self) -> VmConfig:
+        current: VmConfig = self.manager.registry.config(100)
         return current
 
     async def close(self) -> None:
@@ -224,7 +224,7 @@ async def world(root: Path) -> AsyncIterator[World]:
 async def test_the_guest_matches_its_configuration_whatever_happens_to_a_command(
     tmp_path: Path, operation: str, fate: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.guests.late_removals.RETRY_S", 0.05)
+    monkeypatch.setattr("kvorum.guests.vm.late_removals.RETRY_S", 0.05)
     monkeypatch.setattr("kvorum.guests.snapshots.quiesce.RETRY_INTERVAL_S", 0.05)
     async with world(tmp_path / "rehearsal") as rehearsal:
         await OPERATIONS[operation](rehearsal)

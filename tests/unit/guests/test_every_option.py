@@ -14,8 +14,8 @@ import guests_world
 import pytest
 from command_lines import build
 
-from kvorum.guests.config import GuestConfig, options
 from kvorum.guests.errors import GuestConfigError
+from kvorum.guests.vm.config import VmConfig, options
 
 DISK = "local:100/vm-100-disk-0.raw"
 UUID = "11111111-2222-3333-4444-555555555555"
@@ -230,7 +230,7 @@ def families() -> list[str]:
 
     Of a numbered series, only the first is included, such as ``net0``.
     """
-    names = options.names()
+    names = options.SCHEMA.names()
     return [name for name in names if re.sub(r"\d+$", "0", name) in (name, name + "0") or
             re.sub(r"\d+$", "0", name) not in names]  # fmt: skip
 
@@ -278,7 +278,7 @@ def test_every_option_has_an_invalid_value_to_test() -> None:
 )
 def test_a_wrong_value_is_one_sentence(key: str, value: str) -> None:
     with pytest.raises(ValueError, match=f"key '{key}'") as error:
-        options.check(key, value)
+        options.SCHEMA.check(key, value)
     message = str(error.value)
     assert "; allowed: " in message
     assert any(word in message for word in re.findall(r"[A-Za-z0-9-]+", value)), message
@@ -289,7 +289,7 @@ def test_every_option_is_printed_back_unchanged() -> None:
     for rows in ON_THE_COMMAND_LINE.values():
         for text, _ in rows:
             lines = "".join(f"{line}\n" for line in sorted(text.splitlines()))
-            assert GuestConfig.parse(100, lines).document.render() == lines
+            assert VmConfig.parse(100, lines).document.render() == lines
 
 
 @pytest.mark.slow

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu import extra_arguments
-from kvorum.guests.qemu.capabilities import BINARY
 from kvorum.guests.qemu.host_resources import guest_uid
 from kvorum.guests.qemu.process import Identity, as_user
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine import extra_arguments
+from kvorum.guests.vm.machine.capabilities import BINARY
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which(BINARY), reason="needs root and QEMU")
 USER = Identity(guest_uid(100), guest_uid(100))
@@ -35,8 +35,8 @@ def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         yield home
 
 
-def configured(args: str) -> GuestConfig:
-    return GuestConfig.parse(100, f"args: {args}\n")
+def configured(args: str) -> VmConfig:
+    return VmConfig.parse(100, f"args: {args}\n")
 
 
 def qemu_errors(args: str, machine: str = "pc") -> str:

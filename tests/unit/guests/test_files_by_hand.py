@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.config import GuestConfig, options
 from kvorum.guests.errors import GuestConfigError
+from kvorum.guests.vm.config import VmConfig, options
 from kvorum.store import File, Write
 
 PATH = "nodes/n1/qemu-server/450.conf"
@@ -85,11 +85,11 @@ CHANGES = {
 }  # fmt: skip
 
 
-def read(data: bytes) -> GuestConfig:
-    return GuestConfig.parse(450, File(PATH, data, 7, 0.0).text, PATH, 7)
+def read(data: bytes) -> VmConfig:
+    return VmConfig.parse(450, File(PATH, data, 7, 0.0).text, PATH, 7)
 
 
-def written(config: GuestConfig) -> bytes:
+def written(config: VmConfig) -> bytes:
     return Write.of(PATH, config.document.render()).data
 
 
@@ -228,7 +228,7 @@ def test_a_change_of_a_section_keeps_its_other_lines() -> None:
 )  # fmt: skip
 def test_a_value_has_one_spelling_and_its_type(typed: str, expected: object) -> None:
     key = typed.partition(":")[0]
-    actual = options.shown(key, read(typed.encode()).settings[key])
+    actual = options.SCHEMA.shown(key, read(typed.encode()).settings[key])
     assert (actual, type(actual)) == (expected, type(expected))
 
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
-from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.processor import Processor
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import VALUE_BYTES
 
@@ -70,7 +70,7 @@ TABLE = {
 
 
 def verdict(text: str, way: Way, node: Node = KNOWN) -> Verdict:
-    config = GuestConfig.parse(100, text)
+    config = VmConfig.parse(100, text)
     assert not config.faults
     return judge(Guest(config, "n1", STORAGES, Run("tcg", machine="pc")), node, way)
 

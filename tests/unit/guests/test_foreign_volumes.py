@@ -17,9 +17,10 @@ from guests_world import World
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_foreign, owned
 from kvorum.guests.errors import MigrationFailed
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, Identity, Work
 from kvorum.server import packages
 from kvorum.storage.names import owner
@@ -228,6 +229,6 @@ def test_a_volumes_name_decides_its_owner(volume: str, belongs_to: int | None, g
 
 
 def test_a_foreign_volume_is_not_kept_as_unused() -> None:
-    config = GuestConfig.parse(100, f"scsi0: {OWN}\nscsi1: {FOREIGN}\n")
+    config = VmConfig.parse(100, f"scsi0: {OWN}\nscsi1: {FOREIGN}\n")
     after = config.changed({}, frozenset({"scsi0", "scsi1"}))
     assert [disk.file for disk in after.unused.values()] == [OWN]

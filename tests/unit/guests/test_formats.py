@@ -13,9 +13,9 @@ from guests_world import World
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.change import Changes, ConfigChange
-from kvorum.guests.preconditions import check_drives
-from kvorum.guests.qemu.firmware import OVMF
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.machine.firmware import OVMF
+from kvorum.guests.vm.preconditions import check_drives
 from kvorum.storage.errors import UnknownContent
 from kvorum.storage.images import formats
 from kvorum.storage.images.formats import Holds

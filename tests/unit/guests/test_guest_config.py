@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.guests.config import Disk, Document, GuestConfig, Nic
-from kvorum.guests.config.hardware import Rng, Watchdog
+from kvorum.guests.config import Disk, Document, Nic
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.hardware import Rng, Watchdog
 
 TEXT = """#notes with 100%25 truth
 #second line
@@ -36,7 +37,7 @@ def test_prints_back_what_it_read() -> None:
 
 
 def test_typed_values() -> None:
-    config = GuestConfig.parse(100, TEXT)
+    config = VmConfig.parse(100, TEXT)
     assert (config.name, config.cores, config.memory_mib, config.cpus) == ("web1", 2, 2048, 2)
     assert config.boot_devices == ("scsi0", "net0")
     assert config.boot_disk_bytes == 4 << 30
@@ -45,7 +46,7 @@ def test_typed_values() -> None:
 
 
 def test_an_edit_changes_only_its_lines() -> None:
-    edited = GuestConfig.parse(100, TEXT).edit({"cores": "4", "agent": "1"}, frozenset({"name"}))
+    edited = VmConfig.parse(100, TEXT).edit({"cores": "4", "agent": "1"}, frozenset({"name"}))
     expected = TEXT.replace("cores: 2", "cores: 4", 1).replace("name: web1\n", "")
     assert edited.document.render() == expected.replace("boot: ", "agent: 1\nboot: ", 1)
 
@@ -99,7 +100,7 @@ def test_an_edit_changes_only_its_lines() -> None:
 def test_a_wrong_line_is_reported_with_its_position_and_the_allowed_values(
     line: str, parts: tuple[str, ...]
 ) -> None:
-    config = GuestConfig.parse(100, f"name: a\n{line}\n", "nodes/n1/qemu-server/100.conf")
+    config = VmConfig.parse(100, f"name: a\n{line}\n", "nodes/n1/qemu-server/100.conf")
     assert config.name == "a"
     for part in ("nodes/n1/qemu-server/100.conf line 2", *parts):
         assert part in config.fault_summary
@@ -124,7 +125,7 @@ def test_a_mac_address_has_one_spelling(written: str) -> None:
 @given(st.text(alphabet=st.characters(codec="utf-8", exclude_categories=["Cs"]), max_size=300))
 def test_any_text_is_read_and_printed_back(text: str) -> None:
     assert Document.parse(text).render() == text
-    GuestConfig.parse(100, text)
+    VmConfig.parse(100, text)
 
 
 @given(st.text(max_size=80))
@@ -138,7 +139,7 @@ def test_any_notes_survive(notes: str) -> None:
 
 
 def test_hardware_is_read_as_values() -> None:
-    config = GuestConfig.parse(
+    config = VmConfig.parse(
         100,
         "affinity: 0-2,5\nstartup: 3,up=10\nhotplug: cpu;memory\nwatchdog: ib700\nrng0: /dev/urandom\n"
         "numa1: cpus=2-3;5,memory=64\nsmbios1: uuid=11111111-2222-3333-4444-555555555555,sku=YSxi,base64=1\n",
@@ -157,12 +158,12 @@ def test_hardware_is_read_as_values() -> None:
 def test_a_text_for_the_firmware_is_read_in_any_usual_encoding(encoding: str, padding: str) -> None:
     text = base64.b64encode("Büro 7 €".encode(encoding)).decode().rstrip("=") + padding
     text += "=" * (-len(text) % 4) if padding else ""
-    config = GuestConfig.parse(100, f"smbios1: product={text},base64=1\n")
+    config = VmConfig.parse(100, f"smbios1: product={text},base64=1\n")
     assert config.smbios.fields["product"] == "Büro 7 €"
 
 
 def test_the_firmwares_and_the_tpms_volumes_are_no_disks_of_a_bus() -> None:
-    config = GuestConfig.parse(
+    config = VmConfig.parse(
         100,
         "efidisk0: local:100/vm-100-disk-0.raw\ntpmstate0: local:100/vm-100-disk-1.raw\n"
         "sata0: none,media=cdrom\n",
@@ -173,5 +174,5 @@ def test_the_firmwares_and_the_tpms_volumes_are_no_disks_of_a_bus() -> None:
 
 @pytest.mark.parametrize("option", ["guest-fsfreeze", "freeze-fs", "freeze-fs-on-backup"])
 def test_every_spelling_turns_the_freezing_of_file_systems_off(option: str) -> None:
-    assert GuestConfig.parse(100, f"agent: 1,{option}=1\n").agent.freezes
-    assert not GuestConfig.parse(100, f"agent: 1,{option}=0\n").agent.freezes
+    assert VmConfig.parse(100, f"agent: 1,{option}=1\n").agent.freezes
+    assert not VmConfig.parse(100, f"agent: 1,{option}=0\n").agent.freezes

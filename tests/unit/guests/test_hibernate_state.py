@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
-from kvorum.guests.hibernate import state
-from kvorum.guests.hibernate.state import SUSPENDING, CleanupAction
 from kvorum.guests.registry import SUSPENDED
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.hibernate import state
+from kvorum.guests.vm.hibernate.state import SUSPENDING, CleanupAction
 
 SAVED = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmachine": "pc-i440fx-10.0",
          "runningcpu": "qemu64"}  # fmt: skip
@@ -44,7 +44,7 @@ def test_a_guest_with_completely_saved_memory_waits_for_the_store() -> None:
 
 
 def test_suspending_and_resuming_restores_the_configuration() -> None:
-    before = GuestConfig.parse(100, "memory: 64\nname: a\n[one]\nmemory: 64\nvmstate: local:100/x.raw\n")
+    before = VmConfig.parse(100, "memory: 64\nname: a\n[one]\nmemory: 64\nvmstate: local:100/x.raw\n")
     hibernated = state.suspended(state.begun(before), SAVED)
     assert hibernated.lock == "suspended" and str(state.need_memory(hibernated)) == SAVED["vmstate"]
     assert state.awake(hibernated).document.render() == before.document.render()
@@ -52,7 +52,7 @@ def test_suspending_and_resuming_restores_the_configuration() -> None:
 
 
 def test_a_lock_without_memory_is_reported_with_the_remedy() -> None:
-    config = GuestConfig.parse(100, "lock: suspended\n")
+    config = VmConfig.parse(100, "lock: suspended\n")
     with pytest.raises(GuestError, match=r"'vmstate' is missing.*qm unlock 100"):
         state.need_memory(config)
     assert state.awake(config).lock is None

@@ -23,11 +23,11 @@ from guests_world import Lines, MemoryStore, Node
 from moments import around
 
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import AgentAbsent, GuestError, GuestLocked, QmpError, QmpLost
-from kvorum.guests.hibernate import state
 from kvorum.guests.lifecycle import disk_faults
-from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.hibernate import state
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files
@@ -60,7 +60,7 @@ class World:
         self.images.mkdir(parents=True, exist_ok=True)
         self.manager.starter.files.prepare()
         if qemu is not None and not qemu.ended.is_set():
-            qemu.config = GuestConfig.parse(100, text)
+            qemu.config = VmConfig.parse(100, text)
             self.manager.adopt(qemu)  # type: ignore[arg-type]
         return self
 
@@ -75,8 +75,8 @@ class World:
         return file.text
 
     @property
-    def config(self) -> GuestConfig:
-        return GuestConfig.parse(100, self.text)
+    def config(self) -> VmConfig:
+        return VmConfig.parse(100, self.text)
 
     @property
     def qemu(self) -> Qemu | None:
@@ -112,7 +112,7 @@ def qemu_starts(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     """Replaces new QEMUs with fakes that wait for incoming memory, and records their options."""
     starts: list[dict[str, Any]] = []
 
-    async def start(starter: QemuStarter, config: GuestConfig, **options: Any) -> Qemu:
+    async def start(starter: QemuStarter, config: VmConfig, **options: Any) -> Qemu:
         starts.append(options)
         return Qemu(config, status="inmigrate" if options.get("incoming") else "prelaunch")
 
@@ -121,7 +121,7 @@ def qemu_starts(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
 
 
 async def running(at: Path) -> World:
-    return await World(at).setup(qemu=Qemu(GuestConfig.parse(100, TEXT)))
+    return await World(at).setup(qemu=Qemu(VmConfig.parse(100, TEXT)))
 
 
 async def hibernated_world(at: Path) -> World:
@@ -135,7 +135,7 @@ async def test_a_pending_thaw_is_done_or_reported_before_the_memory_is_saved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, agent_answers: bool
 ) -> None:
     text = TEXT + "agent: 1\n"
-    qemu = Qemu(GuestConfig.parse(100, text))
+    qemu = Qemu(VmConfig.parse(100, text))
     qemu.record = msgspec.structs.replace(qemu.record, needs_thaw=True)
     world = await World(tmp_path).setup(text, qemu)
     agent = AsyncMock()
@@ -318,7 +318,7 @@ async def test_without_quorum_at_the_commit_the_guest_stays_paused_until_the_out
 
 
 async def test_a_full_storage_under_the_memory_leaves_the_guest_running(tmp_path: Path) -> None:
-    qemu = Qemu(GuestConfig.parse(100, TEXT), ends="failed")
+    qemu = Qemu(VmConfig.parse(100, TEXT), ends="failed")
     world = await World(tmp_path).setup(qemu=qemu)
     with pytest.raises(GuestError, match="the memory could not be saved: QEMU says: No space left"):
         await world.suspend()
@@ -338,7 +338,7 @@ async def test_memory_that_cant_be_loaded_stays_and_the_guest_stays_off(
 ) -> None:
     world = await hibernated_world(tmp_path)
 
-    async def start(starter: QemuStarter, config: GuestConfig, **options: Any) -> Qemu:
+    async def start(starter: QemuStarter, config: VmConfig, **options: Any) -> Qemu:
         return Qemu(config, status="inmigrate", ends="failed")
 
     with monkeypatch.context() as patch:

@@ -6,11 +6,11 @@ import random
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.migration import history
 from kvorum.guests.migration.differences import BLOCK_BYTES, runs
 from kvorum.guests.migration.history import EMPTY, PRESENT
+from kvorum.guests.vm.config import VmConfig
 
 DISK = "local:100/vm-100-disk-0.qcow2"
 
@@ -22,7 +22,7 @@ def states(present: str, **snapshots: tuple[str, int, bool]) -> dict[str, str]:
         for name, (parent, time, has) in snapshots.items()
     )
     text = f"parent: {present}\nscsi0: {DISK}\n{''.join(sections)}"
-    return history.states(GuestConfig.parse(100, text), DISK)
+    return history.states(VmConfig.parse(100, text), DISK)
 
 
 def test_a_parent_comes_first_even_if_the_clock_went_back() -> None:

@@ -13,15 +13,15 @@ from fake_hardware import Hardware
 from msgspec.structs import replace
 
 from kvorum.core.paths import Paths
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.hardware import Usb
-from kvorum.guests.config.passthrough import HostPci, Virtiofs
 from kvorum.guests.errors import GuestError
-from kvorum.guests.passthrough import host_devices, host_use, sysfs
-from kvorum.guests.passthrough.claims import Claim
-from kvorum.guests.passthrough.host_devices import HostDevices
-from kvorum.guests.passthrough.model import Mapped
-from kvorum.guests.qemu.devices import Extras, devices_of, virtiofs
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.hardware import Usb
+from kvorum.guests.vm.config.passthrough import HostPci, Virtiofs
+from kvorum.guests.vm.machine.devices import Extras, devices_of, virtiofs
+from kvorum.guests.vm.passthrough import host_devices, host_use, sysfs
+from kvorum.guests.vm.passthrough.claims import Claim
+from kvorum.guests.vm.passthrough.host_devices import HostDevices
+from kvorum.guests.vm.passthrough.model import Mapped
 from kvorum.storage.host.mount_table import Mounted
 from kvorum.store.memory import MemoryStore
 
@@ -537,7 +537,7 @@ def test_virtiofsd_uses_file_handles_except_where_they_go_stale(
 
 
 def all_arguments(node: Node, text: str) -> list[str]:
-    config, extras = GuestConfig.parse(100, text.replace("; ", "\n")), Extras()
+    config, extras = VmConfig.parse(100, text.replace("; ", "\n")), Extras()
     for device in devices_of(config):
         device.preview(config, node.host, extras)
     return extras.arguments

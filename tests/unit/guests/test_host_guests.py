@@ -17,12 +17,12 @@ from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
 
 from kvorum.core.errors import NoQuorum
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import host_boot, ordered
 from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.registry import SUSPENDED
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.interface import Work
 from kvorum.store import MakeDirectory, Rename
 
@@ -98,7 +98,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     new_world = World(tmp_path)
     new_world.manager.starter.files.prepare()
 
-    async def start(starter: QemuStarter, config: GuestConfig, **options: Any) -> Qemu:
+    async def start(starter: QemuStarter, config: VmConfig, **options: Any) -> Qemu:
         new_world.started_vmids.append(config.vmid)
         qemu = Qemu(config, status="inmigrate" if options.get("incoming") else "prelaunch")
         qemu.vmid = config.vmid
@@ -314,7 +314,7 @@ async def test_shutdown_waits_for_a_running_operation_on_a_guest(
 async def test_a_guest_suspended_to_disk_wakes_at_boot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     woken: list[int] = []
 
-    async def wake(config: GuestConfig, log: object) -> None:
+    async def wake(config: VmConfig, log: object) -> None:
         woken.append(config.vmid)
 
     monkeypatch.setattr(world.node.hibernator, "wake", wake)

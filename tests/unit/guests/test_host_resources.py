@@ -9,10 +9,10 @@ from typing import Any, cast
 import pytest
 from dbus_fast import Message
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.qemu import host_resources as launchers
 from kvorum.guests.qemu.host_resources import PlainHostResources, SystemHostResources
 from kvorum.guests.qemu.runtime import LONGEST_OUTPUT_BYTES, RunFiles
+from kvorum.guests.vm.config import VmConfig
 from kvorum.systemd import Systemd
 
 
@@ -48,9 +48,7 @@ def properties(values: object) -> Mapping[str, object]:
 async def test_qemu_and_swtpm_go_into_one_scope_with_the_guests_limits() -> None:
     systemd = Recorded()
     resources = SystemHostResources(systemd)
-    await resources.move_to_scope(
-        GuestConfig.parse(100, "name: web\ncpulimit: 1.5\ncpuunits: 20000\n"), [7, 8]
-    )
+    await resources.move_to_scope(VmConfig.parse(100, "name: web\ncpulimit: 1.5\ncpuunits: 20000\n"), [7, 8])
     (member, body) = systemd.sent.pop()
     assert (member, body[0]) == ("StartTransientUnit", "100.scope")
     scope = properties(body[2])
@@ -60,7 +58,7 @@ async def test_qemu_and_swtpm_go_into_one_scope_with_the_guests_limits() -> None
 
 async def test_a_guest_without_limits_has_a_scope_that_ends_after_the_hosts_guests_went_down() -> None:
     systemd = Recorded()
-    await SystemHostResources(systemd).move_to_scope(GuestConfig.parse(100, "name: web\n"), [7])
+    await SystemHostResources(systemd).move_to_scope(VmConfig.parse(100, "name: web\n"), [7])
     scope = properties(systemd.sent[0][1][2])
     assert scope.keys() == {"PIDs", "Description", "Slice", "CollectMode", "Before"}
     assert scope["Before"] == ["pve-guests.service"]
@@ -78,8 +76,8 @@ async def test_a_backup_gets_less_processor_time_than_a_guest() -> None:
 async def test_limits_are_changed_and_removed_while_the_guest_runs() -> None:
     systemd = Recorded()
     resources = SystemHostResources(systemd)
-    await resources.limit(GuestConfig.parse(100, "cpulimit: 0.5\n"))
-    await resources.limit(GuestConfig.parse(100, ""))
+    await resources.limit(VmConfig.parse(100, "cpulimit: 0.5\n"))
+    await resources.limit(VmConfig.parse(100, ""))
     changed = [(body[0], body[1], properties(body[2])) for _, body in systemd.sent]
     assert changed == [
         ("100.scope", True, {"CPUQuotaPerSecUSec": 500_000, "CPUWeight": 100}),
@@ -94,11 +92,11 @@ def test_a_limit_that_the_hosts_cgroups_do_not_support_is_reported(
     controllers = launchers._controllers(tmp_path)
     assert controllers == {"memory", "pids"}
     monkeypatch.setattr(launchers, "_controllers", lambda: controllers)
-    system, limited = SystemHostResources(Recorded()), GuestConfig.parse(100, "cpulimit: 1\ncpuunits: 5\n")
+    system, limited = SystemHostResources(Recorded()), VmConfig.parse(100, "cpulimit: 1\ncpuunits: 5\n")
     assert system.unenforced_limits_warning(limited) == (
         "cpulimit and cpuunits can't be enforced: the host's control groups have no 'cpu' controller"
     )
-    assert system.unenforced_limits_warning(GuestConfig.parse(100, "cores: 1\n")) == ""
+    assert system.unenforced_limits_warning(VmConfig.parse(100, "cores: 1\n")) == ""
     assert (
         PlainHostResources().unenforced_limits_warning(limited)
         == "cpulimit and cpuunits need a node with systemd"

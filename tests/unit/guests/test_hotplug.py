@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.qemu.hotplug import ApplyMode, apply_mode
+from kvorum.guests.config import Disk
 from kvorum.guests.qemu.throttle import limited, limits
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.hotplug import ApplyMode, apply_mode
 
 CONFIG = (
     "scsihw: virtio-scsi-pci\nscsi0: local:100/vm-100-disk-0.qcow2,size=1G\nide2: none,media=cdrom\n"
@@ -47,7 +48,7 @@ CONFIG = (
 def test_a_change_takes_effect_when_qemu_can_take_it(
     key: str, value: str | None, expected: ApplyMode
 ) -> None:
-    assert apply_mode(GuestConfig.parse(100, CONFIG), key, value) is expected
+    assert apply_mode(VmConfig.parse(100, CONFIG), key, value) is expected
 
 
 @pytest.mark.parametrize(
@@ -55,7 +56,7 @@ def test_a_change_takes_effect_when_qemu_can_take_it(
     [("0", ApplyMode.NEXT_START), ("disk", ApplyMode.NEXT_START), ("network", ApplyMode.HOTPLUG)],
 )
 def test_the_hotplug_setting_decides_which_devices_can_be_plugged(hotplug: str, expected: ApplyMode) -> None:
-    config = GuestConfig.parse(100, f"{CONFIG}hotplug: {hotplug}\n")
+    config = VmConfig.parse(100, f"{CONFIG}hotplug: {hotplug}\n")
     assert apply_mode(config, "net1", "virtio=BC:24:11:00:00:02,bridge=vmbr0") is expected
 
 
@@ -76,21 +77,21 @@ def test_the_hotplug_setting_decides_which_devices_can_be_plugged(hotplug: str, 
 def test_only_the_hosts_side_of_a_card_changes_without_network_hotplug(
     old: str, new: str, expected: ApplyMode
 ) -> None:
-    config = GuestConfig.parse(100, f"hotplug: 0\nnet0: virtio=BC:24:11:00:00:01,{old}\n")
+    config = VmConfig.parse(100, f"hotplug: 0\nnet0: virtio=BC:24:11:00:00:01,{old}\n")
     assert apply_mode(config, "net0", f"virtio=BC:24:11:00:00:01,{new}") is expected
 
 
 def test_usb_stays_pending_if_its_hotplug_is_disabled() -> None:
-    config = GuestConfig.parse(100, f"{CONFIG}hotplug: disk,network\n")
+    config = VmConfig.parse(100, f"{CONFIG}hotplug: disk,network\n")
     assert apply_mode(config, "usb0", None) is apply_mode(config, "usb1", "host=1-3") is ApplyMode.NEXT_START
 
 
 def test_a_controller_that_cannot_be_hot_plugged_stays_pending() -> None:
-    single = GuestConfig.parse(100, "scsihw: virtio-scsi-single\n")
+    single = VmConfig.parse(100, "scsihw: virtio-scsi-single\n")
     assert apply_mode(single, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.NEXT_START, (
         "its bridge is missing"
     )
-    old = GuestConfig.parse(100, "scsihw: lsi\n")
+    old = VmConfig.parse(100, "scsihw: lsi\n")
     assert apply_mode(old, "scsi0", "local:100/vm-100-disk-0.qcow2,size=1G") is ApplyMode.NEXT_START
 
 
@@ -116,8 +117,8 @@ def test_slots_for_cpus_and_memory_come_with_the_next_start() -> None:
     If it applied at once, a migration's target would start QEMU with slots that the source lacks, and would
     refuse the source's memory.
     """
-    config = GuestConfig.parse(100, "hotplug: disk\n")
+    config = VmConfig.parse(100, "hotplug: disk\n")
     assert apply_mode(config, "hotplug", "disk,usb") is ApplyMode.CONFIG_ONLY
     assert apply_mode(config, "hotplug", "disk,memory") is ApplyMode.NEXT_START
     assert apply_mode(config, "hotplug", "disk,cpu") is ApplyMode.NEXT_START
-    assert apply_mode(GuestConfig.parse(100, "hotplug: memory\n"), "hotplug", None) is ApplyMode.NEXT_START
+    assert apply_mode(VmConfig.parse(100, "hotplug: memory\n"), "hotplug", None) is ApplyMode.NEXT_START

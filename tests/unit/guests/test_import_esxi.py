@@ -20,9 +20,9 @@ from sample_vmware import MIB, descriptor, drive, files_of, scattered, write_dis
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.importing.partial import PartialCopies, PartialCopy, PartialDisk
-from kvorum.guests.methods import configuration
-from kvorum.guests.vmware import transfer
+from kvorum.guests.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
+from kvorum.guests.vm.methods import configuration
+from kvorum.guests.vm.vmware import transfer
 from kvorum.storage import NoSpace
 from kvorum.storage.imports.vmware.sources import open_source
 from kvorum.storage.kinds.esxi import host

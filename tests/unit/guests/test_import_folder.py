@@ -28,8 +28,8 @@ from sample_vmware import (
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.leftovers import Leftovers
-from kvorum.guests.methods import configuration, imports
-from kvorum.guests.vmware import transfer
+from kvorum.guests.vm.methods import configuration, imports
+from kvorum.guests.vm.vmware import transfer
 from kvorum.interface import Identity
 from kvorum.storage import NoSpace
 from kvorum.storage.images import operations

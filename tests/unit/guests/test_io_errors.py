@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.qemu import io_errors
+from kvorum.guests.vm.config import VmConfig
 
-CONFIG = GuestConfig.parse(100, "scsi0: one:100/vm-100-disk-0.qcow2\nscsi1: one:100/vm-100-disk-1.raw\n")
+CONFIG = VmConfig.parse(100, "scsi0: one:100/vm-100-disk-0.qcow2\nscsi1: one:100/vm-100-disk-1.raw\n")
 FULL = (
     "no space left at scsi1 ('one:100/vm-100-disk-1.raw'); free some space on its "
     "storage, then run 'qm resume 100'"

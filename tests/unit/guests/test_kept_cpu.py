@@ -19,14 +19,15 @@ from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.guests import GuestManager, emulation
+from kvorum.guests import GuestManager
 from kvorum.guests.errors import MigrationFailed, StartFailed
 from kvorum.guests.fit import offers
-from kvorum.guests.methods.migrate import PreconditionParameters, preconditions
 from kvorum.guests.migration import fit
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots.state_volume import start_incoming_qemu
+from kvorum.guests.vm import emulation
+from kvorum.guests.vm.machine.processor import Processor
+from kvorum.guests.vm.methods.migrate import PreconditionParameters, preconditions
 from kvorum.interface import Context, Services
 from kvorum.storage import Storages
 

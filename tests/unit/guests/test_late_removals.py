@@ -15,11 +15,11 @@ import pytest
 from guests_world import MemoryStore, Node
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.change import Changes, ConfigChange
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.late_removals import LateRemovals
-from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.qemu import block_nodes
+from kvorum.guests.vm.attach import attach_all
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.late_removals import LateRemovals
 from kvorum.store import MakeDirectory, Rename
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -45,8 +45,8 @@ class Guest:
         return Changes(self.node.manager, self.node.storages, self.node.unfinished)
 
     @property
-    def config(self) -> GuestConfig:
-        current: GuestConfig = self.node.manager.registry.config(100)
+    def config(self) -> VmConfig:
+        current: VmConfig = self.node.manager.registry.config(100)
         return current
 
     async def change(self, changes: dict[str, str], *delete: str, revert: tuple[str, ...] = ()) -> None:
@@ -82,7 +82,7 @@ class Guest:
 
 @pytest.fixture
 async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Guest]:
-    monkeypatch.setattr("kvorum.guests.qemu.plug.UNPLUG_DEADLINE_S", 0.3)
+    monkeypatch.setattr("kvorum.guests.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)
     node = Node("n1", tmp_path, MemoryStore("n1"), await guests_world.qemu_facts())
     guest = Guest(node)
     kind, text = node.storages.get("local"), BASE
@@ -173,7 +173,7 @@ async def test_a_device_that_has_gone_is_removed_at_once(guest: Guest) -> None:
 async def test_a_guest_that_is_still_another_nodes_is_followed_without_a_warning(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("kvorum.guests.late_removals.RETRY_S", 0.01)
+    monkeypatch.setattr("kvorum.guests.vm.late_removals.RETRY_S", 0.01)
     await guest.late_removals.close()
     with pytest.raises(ParameterError):
         await guest.change({}, "net0")

@@ -19,16 +19,17 @@ from command_lines import build
 from guests_world import Node, World
 from migrating_guest import assert_at_target, begin
 
-from kvorum.guests.change import Changes, ConfigChange
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.clone.plan import CloneOptions, clone_of
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.layout import KEY, moved_in
 from kvorum.guests.errors import GuestConfigError, GuestError
 from kvorum.guests.fit import offers
-from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.qemu import layout
-from kvorum.guests.qemu.devices import Extras, devices_of
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.attach import attach_all
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.layout import KEY, moved_in
+from kvorum.guests.vm.machine import layout
+from kvorum.guests.vm.machine.devices import Extras, devices_of
 
 needs_qemu = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 PVE, PATH = f"{KEY}: pve\n", "nodes/n1/qemu-server/100.conf"
@@ -70,7 +71,7 @@ def configurations(machine: str) -> Iterator[str]:
 
 def placements(node: Node, text: str) -> list[str]:
     """Returns the model of each device, and the options that decide where the guest finds it."""
-    config, extras = GuestConfig.parse(100, text), Extras()
+    config, extras = VmConfig.parse(100, text), Extras()
     for device in devices_of(config):
         device.preview(config, node.manager.starter.host_devices, extras)
     pairs = itertools.pairwise([*build(text), *extras.arguments])
@@ -156,7 +157,7 @@ async def test_qemu_shows_these_addresses(world: World, machine: str, setting: s
 @needs_qemu
 async def test_passed_devices_and_a_users_arguments_leave_the_cards_on_bus_6(world: World) -> None:
     text = f"machine: q35\n{PVE}{TYPICAL}"
-    config, extras = GuestConfig.parse(100, text), Extras()
+    config, extras = VmConfig.parse(100, text), Extras()
     for number in (0, 3, 4, 15):
         port, arguments = layout.express_port(config, number)
         extras.arguments += [*itertools.chain(*arguments), "-device", f"pci-testdev,id=p{number},bus={port}"]
@@ -232,7 +233,7 @@ def test_arguments_that_need_the_other_layout_name_the_setting(bus: str) -> None
 
 def test_passed_devices_with_an_unconfirmed_address_are_named() -> None:
     text = "hostpci1: 01:00\nhostpci2: 02:00\nhostpci3: 03:00,pcie=1\nhostpci4: 04:00,pcie=1\n"
-    assert [line[:8] for line in layout.uncertain(GuestConfig.parse(100, text))] == ["hostpci2", "hostpci4"]
+    assert [line[:8] for line in layout.uncertain(VmConfig.parse(100, text))] == ["hostpci2", "hostpci4"]
 
 
 @pytest.mark.parametrize(
@@ -245,7 +246,7 @@ def test_passed_devices_with_an_unconfirmed_address_are_named() -> None:
     ],
 )
 def test_windows_without_a_machine_version_is_named(text: str, advice: list[str]) -> None:
-    warnings = layout.uncertain(GuestConfig.parse(100, text))
+    warnings = layout.uncertain(VmConfig.parse(100, text))
     assert [line.partition("--machine ")[2].partition("'")[0] for line in warnings] == advice
 
 
@@ -259,15 +260,15 @@ FOREIGN = (
 
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
 def test_moving_in_marks_the_guest_and_its_snapshots_and_changes_nothing_else(end: str) -> None:
-    marked = moved_in(GuestConfig.parse(100, FOREIGN.replace("\n", end)))
+    marked = moved_in(VmConfig.parse(100, FOREIGN.replace("\n", end)))
     assert marked.document.render() == FOREIGN.replace("q35\n", f"q35\n{PVE}").replace("\n", end)
     assert moved_in(marked) == marked and not marked.faults
-    chosen = GuestConfig.parse(100, f"{KEY}: kvorum\n")
+    chosen = VmConfig.parse(100, f"{KEY}: kvorum\n")
     assert moved_in(chosen) == chosen
 
 
 def test_clones_snapshots_and_rollbacks_keep_the_setting() -> None:
-    config = moved_in(GuestConfig.parse(100, FOREIGN))
+    config = moved_in(VmConfig.parse(100, FOREIGN))
     config = tree.taken(tree.begun(config, "b", 6, ""), "b", {})
     later = [tree.rolled_back(config, name, "") for name in "ab"]
     later += [clone_of(config, CloneOptions(100, 101, snapshot=name), "") for name in ("", "a", "b")]
@@ -289,9 +290,10 @@ async def test_only_a_newly_copied_file_gets_a_warning(world: World) -> None:
 
     await write(101, text)
     await attach_all(manager)
-    await manager.registry.create(GuestConfig.parse(102, text), "root@pam")
+    await manager.registry.create(VmConfig.parse(102, text), "root@pam")
     await write(103, "memory: 32\n")
     await write(104, text + PVE)
-    assert not any(manager.copied_files.warning(manager.registry.config(vmid)) for vmid in range(101, 105))
+    copied_files = manager.runner(GuestType.VM).copied_files
+    assert not any(copied_files.warning(manager.registry.config(vmid)) for vmid in range(101, 105))
     await started(world, text)
     assert re.match(f"WARN: .* run 'qm set 100 --{KEY} pve'", world.log.lines[0])

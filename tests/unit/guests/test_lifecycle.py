@@ -18,10 +18,10 @@ from guests_world import MemoryStore, Node
 from kvorum.core.errors import NoQuorum
 from kvorum.guests.errors import GuestError, GuestLocked, StartFailed
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.qemu.nic.arguments import Link
+from kvorum.guests.qemu.host_resources import Link
 from kvorum.guests.qemu.process import left_over
 from kvorum.guests.status.statistics import read_records
+from kvorum.guests.vm.attach import attach_all
 from kvorum.storage import StorageError
 from kvorum.store import ClusterLog
 

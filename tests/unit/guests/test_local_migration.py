@@ -20,12 +20,12 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import AgentAbsent, GuestError, MigrationFailed
 from kvorum.guests.migration import network
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.snapshots import quiesce
+from kvorum.guests.vm.config import VmConfig
 
 pytestmark = [
     pytest.mark.slow,
@@ -136,7 +136,7 @@ async def test_a_file_written_by_hand_arrives_with_all_its_bytes(world: World, r
     assert [line for line in moved.data.split(b"\n") if b"scsi0" not in line] == [
         line for line in odd_data.split(b"\n") if b"scsi0" not in line
     ]
-    assert GuestConfig.parse(100, moved.text).disks.keys() == {"scsi0"}
+    assert VmConfig.parse(100, moved.text).disks.keys() == {"scsi0"}
 
 
 @pytest.mark.parametrize("secure", [True, False])
@@ -233,7 +233,7 @@ async def test_an_unused_local_volume_is_migrated_too(
     await world.migration(with_local_disks=True).run()
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None
-    (moved_volume,) = (disk.volume for disk in GuestConfig.parse(100, file.text).unused.values())
+    (moved_volume,) = (disk.volume for disk in VmConfig.parse(100, file.text).unused.values())
     assert moved_volume is not None and moved_volume != spare
     guest = world.nodes["n2"].manager.running(100)
     if start is begin:
@@ -269,7 +269,7 @@ async def test_a_template_with_linked_clones_does_not_migrate_but_one_without_do
     await world.migration().run()
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None and "template: 1" in file.text and "lock" not in file.text
-    (base,) = (disk.volume for disk in GuestConfig.parse(100, file.text).disks.values())
+    (base,) = (disk.volume for disk in VmConfig.parse(100, file.text).disks.values())
     assert base is not None and "base-100-disk" in base.name
     path = node.storages.get("local").path(base)
     assert path.stat().st_mode & 0o777 == 0o444

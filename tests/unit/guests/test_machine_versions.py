@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from command_lines import FACTS
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.qemu.commandline import machine_type, machine_warning
-from kvorum.guests.qemu.machine_versions import common_types, pin
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.commandline import machine_type, machine_warning
+from kvorum.guests.vm.machine.machine_versions import common_types, pin
 
 QEMU = replace(FACTS, machine_types=frozenset(FACTS.machines.values()) | {"pc-q35-7.2"})
 TYPES = ["pc-q35-10.0", "pc-i440fx-10.0", "pc-q35-9.2"]
@@ -27,13 +27,13 @@ TYPES = ["pc-q35-10.0", "pc-i440fx-10.0", "pc-q35-9.2"]
     ],
 )
 def test_only_a_newer_version_is_replaced_with_a_warning(text: str, type: str, command: str) -> None:
-    config = GuestConfig.parse(100, f"machine: {text}\n")
+    config = VmConfig.parse(100, f"machine: {text}\n")
     assert machine_type(config, QEMU) == type
     assert machine_warning(config, QEMU).partition("qm set 100 --machine ")[2].rstrip("'") == command
 
 
 def test_a_dropped_version_is_refused_and_memory_needs_exactly_its_own() -> None:
-    config = GuestConfig.parse(100, "machine: pc-q35-2.4,viommu=intel\n")
+    config = VmConfig.parse(100, "machine: pc-q35-2.4,viommu=intel\n")
     with pytest.raises(GuestConfigError, match=r"run 'qm set 100 --machine pc-q35-10\.0,viommu=intel'"):
         machine_type(config, QEMU)
     assert machine_type(config, QEMU, "pc-q35-7.2") == "pc-q35-7.2"
@@ -75,4 +75,4 @@ def test_windows_gets_a_version_and_keeps_it(
 ) -> None:
     delete = [key for key, value in changes.items() if not value]
     changes = {key: value for key, value in changes.items() if value}
-    assert pin(GuestConfig.parse(100, before), changes, delete, TYPES).get("machine") == machine
+    assert pin(VmConfig.parse(100, before), changes, delete, TYPES).get("machine") == machine

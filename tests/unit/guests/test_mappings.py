@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.config import GuestConfig, options
-from kvorum.guests.config.passthrough import HostPci
-from kvorum.guests.passthrough import mappings
-from kvorum.guests.passthrough.mappings import Entry, Kind
+from kvorum.guests.vm.config import VmConfig, options
+from kvorum.guests.vm.config.passthrough import HostPci
+from kvorum.guests.vm.passthrough import mappings
+from kvorum.guests.vm.passthrough.mappings import Entry, Kind
 
 FILE = """# by hand
 gpu
@@ -56,7 +56,7 @@ def test_an_address_gets_its_domain(text: str, addresses: tuple[str, ...]) -> No
 )
 def test_a_wrong_setting_is_refused_with_its_reason(key: str, value: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        options.check(key, value)
+        options.SCHEMA.check(key, value)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_a_wrong_setting_is_refused_with_its_reason(key: str, value: str, messag
     ],
 )
 def test_a_primary_gpu_replaces_only_the_default_display(text: str, display: str) -> None:
-    assert GuestConfig.parse(100, text).vga.type == display
+    assert VmConfig.parse(100, text).vga.type == display
 
 
 def test_a_file_is_read_without_its_invalid_lines_and_is_written_back_unchanged() -> None:

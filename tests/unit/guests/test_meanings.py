@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kvorum.guests.config import options
-from kvorum.guests.config.meanings import MEANINGS, meaning
+from kvorum.guests.vm.config import options
+from kvorum.guests.vm.config.meanings import MEANINGS, meaning
 
 
 def test_exactly_the_existing_settings_have_a_description() -> None:
-    names = options.names()
+    names = options.SCHEMA.names()
     assert [name for name in names if not meaning(name)] == []
     assert MEANINGS.keys() <= {*names, *(name.rstrip("0123456789") for name in names)}

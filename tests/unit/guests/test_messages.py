@@ -9,12 +9,12 @@ import pytest
 from guests_world import World
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests.cloudinit import CloudInit
-from kvorum.guests.config import GuestConfig, options
 from kvorum.guests.fit import Node
-from kvorum.guests.methods.disks import UnlinkParameters
 from kvorum.guests.migration.request import DiskRequest, Request, TargetFacts, problems
-from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.vm.cloudinit import CloudInit
+from kvorum.guests.vm.config import VmConfig, options
+from kvorum.guests.vm.machine.commandline import NodeFacts
+from kvorum.guests.vm.methods.disks import UnlinkParameters
 from kvorum.interface.decode import Decoder
 from kvorum.storage.kinds.registry import entry_of
 
@@ -52,7 +52,7 @@ def test_an_iso_that_the_target_lacks(unshared: list[str], reason: str) -> None:
 
 def test_a_name_with_a_blank() -> None:
     with pytest.raises(ValueError, match=r"'my vm' is not valid; allowed: letters, digits, '-' and '\.'"):
-        options.check("name", "my vm")
+        options.SCHEMA.check("name", "my vm")
 
 
 def test_a_list_that_is_given_as_several_parameters() -> None:
@@ -73,7 +73,7 @@ async def test_a_snippet_that_is_no_plain_text(world: World, data: bytes, reason
     folder = world.root / "local/snippets"
     folder.mkdir(parents=True)
     (folder / "user.yaml").write_bytes(data)
-    config = GuestConfig.parse(100, "ide2: local:cloudinit\ncicustom: user=local:snippets/user.yaml\n")
+    config = VmConfig.parse(100, "ide2: local:cloudinit\ncicustom: user=local:snippets/user.yaml\n")
     with pytest.raises(
         KvorumError, match=rf"cicustom: user=local:snippets/user.yaml can't be read: .*{reason}"
     ):

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Guest, Node, Offer, Run, Way, judge
 from kvorum.guests.migration import processors
-from kvorum.guests.qemu.cpu import cpu_argument
-from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.cpu import cpu_argument
+from kvorum.guests.vm.machine.processor import Processor
 
 V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})
 OLD, NEW = Processor(V2, 39), Processor(V2 | {"avx", "avx2"}, 46)
 
 
 def refusals(text: str, run: Run, node: Node) -> list[str]:
-    guest = Guest(GuestConfig.parse(100, text + "\n"), "n1", {}, run)
+    guest = Guest(VmConfig.parse(100, text + "\n"), "n1", {}, run)
     return [str(found) for found in judge(guest, node, Way.LIVE).obstacles]
 
 
 def obstacles(text: str, features: frozenset[str], source: Processor, target: Processor) -> list[str]:
-    config = GuestConfig.parse(100, text + "\n")
+    config = VmConfig.parse(100, text + "\n")
     needed = processors.needs(config, cpu_argument(config, "kvm", source.address_bits), features, source)
     return refusals(text, Run("kvm", processor=needed), Node("n2", Offer("kvm", "", target)))
 
@@ -59,7 +59,7 @@ def test_a_node_without_kvm_is_refused_with_its_reason() -> None:
 
 
 def test_a_guest_gains_nothing_on_a_better_processor_and_so_can_return() -> None:
-    config = GuestConfig.parse(100, "cpu: host\n")
+    config = VmConfig.parse(100, "cpu: host\n")
     at_first = cpu_argument(config, "kvm", OLD.address_bits)
     moved = processors.argument_on_target(config, at_first, "kvm", OLD, NEW)
     assert moved == "host,host-phys-bits=on,host-phys-bits-limit=39,-avx,-avx2"

@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.errors import MigrationFailed
-from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.migration import target
 from kvorum.guests.migration.recovery import recover_source
+from kvorum.guests.vm.attach import attach_all
 from kvorum.storage import StorageError
 from kvorum.store import MakeDirectory, Rename
 

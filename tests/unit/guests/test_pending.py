@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from kvorum.guests.change import ConfigChange, applied_to_stopped, promoted, reverted, staged
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.pending import rows
+from kvorum.guests.vm.change import ConfigChange, applied_to_stopped, promoted, reverted, staged
+from kvorum.guests.vm.config import VmConfig
 
 BASE = "#notes\ncores: 1\nmemory: 512\nname: web\nscsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
 TREE = "\n[before]\ncores: 1\nsnaptime: 1\n"
 
 
-def parse(text: str) -> GuestConfig:
-    return GuestConfig.parse(100, text)
+def parse(text: str) -> VmConfig:
+    return VmConfig.parse(100, text)
 
 
-def text(config: GuestConfig) -> str:
+def text(config: VmConfig) -> str:
     return config.document.render()
 
 
@@ -86,7 +86,7 @@ def test_an_unused_volume_is_listed_once_when_its_pending_drive_is_reverted() ->
 
 def test_each_row_has_the_current_and_the_pending_value() -> None:
     config = staged(parse(BASE), ConfigChange({"cores": "2", "sockets": "2"}, frozenset({"memory"})))
-    by_key = {row["key"]: row for row in rows(config.settings, config.pending)}
+    by_key = {row["key"]: row for row in rows(config.schema, config.settings, config.pending)}
     assert by_key["cores"] == {"key": "cores", "value": 1, "pending": 2}
     assert by_key["sockets"] == {"key": "sockets", "pending": 2}
     assert by_key["memory"] == {"key": "memory", "value": "512", "delete": 1}

@@ -23,7 +23,8 @@ from guests_world import QEMU, Lines, Node, World
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.guests.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, points, running
-from kvorum.guests.qemu import block_nodes, firmware
+from kvorum.guests.qemu import block_nodes
+from kvorum.guests.vm.machine import firmware
 
 MIB = 1 << 20
 KEYS = ("scsi0", "virtio1")

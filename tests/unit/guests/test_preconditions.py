@@ -19,7 +19,7 @@ from stand_ins import Everything, Lines
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import DiskDamaged
-from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.interface import Context, Identity, Method, Work
 from kvorum.server import packages
 

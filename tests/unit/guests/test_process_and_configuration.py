@@ -26,14 +26,15 @@ from stand_ins import Everything, Lines
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.lifecycle import stray_qemus
-from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.methods import configuration, migrate, status
 from kvorum.guests.migration.recovery import recover_source
 from kvorum.guests.qemu import guest as machine
-from kvorum.guests.qemu import heartbeat, starter
+from kvorum.guests.qemu import heartbeat
 from kvorum.guests.qemu import process as process_room
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.status import statistics
+from kvorum.guests.vm.attach import attach_all
+from kvorum.guests.vm.machine import starter
+from kvorum.guests.vm.methods import configuration, migrate, status
 from kvorum.interface import Context, Identity
 from kvorum.store import Delete, MakeDirectory, Membership, Rename
 

@@ -13,7 +13,7 @@ import pytest
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.migration import source
-from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.guests.volumes.creation import with_generated_values
 from kvorum.interface import Caller, Identity, NoAudit, Router, Work
 from kvorum.server import packages

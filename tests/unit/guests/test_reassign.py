@@ -11,11 +11,11 @@ from guests_world import Lines, MemoryStore, Node
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.change import Changes, ConfigChange
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.reassign import Reassigner, Reassignment, check
 from kvorum.guests.disk_move.rescan import Rescan, rescanned
 from kvorum.guests.errors import GuestError
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import IncompleteVolumes, StorageError, Volume
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -47,7 +47,7 @@ class TwoGuests:
     def reassigner(self) -> Reassigner:
         return Reassigner(self.node.manager, self.node.storages, self.node.unfinished)
 
-    def config(self, vmid: int) -> GuestConfig:
+    def config(self, vmid: int) -> VmConfig:
         return self.node.manager.registry.config(vmid)
 
     @property
@@ -197,8 +197,8 @@ async def test_a_new_volume_does_not_take_a_name_that_awaits_its_rename(
     assert "101/vm-101-disk-2.raw" in guests.images and guests.notes == []
 
 
-def config(vmid: int, text: str) -> GuestConfig:
-    return GuestConfig.parse(vmid, text)
+def config(vmid: int, text: str) -> VmConfig:
+    return VmConfig.parse(vmid, text)
 
 
 DISK = "scsi0: aa:100/vm-100-disk-0.raw\nunused0: aa:100/vm-100-disk-1.raw\n"

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.console import rfb
-from kvorum.guests.console.rfb import BadClient, ByteStream
+from kvorum.guests.vm.console import rfb
+from kvorum.guests.vm.console.rfb import BadClient, ByteStream
 
 
 class FakePeer:

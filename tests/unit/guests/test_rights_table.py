@@ -18,9 +18,9 @@ from tenants import MINE, THEIRS, Rights, Tenants
 
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.core.errors import ParameterError, PermissionDenied
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind
 from kvorum.guests.rights import CHECKS, Request, check_rights
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, Identity, Work
 
 NEW = 101
@@ -33,7 +33,7 @@ ELSEWHERE = {
 }
 SPACE = ("/storage/local", "Datastore.AllocateSpace")
 ALL = {(f"/vms/{vmid}", name) for vmid in (MINE, NEW) for name in ON_VMS} | {SPACE, ELSEWHERE["net"]}
-BARE = GuestConfig.parse(MINE, "")
+BARE = VmConfig.parse(MINE, "")
 Settings = dict[str, str]
 
 

@@ -10,8 +10,8 @@ from setting_samples import DISC, DISK, IMAGE, NEEDS, ROOT, family, samples
 from tenants import MINE, Rights, Tenants
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.rights.settings import check_change
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, Identity, Services
 
 _VM = "/nodes/{node}/qemu/{vmid}"
@@ -23,7 +23,7 @@ def is_allowed(privilege: str, settings: dict[str, str], deleted: list[str], tex
     rights = Rights({(f"/vms/{MINE}", privilege), *ELSEWHERE})
     ctx = Context(None, Services(), Identity("helpdesk@pve"), rights)  # type: ignore[arg-type]
     try:
-        check_change(ctx, settings, deleted, GuestConfig.parse(MINE, text))
+        check_change(ctx, settings, deleted, VmConfig.parse(MINE, text))
     except PermissionDenied:
         return False
     return True
@@ -64,7 +64,7 @@ def test_the_right_to_change_cds_does_not_allow_removing_disks(
     current: str, new: str | None, needs: set[str]
 ) -> None:
     text = f"ide2: {current}\n" if current else ""
-    config = GuestConfig.parse(MINE, text)
+    config = VmConfig.parse(MINE, text)
     settings, deleted = ({"ide2": new}, []) if new else ({}, ["ide2"])
     for granted in ({DISC}, {DISK}, {DISC, DISK}):
         rights = Rights({(f"/vms/{MINE}", privilege) for privilege in granted})
@@ -81,7 +81,7 @@ def test_the_right_to_change_cds_does_not_allow_removing_disks(
 )
 def test_only_root_removes_root_only_settings(line: str) -> None:
     key = line.partition(":")[0]
-    config = GuestConfig.parse(MINE, line + "\n")
+    config = VmConfig.parse(MINE, line + "\n")
     all_rights = Rights({(f"/vms/{MINE}", privilege) for privilege in PRIVILEGES})
     for identity in (Identity("a@pve"), Identity("root@pam", "t")):
         ctx = Context(None, Services(), identity, all_rights)  # type: ignore[arg-type]

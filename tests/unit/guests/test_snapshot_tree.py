@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from work_done import lines_run
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import GuestConfigError, GuestError
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.tree import Step
+from kvorum.guests.vm.config import VmConfig
 
 TEXT = """#notes of the guest
 boot: order=scsi0
@@ -45,11 +45,11 @@ vmstate: local:100/vm-100-state-two.raw
 """
 
 
-def config(text: str = TEXT) -> GuestConfig:
-    return GuestConfig.parse(100, text)
+def config(text: str = TEXT) -> VmConfig:
+    return VmConfig.parse(100, text)
 
 
-def section(config: GuestConfig, name: str) -> dict[str, str]:
+def section(config: VmConfig, name: str) -> dict[str, str]:
     return dict(tree.snapshot(config, name).settings)
 
 
@@ -223,7 +223,7 @@ def test_an_unfinished_step_is_seen_without_reading_the_snapshots() -> None:
 
 @pytest.mark.parametrize("line", ["#snapstate: prepare", "name: snapstate", "[one]\n# see snapstate"])
 def test_the_word_snapstate_in_a_text_is_no_unfinished_step(line: str) -> None:
-    assert not tree.unsettled(GuestConfig.parse(100, f"memory: 64\n{line}\n"))
+    assert not tree.unsettled(VmConfig.parse(100, f"memory: 64\n{line}\n"))
 
 
 def test_two_sections_of_one_name_are_read_as_one() -> None:

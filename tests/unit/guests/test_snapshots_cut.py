@@ -21,11 +21,11 @@ from images_world import ImagesWorld, copy_of, fails_at, image_io, moments_of, o
 
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.snapshots import Snapshots
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
@@ -134,7 +134,7 @@ WRITES: tuple[tuple[Any, str], ...] = (
 )
 
 
-def stable_text(config: GuestConfig) -> str:
+def stable_text(config: VmConfig) -> str:
     """Returns a configuration without the lines that differ between runs."""
     lines = config.document.render().splitlines()
     return "\n".join(line for line in lines if not line.startswith(("snaptime", "vmgenid")))

@@ -17,13 +17,13 @@ from guests_world import Lines, MemoryStore, Node
 
 from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
 from kvorum.guests.gate import Operation
 from kvorum.guests.qemu.runtime import decode_record
 from kvorum.guests.snapshots import memory, quiesce, tree
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
+from kvorum.guests.vm.config import VmConfig
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.directory import copied_snapshots
 from kvorum.storage.kinds.directory import storage as directory
@@ -59,7 +59,7 @@ class World:
             f"{settings}memory: 64\nscsi0: local:100/vm-100-disk-0.qcow2,size=1M\n"
             "scsi1: local:100/vm-100-disk-1.qcow2,size=1M\n"
         )
-        self.qemu = Qemu(GuestConfig.parse(100, self.text), ends=ends)
+        self.qemu = Qemu(VmConfig.parse(100, self.text), ends=ends)
         self.manager = self.node.manager
         self.log = Lines()
 
@@ -71,10 +71,10 @@ class World:
         self.manager._running[100] = self.qemu  # type: ignore[assignment]
 
     @property
-    def config(self) -> GuestConfig:
+    def config(self) -> VmConfig:
         file = self.store.read(CONF)
         assert file is not None
-        return GuestConfig.parse(100, file.text)
+        return VmConfig.parse(100, file.text)
 
     async def take(self, with_memory: bool = True) -> None:
         await self.node.snapshots.take(100, "one", with_memory=with_memory, who="root@pam", log=self.log)

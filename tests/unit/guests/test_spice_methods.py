@@ -18,9 +18,9 @@ from stand_ins import Lines
 from kvorum.access import AccessAuthority, Authentication, Keys, SpiceTicket
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
-from kvorum.guests.console import spice_link
 from kvorum.guests.errors import GuestError
-from kvorum.guests.methods import spice
+from kvorum.guests.vm.console import spice_link
+from kvorum.guests.vm.methods import spice
 from kvorum.interface import Context, Identity, WebSocket
 from kvorum.tasks import TaskRunner
 

@@ -13,11 +13,11 @@ from command_lines import FACTS
 from guests_world import World
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.cloudinit import drive
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.recalls import wards
 from kvorum.guests.registry import fenced_record
+from kvorum.guests.vm.cloudinit import drive
+from kvorum.guests.vm.config import VmConfig
 from kvorum.storage.host import mount_table
 from kvorum.storage.images import disk_files, image_locks, lock_generations
 from kvorum.store import Write
@@ -85,7 +85,7 @@ async def test_two_guests_with_one_disk_never_start_at_the_same_time(
     events: list[str] = []
     has_begun, may_end, hold = asyncio.Event(), asyncio.Event(), world.shared.hold
 
-    async def start(config: GuestConfig) -> None:
+    async def start(config: VmConfig) -> None:
         events.append(f"begin {config.vmid}")
         has_begun.set()
         if config.vmid == 100:

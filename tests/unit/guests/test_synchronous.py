@@ -31,9 +31,9 @@ from kvorum.guests.gate import Origin
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.qemu.synchronous import graph, nodes
-from kvorum.guests.qemu.synchronous.graph import Graph, Phase, State
-from kvorum.guests.qemu.synchronous.server import ReplicaServer
+from kvorum.guests.synchronous import graph, nodes
+from kvorum.guests.synchronous.graph import Graph, Phase, State
+from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.storage import Source
 
 MIB = 1 << 20

@@ -18,9 +18,9 @@ from command_lines import build
 from guests_world import QEMU, World
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.errors import GuestError
-from kvorum.guests.preconditions import check_drives
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.preconditions import check_drives
 from kvorum.storage import NotADiskImage
 
 pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")

@@ -12,8 +12,8 @@ from pyroute2.netlink.exceptions import NetlinkError
 
 from kvorum.guests.config import Nic
 from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu.nic import tap
-from kvorum.guests.qemu.nic.vlan import Bridge
+from kvorum.guests.network import tap
+from kvorum.guests.network.vlan import Bridge
 
 LINKS = {"vmbr0": 1, "vmbr1": 2, "tap100i0": 3}
 REFUSED_VLAN, REFUSED_RATE = 13, 13_000_000

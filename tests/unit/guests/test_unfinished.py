@@ -21,9 +21,9 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.recovery import Recovery
 from kvorum.guests.claims import guests_naming
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
-from kvorum.guests.methods import configuration, disks
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.methods import configuration, disks
 from kvorum.guests.volumes.unfinished import Note, VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
@@ -109,7 +109,7 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_nothing_half_made(
             raise AssertionError(f"{when} ({at.name}): {error}") from error
         before, after = moments[0][2], world.config()
         recovered = restarted.config()
-        assert str(recovered) in (str(before and GuestConfig.parse(100, before)), str(after)), when
+        assert str(recovered) in (str(before and VmConfig.parse(100, before)), str(after)), when
         if method is not configuration.destroy and (recovered is None) == (before is None):
             await restarted.do(
                 method, {**values, "scsi9": "local:0.001"} if method is configuration.update else values

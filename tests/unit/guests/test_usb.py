@@ -16,17 +16,17 @@ from three_nodes import until
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
-from kvorum.guests import device_problems, usb_watch
-from kvorum.guests.change import Changes, ConfigChange
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.hardware import Usb
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.gate import gate as gate_module
-from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.qemu import usb
-from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
-from kvorum.guests.qemu.devices.usb import Port, look_at
 from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.vm import device_problems, usb_watch
+from kvorum.guests.vm.attach import attach_all
+from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.hardware import Usb
+from kvorum.guests.vm.machine import usb
+from kvorum.guests.vm.machine.commandline import Wiring, command_line, socket_names
+from kvorum.guests.vm.machine.devices.usb import Port, look_at
 from kvorum.store.memory import MemoryStore
 
 STICK, KEY = "1a86:55d4", "1050:0407"
@@ -267,7 +267,7 @@ async def test_a_device_is_found_by_its_ids_or_its_port(node: Node, value: str) 
 
 
 def test_devices_have_a_controller_of_their_own_and_one_port_each() -> None:
-    config = GuestConfig.parse(100, "memory: 64\nvga: none\nusb2: host=1-4\nusb10: host=2-1.3\n")
+    config = VmConfig.parse(100, "memory: 64\nvga: none\nusb2: host=1-4\nusb10: host=2-1.3\n")
     sockets = {name: 10 + index for index, name in enumerate(socket_names(config))}
     line = command_line(config, FACTS, Wiring(sockets, usb_fds={"usb2": 40, "usb10": 41}))
     at = line.index(usb.controller(config))
@@ -279,7 +279,7 @@ def test_devices_have_a_controller_of_their_own_and_one_port_each() -> None:
         "-device", "usb-host,id=usb10,bus=xhci.0,port=11,hostdevice=/dev/fdset/910",
     ]  # fmt: skip
     assert usb.controller(config) not in command_line(
-        GuestConfig.parse(100, "memory: 64\n"), FACTS, Wiring(sockets)
+        VmConfig.parse(100, "memory: 64\n"), FACTS, Wiring(sockets)
     )
 
 
@@ -294,5 +294,5 @@ def test_a_wrong_value_is_refused(text: str) -> None:
 @pytest.mark.parametrize("text", ["usb0: spice\nusb1: host=1-2\n", "usb0: host=1-2\nusb1: spice\n"])
 def test_devices_that_were_not_opened_are_left_out_beside_spice_ports(text: str) -> None:
     """An offline migration and ``qm showcmd`` open no USB devices."""
-    line = " ".join(usb.arguments(GuestConfig.parse(100, f"vga: qxl\n{text}"), {}))
+    line = " ".join(usb.arguments(VmConfig.parse(100, f"vga: qxl\n{text}"), {}))
     assert "usb-redir" in line and "usb-host" not in line

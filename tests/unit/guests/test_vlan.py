@@ -12,15 +12,17 @@ from pyroute2.iproute.linux import get_arguments_processor
 from pyroute2.netlink.exceptions import NetlinkError
 from pyroute2.netlink.rtnl.tcmsg.common import get_rate_parameters
 
-from kvorum.guests.config import GuestConfig, Nic
+from kvorum.guests.config import Nic
 from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
-from kvorum.guests.qemu.devices.plugging import properties
-from kvorum.guests.qemu.nic import netlink
-from kvorum.guests.qemu.nic import netlink as wiring
-from kvorum.guests.qemu.nic.arguments import Link, nic_device
-from kvorum.guests.qemu.nic.tap import read_bridge
-from kvorum.guests.qemu.nic.vlan import Bridge, Cable, Carrier, cable
+from kvorum.guests.network import netlink
+from kvorum.guests.network import netlink as wiring
+from kvorum.guests.network.tap import read_bridge
+from kvorum.guests.network.vlan import Bridge, Cable, Carrier, cable
+from kvorum.guests.qemu.host_resources import Link
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.cards import nic_device
+from kvorum.guests.vm.machine.commandline import Wiring, command_line, socket_names
+from kvorum.guests.vm.machine.devices.plugging import properties
 
 VLAN_AWARE = Bridge("vmbr0", vlan_aware=True, ports=("eno1", "tap100i0"))
 PLAIN = Bridge("vmbr0", ports=("eno1", "tap100i0", "bond0"))
@@ -132,7 +134,7 @@ def test_a_bridge_is_read_from_sysfs_also_from_a_kernel_without_vlans(tmp_path: 
 
 
 def test_a_card_of_several_queues_has_as_many_descriptors_also_when_it_is_plugged() -> None:
-    config = GuestConfig.parse(100, "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,queues=2,mtu=1\n")
+    config = VmConfig.parse(100, "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,queues=2,mtu=1\n")
     sockets = {name: 10 + index for index, name in enumerate(socket_names(config))}
     link = Link((30, 31), (32, 33), mtu=9000)
     line = command_line(config, FACTS, Wiring(sockets, links={"net0": link}))

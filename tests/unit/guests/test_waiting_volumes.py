@@ -11,11 +11,12 @@ import pytest
 from guests_world import World
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.change import Changes
 from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.references import own_volumes, renamed
 from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
+from kvorum.guests.vm.change import Changes
+from kvorum.guests.vm.config import VmConfig
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no QEMU here")
 MIB = 1 << 20
@@ -46,8 +47,8 @@ async def write(world: World, pending_text: str, *, runs: bool) -> VolumeId:
     return volume
 
 
-def config(world: World, node: str = "n1") -> GuestConfig:
-    current: GuestConfig = world.nodes[node].manager.registry.config(100)
+def config(world: World, node: str = "n1") -> VmConfig:
+    current: VmConfig = world.nodes[node].manager.registry.config(100)
     return current
 
 
@@ -151,8 +152,6 @@ async def test_a_clone_of_a_stopped_guest_has_its_pending_changes_applied(
 
 def test_renaming_a_pending_volume_keeps_unreadable_pending_lines() -> None:
     text = "memory: 32\n\n[PENDING]\ncores: many\nscsi0: local:100/vm-100-disk-0.raw\n"
-    after = renamed(
-        GuestConfig.parse(100, text), {"local:100/vm-100-disk-0.raw": "local:100/vm-100-disk-1.raw"}
-    )
+    after = renamed(VmConfig.parse(100, text), {"local:100/vm-100-disk-0.raw": "local:100/vm-100-disk-1.raw"})
     assert after.pending.changes == {"scsi0": "local:100/vm-100-disk-1.raw"}
     assert after.pending.ignored == {"cores": "many"}

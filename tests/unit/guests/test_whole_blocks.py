@@ -13,13 +13,13 @@ import pytest
 from guests_world import QEMU, Lines, World
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.change import Changes
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config import Disk
 from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disks import Drive, blockdev
-from kvorum.guests.qemu.firmware import VARIABLES_BYTES
+from kvorum.guests.vm.change import Changes
+from kvorum.guests.vm.machine.firmware import VARIABLES_BYTES
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")

@@ -10,11 +10,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from kvorum.guests import GuestConfig, config_path
+from kvorum.guests import config_path
 from kvorum.guests.fit import Demands, Guest, Offer, Verdict, Way, judge, offers
 from kvorum.guests.fit import Node as Target
 from kvorum.guests.migration.request import Request, TargetFacts, problems
-from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.processor import Processor
 from kvorum.ha import changes
 from kvorum.ha.crm import Transaction
 from kvorum.ha.daemons import fit
@@ -75,7 +76,7 @@ class Cluster(MemoryStore):
         self.values[LRM] = dict.fromkeys(NODES, encode(LrmReport("active", Mode.ACTIVE, 1)))
         self.values[offers.KEY] = {node: offers.encode(each) for node, each in offered.items()}
         disks = {"scsi0": "local:100/vm-100-disk-0.raw"}
-        identity = contents.identity(GuestConfig.parse(100, text))
+        identity = contents.identity(VmConfig.parse(100, text))
         copy = Announced(job="100-0", vmid=100, guest=identity, at=time.time(), disks=disks)
         self.values[announcement.KEY] = dict.fromkeys(replicas, announcement.encode([copy]))
 
@@ -93,10 +94,10 @@ class Cluster(MemoryStore):
         self.log = "\n".join(map(sentence, events))
         return decisions
 
-    def booted_on(self, node: str) -> GuestConfig:
+    def booted_on(self, node: str) -> VmConfig:
         file = self.read(config_path(node, 100))
         assert file is not None
-        return GuestConfig.parse(100, file.text).applied()
+        return VmConfig.parse(100, file.text).applied()
 
 
 @pytest.mark.parametrize("seed", range(150))

@@ -17,9 +17,9 @@ from stand_ins import Everything, Lines
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.guests import config_path
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.methods import clone, configuration, snapshots, status
-from kvorum.guests.methods.settings import ConfigParameters
 from kvorum.guests.parameters import GuestPath
+from kvorum.guests.vm.methods import clone, configuration, snapshots, status
+from kvorum.guests.vm.methods.settings import ConfigParameters
 from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.reports import CRM, CrmReport, encode

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests.config.values import Startup
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
 from kvorum.ha.overview import Facts, Row, overview, shown_state
 from kvorum.ha.reports import CrmReport, Lost, LrmReport

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests.config.values import Startup
 from kvorum.ha.start_queue import PATIENCE_S, StartQueue, advance, started
 
 

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from kvorum.core.errors import Conflict
-from kvorum.guests import GuestConfig
+from kvorum.guests.vm.config import VmConfig
 from kvorum.ha.crm import Transaction
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.fit import FitFacts
@@ -63,7 +63,7 @@ async def test_an_old_replica_on_the_guests_own_node_does_not_count() -> None:
     store = MemoryStore("n2")
     text = "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
     await store.write(TO, text)
-    needs = contents.needs(GuestConfig.parse(100, text), ())
+    needs = contents.needs(VmConfig.parse(100, text), ())
     assert needs is not None
     copy = Announced(job="100-0", vmid=100, guest=needs.guest, at=1.0, disks=needs.disks)
     await store.publish(announcement.KEY, announcement.encode([copy]))
@@ -96,7 +96,7 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     await store.write(FROM, text)
     if has_folder:
         await store.transact([MakeDirectory("nodes/n2/qemu-server")])
-    needs = contents.needs(GuestConfig.parse(100, text), ())
+    needs = contents.needs(VmConfig.parse(100, text), ())
     assert needs is not None
     copy = Announced(job="100-0", vmid=100, guest=needs.guest, at=time.time() - 12, disks=needs.disks)
     await store.publish(announcement.KEY, announcement.encode([copy]))
@@ -126,7 +126,7 @@ async def test_a_guest_whose_new_node_fails_before_the_start_can_still_return_to
     text = "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
     await store.write(FROM, text)
     await store.transact([MakeDirectory(f"nodes/{node}/qemu-server") for node in ("n2", "n3")])
-    needs = contents.needs(GuestConfig.parse(100, text), ())
+    needs = contents.needs(VmConfig.parse(100, text), ())
     assert needs is not None
     copy = Announced(job="100-1", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
     await store.publish(announcement.KEY, announcement.encode([copy]))
@@ -152,7 +152,7 @@ async def test_a_restore_point_from_after_the_last_heartbeat_is_not_called_compl
     store = MemoryStore("n2")
     text = "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
     await store.write(FROM, text)
-    needs, file = contents.needs(GuestConfig.parse(100, text), ()), store.read(FROM)
+    needs, file = contents.needs(VmConfig.parse(100, text), ()), store.read(FROM)
     assert needs is not None and file is not None
     copy = Announced(job="100-0", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
     await store.publish(announcement.KEY, announcement.encode([copy]))

@@ -16,7 +16,7 @@ from kvorum.access import AccessAuthority
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.guests.config import options
+from kvorum.guests.vm.config import options
 from kvorum.interface import Caller, Identity, Method, NoAudit, NoTasks, Route, Router, success, to_json
 from kvorum.node.facts import Sampler
 from kvorum.node.host_files import HostFiles
@@ -68,7 +68,7 @@ def configuration() -> str:
     """Returns a guest's configuration with every simple setting, and booleans as people type them."""
     parameters = known_methods()["PUT", "/nodes/{node}/qemu/{vmid}/config"]["parameters"]
     lines = [f"scsi0: {DISK},size=1M", "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0", "tags: b,a"]
-    for name in sorted(parameters.keys() & set(options.names()) - OF_THE_METHOD):
+    for name in sorted(parameters.keys() & set(options.SCHEMA.names()) - OF_THE_METHOD):
         for value in allowed_values(parameters[name])[:1]:
             boolean = parameters[name].get("type") == "boolean"
             lines.append(f"{name}: {'yes' if boolean else value}")

@@ -10,9 +10,9 @@ import pytest
 from known_api import allowed_values, known_methods, needs_schema, schema_cases
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.config import options
 from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.methods.disks import ResizeParameters
+from kvorum.guests.vm.config import options
+from kvorum.guests.vm.methods.disks import ResizeParameters
 from kvorum.interface import Method
 from kvorum.interface.decode import Decoder
 from kvorum.server import packages
@@ -84,7 +84,7 @@ def settings() -> Iterator[tuple[str, str]]:
     for parameter, facts in known_methods()["PUT", "/nodes/{node}/qemu/{vmid}/config"]["parameters"].items():
         key, parts = parameter.replace("[n]", "0"), facts.get("format")
         with contextlib.suppress(ValueError):
-            options.option(key)
+            options.SCHEMA.option(key)
             base = PLAIN.get(key, "local:100/vm-100-disk-0.raw" if is_disk_key(key) else "")
             yield from ((key, value) for value in allowed_values(facts))
             for part, part_schema in parts.items() if isinstance(parts, dict) else ():
@@ -97,7 +97,7 @@ def test_every_documented_value_of_a_setting_is_taken() -> None:
     refused = {}
     for key, value in settings():
         try:
-            options.check(key, value)
+            options.SCHEMA.check(key, value)
         except ValueError as error:
             refused[key, value] = str(error)
     assert refused == {}

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from old_server import STORE, SYSTEM, make_tree, run_script, vm
 
-from kvorum.guests.config import GuestConfig, options
-from kvorum.guests.qemu import commandline, substitutes
+from kvorum.guests.vm.config import VmConfig, options
+from kvorum.guests.vm.machine import commandline, substitutes
 from kvorum.moving import before_move
 from kvorum.moving.before_move import BEFORE, DIFFERS, LOST, WONT_START
 from kvorum.storage.kinds.registry import KINDS
@@ -44,7 +44,7 @@ def test_it_names_every_setting_that_a_start_replaces(tmp_path: Path) -> None:
         "bios: ovmf\nefidisk0: local-lvm:vm-100-disk-1,efitype=4m,pre-enrolled-keys=1\nusb0: spice\n"
         "audio0: device=AC97,driver=spice\nvga: virtio-gl\nrng0: source=/dev/hwrng\nhugepages: 2\n"
     )
-    warned = [key for key, _ in substitutes.warnings(GuestConfig.parse(100, text))]
+    warned = [key for key, _ in substitutes.warnings(VmConfig.parse(100, text))]
     source = ast.parse(Path(substitutes.__file__).read_text())
     assert len(warned) == sum(isinstance(node, ast.Yield) for node in ast.walk(source)), "extend the sample"
     _, report = run_script(make_tree(tmp_path / "old", {"nodes/pve1/qemu-server/100.conf": text}))

@@ -16,12 +16,13 @@ from replication_world import KEYS, MIB, UUID, DirectPeers, Replication
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, config_path
+from kvorum.guests import config_path
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.fit import offers
 from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Departure
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
@@ -68,7 +69,7 @@ def test_a_replica_of_something_else_does_not_count(other: Announced) -> None:
 
 
 def test_a_guest_that_was_rolled_back_still_matches_its_replica() -> None:
-    before = GuestConfig.parse(100, f"smbios1: uuid={UUID}\nvmgenid: {UUID}\nscsi0: local:100/a.raw\n")
+    before = VmConfig.parse(100, f"smbios1: uuid={UUID}\nvmgenid: {UUID}\nscsi0: local:100/a.raw\n")
     old_needs, new_needs = (
         contents.needs(version, ()) for version in (before, before.edit({"vmgenid": "0"}))
     )
@@ -80,8 +81,8 @@ def test_a_guest_that_was_rolled_back_still_matches_its_replica() -> None:
 
 
 def test_only_a_guest_with_a_vmgenid_gets_a_new_one() -> None:
-    assert contents.new_vmgenid_setting(GuestConfig.parse(100, f"vmgenid: {UUID}\n"))["vmgenid"] != UUID
-    assert contents.new_vmgenid_setting(GuestConfig.parse(100, "vmgenid: 0\n")) == {}
+    assert contents.new_vmgenid_setting(VmConfig.parse(100, f"vmgenid: {UUID}\n"))["vmgenid"] != UUID
+    assert contents.new_vmgenid_setting(VmConfig.parse(100, "vmgenid: 0\n")) == {}
 
 
 def test_a_node_publishes_as_many_replicas_as_fit() -> None:
@@ -96,8 +97,8 @@ def test_a_node_publishes_as_many_replicas_as_fit() -> None:
 def test_only_disks_on_storages_of_one_node_need_a_replica() -> None:
     shared = contents.shared_storages("dir: nas\n\tpath /nas\n\tshared 1\n\ndir: local\n\tpath /x\n")
     lines = ["scsi0: nas:100/a.raw", "ide2: local:iso/x.iso,media=cdrom"]
-    assert contents.needs(GuestConfig.parse(100, "\n".join(lines)), shared) is None
-    needs = contents.needs(GuestConfig.parse(100, "\n".join([*lines, "scsi1: local:100/b.raw"])), shared)
+    assert contents.needs(VmConfig.parse(100, "\n".join(lines)), shared) is None
+    needs = contents.needs(VmConfig.parse(100, "\n".join([*lines, "scsi1: local:100/b.raw"])), shared)
     assert needs is not None and needs.disks == {"scsi1": "local:100/b.raw"}
 
 
@@ -498,7 +499,7 @@ async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_agai
     source, text = lost.replication.source, f"scsi0: {before.volume}\n"
     left = Departure(job="100-0", config=text, moved_text=text, point="0" * 16, at=1.0, ids={"scsi0": ""})
     await keep_as_replica(
-        reverse.receiver, source.storages, source.store, GuestConfig.parse(100, text), "n2", left
+        reverse.receiver, source.storages, source.store, VmConfig.parse(100, text), "n2", left
     )
     replica = reverse.receiver.replicas.read("100-0")
     after, _ = await reverse.states.find()

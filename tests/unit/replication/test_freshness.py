@@ -5,7 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from kvorum.guests import GuestConfig, config_path
+from kvorum.guests import config_path
+from kvorum.guests.vm.config import VmConfig
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.age_limit import is_too_old
 from kvorum.replication.jobs.freshness import Freshness, Mark, Neglect, Unusable
@@ -46,7 +47,7 @@ async def states(
     files = {config_path("n1", 100): config, "replication.cfg": job, mark_path(100): mark}
     await store.transact([Write.of(path, text) for path, text in files.items() if text])
     point = Point(id="a", at=at, disks={"scsi0": "local:100/replica"}, config=CONFIG)
-    guest = contents.identity(GuestConfig.parse(100, CONFIG))
+    guest = contents.identity(VmConfig.parse(100, CONFIG))
     copy = contents.copy_of(Replica(job="100-0", vmid=100, guest=guest, points=(point,) if at else ()))
     await store.publish(announcement.KEY, announcement.encode([copy] if copy else []))
     return FreshnessReader(store).of(100, AT + after_s)

@@ -14,8 +14,9 @@ from guests_world import QEMU, Lines
 from kvorum.access import AccessAuthority
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestManager
 from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, Identity, Peers
 from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.failover import Failover
@@ -105,7 +106,7 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
         )  # fmt: skip
         sent = await sender.run(jobs(store)["100-0"], Lines())
         await sender.close()
-        needs = contents.needs(GuestConfig.parse(100, text), ())
+        needs = contents.needs(VmConfig.parse(100, text), ())
         assert needs is not None
         record = Failover(
             vmid=100, job="100-0", source="n2", target="n1", at=sent.at, lost_s=1.0, guest=needs.guest,

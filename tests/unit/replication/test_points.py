@@ -13,7 +13,7 @@ from guests_world import QEMU, World
 from replication_world import KEYS, MIB, UUID, Replication
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig
+from kvorum.guests.vm.config import VmConfig
 from kvorum.replication.copies.clone import clone, cloned
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import rollback as rollbacks
@@ -45,7 +45,7 @@ def test_a_clone_reaches_nothing_outside() -> None:
         "scsi0: local:100/vm-100-disk-0.qcow2\nscsi1: nfs:100/vm-100-disk-0.raw\nserial0: /dev/ttyS0\n"
         "serial1: socket\nide2: local:iso/a.iso,media=cdrom\nmemory: 64\n[old]\nmemory: 32\n"
     )
-    new, lines = cloned(GuestConfig.parse(100, text), 900, {"scsi0"}, "900.conf")
+    new, lines = cloned(VmConfig.parse(100, text), 900, {"scsi0"}, "900.conf")
     settings = {
         key: value for key, value in new.settings.items() if key not in ("smbios1", "meta", "vmgenid")
     }

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 
-from kvorum.guests import GuestConfig, config_path
+from kvorum.guests import config_path
+from kvorum.guests.vm.config import VmConfig
 from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs.problems import NO_REPLICA_S, OutdatedReplicas, find_problems
 from kvorum.replication.transfer import announcement, contents
@@ -24,7 +25,7 @@ async def cluster() -> MemoryStore:
         text += f"local: {vmid}-0\n\ttarget n2\n" + ("\tdisable\n\n" if vmid == 102 else "\n")
         if age is not None:
             point = Point(id="a", at=time.time() - age, disks={"scsi0": "local:replica"}, config=config)
-            guest = contents.identity(GuestConfig.parse(vmid, config))
+            guest = contents.identity(VmConfig.parse(vmid, config))
             copies.append(contents.copy_of(Replica(job=f"{vmid}-0", vmid=vmid, guest=guest, points=(point,))))
     await store.write("replication.cfg", text)
     await store.publish(announcement.KEY, announcement.encode(filter(None, copies)))

@@ -17,7 +17,7 @@ from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.rename.transaction import rename
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.guests.methods import configuration
+from kvorum.guests.vm.methods import configuration
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit, Store
 from kvorum.store.cluster_files import ClusterFile, RemovedGuest, RemovedNode

@@ -12,8 +12,8 @@ from built import services_in
 
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict
-from kvorum.guests.methods import configuration
-from kvorum.guests.methods.configuration import ConfigParameters, ReadParameters
+from kvorum.guests.vm.methods import configuration
+from kvorum.guests.vm.methods.configuration import ConfigParameters, ReadParameters
 from kvorum.interface import Context, Identity
 from kvorum.server import packages
 from kvorum.storage.methods import storages as storage

@@ -27,10 +27,11 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import SectionFile
-from kvorum.guests import GuestConfig, firewall
-from kvorum.guests.config import cpu_models, reading
+from kvorum.guests import firewall
+from kvorum.guests.config import reading
 from kvorum.guests.config.document import Document
-from kvorum.guests.passthrough import mappings
+from kvorum.guests.vm.config import VmConfig, cpu_models
+from kvorum.guests.vm.passthrough import mappings
 from kvorum.ha import config as ha
 from kvorum.interface import Identity, plain
 from kvorum.interface.file_entries import WHOLE_FILE
@@ -189,7 +190,7 @@ MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
     cpu_models.FILE: lambda store, text: cpu_models.parse(text),
     "user.cfg": _users,
     "domains.cfg": _realms,
-    GUEST: lambda store, text: GuestConfig.parse(100, text).settings,
+    GUEST: lambda store, text: VmConfig.parse(100, text).settings,
     "ha/resources.cfg": partial(_ha, ha.resources, ha.RESOURCES),
     "ha/rules.cfg": partial(_ha, ha.rules, ha.RULES),
     "ha/groups.cfg": partial(_ha, ha.groups, ha.GROUPS),
@@ -349,12 +350,12 @@ async def test_a_file_that_kvorum_does_not_follow_is_reported_however_it_is_spel
     for changed in (line, *spellings, *tolerated(line)):
         await store.write(path, "\r\n".join((*head, changed)))
         assert [problem.line for problem in checks.problems(path)] == [len(head) + 1], changed
-        assert firewall.start_warning(store, 100)
+        assert firewall.start_warning(store, VmConfig.parse(100, ""))
     await store.write(
         path, "# 0 2 * * * root vzdump\nPATH=/bin\n" if "cron" in path else "enable: False # x\n"
     )
     assert checks.problems(path) == ()
-    assert bool(firewall.start_warning(store, 100)) == ("{vmid}" not in template)
+    assert bool(firewall.start_warning(store, VmConfig.parse(100, ""))) == ("{vmid}" not in template)
 
 
 @pytest.mark.parametrize(
@@ -614,7 +615,10 @@ def test_a_line_that_only_resembles_a_protection_locks_nobody_out(line: str) -> 
 
 def test_a_near_miss_of_a_guests_protection_protects_it() -> None:
     def is_protected(text: str) -> bool:
-        return reading.read(Document.parse(f"memory: 64\n{text}\n")).settings.get("protection") == "1"
+        return (
+            reading.read(VmConfig.schema, Document.parse(f"memory: 64\n{text}\n")).settings.get("protection")
+            == "1"
+        )
 
     lines = [*near_misses("protection 1"), "protected: yes", "Protection: 1"]
     assert [line for line in lines if not is_protected(line)] == []

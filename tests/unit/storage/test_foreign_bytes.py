@@ -27,8 +27,8 @@ from kvorum.backup.archive.reader import ArchiveReader
 from kvorum.backup.restore.plan import CONFIG, NodeResources, plan_of
 from kvorum.core import connection_errors
 from kvorum.core.errors import KvorumError
-from kvorum.guests.cloudinit import disc
-from kvorum.guests.qemu import agent, uefi_variables
+from kvorum.guests.vm.cloudinit import disc
+from kvorum.guests.vm.machine import agent, uefi_variables
 from kvorum.metrics import otlp
 from kvorum.storage.images import qcow2, qcow2_snapshots
 from kvorum.storage.imports import ova, ovf, ovf_xml

@@ -16,7 +16,8 @@ from kvorum.access.methods import groups
 from kvorum.backup.methods import jobs as backup_jobs
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.paths import Paths
-from kvorum.guests import GuestConfig, config_path
+from kvorum.guests import config_path
+from kvorum.guests.vm.config import VmConfig
 from kvorum.ha.methods import groups as ha_groups
 from kvorum.interface import Context, Identity, Services
 from kvorum.node.methods import datacenter, realm_sync
@@ -145,7 +146,7 @@ async def test_many_guests_that_fail_over_at_once_all_get_their_job_reversed(sto
         file = store.read(config_path("n1", vmid))
         assert file is not None
         record = Failover(vmid=vmid, job=f"{vmid}-0", source="n2", target="n1", at=1.0, lost_s=0.0)
-        move = Move("n1", GuestConfig.parse(vmid, "cores: 2\n"), {}, None, record.at, record)
+        move = Move("n1", VmConfig.parse(vmid, "cores: 2\n"), {}, None, record.at, record)
         await commit(store, file, move, "root@pam")
 
     await asyncio.gather(*map(fail_over, WRITERS))

@@ -13,11 +13,11 @@ import pytest
 from sample_archives import write_archive
 from three_nodes import ThreeNodes
 
-from kvorum.guests.cloudinit import node_dns, secured
-from kvorum.guests.cloudinit.disc import read_disc
-from kvorum.guests.cloudinit.documents import PATHS
-from kvorum.guests.cloudinit.drive import drive_of
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.vm.cloudinit import node_dns, secured
+from kvorum.guests.vm.cloudinit.disc import read_disc
+from kvorum.guests.vm.cloudinit.documents import PATHS
+from kvorum.guests.vm.cloudinit.drive import drive_of
+from kvorum.guests.vm.config import VmConfig
 
 OLD_ID, PASSWORD = "1" * 40, 'Zq7 "mark",ö'
 MOVED = """memory: 32
@@ -229,7 +229,7 @@ async def test_a_plain_password_from_proxmox_ve_leaves_the_configuration(three_n
     write_archive(archive, f"{text}sata0: local:100/vm-100-disk-0.raw\n", {"drive-sata0": bytes(65536)})
     log = await restore(cluster, 101, str(archive))
     assert "qm set 101 --kvorum-instance-id ID" in log
-    adopted, operations = secured(cluster.store, GuestConfig.parse(102, text.replace("100", "102")))
+    adopted, operations = secured(cluster.store, VmConfig.parse(102, text.replace("100", "102")))
     await cluster.store.transact(operations, who="root@pam")
     await cluster.store.write("nodes/n1/qemu-server/102.conf", adopted.document.render())
     for vmid in (100, 101, 102):

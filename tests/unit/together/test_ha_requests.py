@@ -15,7 +15,7 @@ from kvorum.core.recovery import Recovery, Urgency
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.guests.lifecycle import hooks
-from kvorum.guests.lifecycle import manager as manager_module
+from kvorum.guests.vm import runner as vm_runner
 from kvorum.ha import managed, moves, reports
 from kvorum.store.edits import edit_file
 
@@ -177,7 +177,7 @@ async def test_a_reboot_does_not_undo_a_stop(
 
     await three_nodes.create(100)
     await three_nodes.manage(100)
-    monkeypatch.setattr(manager_module, "switch_off", switch_off)
+    monkeypatch.setattr(vm_runner, "switch_off", switch_off)
     assert "somebody has asked HA to stop it" in (await post(three_nodes, "status/reboot")).status
     await until(lambda: three_nodes.ha_state(100) == "stopped")
     assert not three_nodes.runs_on(100)

@@ -12,8 +12,8 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import GuestManager
-from kvorum.guests.importing.partial import PartialCopies
-from kvorum.guests.vmware import transfer
+from kvorum.guests.vm.importing.partial import PartialCopies
+from kvorum.guests.vm.vmware import transfer
 
 SOURCE = "nas:import/web/web.vmx"
 IMPORT, VIRTIO = "/kvorum/nodes/n1/qemu/100/import", "/kvorum/nodes/n1/qemu/100/virtio"

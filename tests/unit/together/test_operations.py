@@ -26,10 +26,10 @@ from kvorum.backup.worker import client
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.lifecycle import manager as manager_module
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.snapshots import memory, quiesce
-from kvorum.guests.usb_watch import UsbWatch
+from kvorum.guests.vm import runner as vm_runner
+from kvorum.guests.vm.usb_watch import UsbWatch
 from kvorum.interface import Work
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import jobs
@@ -193,7 +193,7 @@ async def guest(
 
     monkeypatch.setattr(client, "pack", held_up)
     # The guest has no operating system that could boot or shut down, and saving memory needs QEMU 9.
-    monkeypatch.setattr(manager_module, "switch_off", switch_off)
+    monkeypatch.setattr(vm_runner, "switch_off", switch_off)
     monkeypatch.setattr(boot, "wait_for_boot", AsyncMock(return_value="it runs"))
     monkeypatch.setattr(memory.MemorySaver, "save_until_paused", save)
     monkeypatch.setattr(memory.MemorySaver, "finish", AsyncMock())

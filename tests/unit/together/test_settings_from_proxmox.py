@@ -11,10 +11,10 @@ from three_nodes import Task, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import ParameterError
 from kvorum.guests import GuestManager
-from kvorum.guests.config import cpu_models
 from kvorum.guests.fit import offers
 from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
+from kvorum.guests.vm.config import cpu_models
 from kvorum.interface import Identity
 
 VM, LOCAL = "/nodes/n1/qemu/100", "local:0.01,format=qcow2"

@@ -23,10 +23,10 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import config_path
-from kvorum.guests.importing.partial import PartialCopies, PartialCopy, PartialDisk
 from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.status.statistics import read_records
+from kvorum.guests.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
 from kvorum.guests.volumes.unfinished import Note, Unfinished
 from kvorum.moving import hold
 from kvorum.replication.copies import failover, primary
@@ -219,12 +219,12 @@ COMMANDS: dict[str, list[Command]] = {
     "storage/half_made.py": [remove_incomplete],
     "guests/volumes/unfinished.py": [recover_operation],
     "guests/destroy.py": [destroy, destroy_unreferenced],
-    "guests/change.py": [unlink],
+    "guests/vm/change.py": [unlink],
     "guests/disk_move/move.py": [move],
     "guests/snapshots/snapshots.py": [delete_snapshot],
-    "guests/hibernate/hibernation.py": [discard_saved_memory],
+    "guests/vm/hibernate/hibernation.py": [discard_saved_memory],
     "backup/restore/restore.py": [restore_over],
-    "guests/importing/partial.py": [discard_import],
+    "guests/vm/importing/partial.py": [discard_import],
     "guests/leftovers.py": [remove_orphans],
     "guests/lifecycle/next_start.py": [start_with_pending_removal],
     "guests/migration/source.py": [migrate],

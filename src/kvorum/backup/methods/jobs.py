@@ -20,6 +20,7 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, config_path, owners
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.configs import parse_config
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
@@ -224,7 +225,7 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
     children = []
     for vmid in sorted(covered & owner_of.keys()):
         if (file := ctx.store.read(config_path(owner_of[vmid], vmid))) is not None:
-            config = GuestConfig.parse(vmid, file.text, file.path)
+            config = parse_config(vmid, file.text, file.path)
             children.append({"id": vmid, "name": config.name, "type": "qemu", "children": _disks(config)})
     return {"children": children}
 

@@ -26,7 +26,7 @@ from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.sections import Section
 from kvorum.guests import owners
-from kvorum.guests.cloudinit.settings import MASK
+from kvorum.guests.vm.cloudinit.settings import MASK
 from kvorum.interface import (
     Authority,
     Boolean,

@@ -24,7 +24,7 @@ from urllib.parse import quote
 from kvorum.backup.restore.plan import ArchiveDisk
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.disk_move import switch
 from kvorum.guests.disk_move.move import mirror_to
@@ -32,6 +32,7 @@ from kvorum.guests.lifecycle import hooks, next_start
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.nbd import NbdClient
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, convert
@@ -48,7 +49,7 @@ class LiveRestore:
     """
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, config: GuestConfig, scratch: Path, log: TaskLog
+        self, manager: GuestManager, storages: Storages, config: VmConfig, scratch: Path, log: TaskLog
     ) -> None:
         self._manager = manager
         self._storages = storages
@@ -144,7 +145,7 @@ class LiveRestore:
             await self._manager.end(guest.vmid, "the guest has shut down")
 
 
-def _can_be_mirrored(config: GuestConfig, key: str) -> bool:
+def _can_be_mirrored(config: VmConfig, key: str) -> bool:
     return key in config.bus_disks and not config.disks[key].flag("ro")
 
 

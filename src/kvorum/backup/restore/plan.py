@@ -16,14 +16,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from kvorum.backup.errors import BackupError
-from kvorum.guests.cloudinit.instance import NEW_INSTANCE
-from kvorum.guests.cloudinit.password import without_plain_passwords
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.cloud import INSTANCE_KEY
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
-from kvorum.guests.config.layout import moved_in
-from kvorum.guests.qemu.firmware import guest_visible_bytes
-from kvorum.guests.qemu.layout import uncertain
+from kvorum.guests.vm.cloudinit.instance import NEW_INSTANCE
+from kvorum.guests.vm.cloudinit.password import without_plain_passwords
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.cloud import INSTANCE_KEY
+from kvorum.guests.vm.config.layout import moved_in
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
+from kvorum.guests.vm.machine.layout import uncertain
 from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
 from kvorum.storage.names import extension
 
@@ -92,7 +93,7 @@ def plan_of(
     """
     if CONFIG not in configs:
         raise BackupError(f"the archive has no '{CONFIG}', so it is not the backup of a VM")
-    config, passwords = without_plain_passwords(GuestConfig.parse(vmid, configs[CONFIG], CONFIG))
+    config, passwords = without_plain_passwords(VmConfig.parse(vmid, configs[CONFIG], CONFIG))
     warnings = [f"in the backup, {fault}" for fault in map(str, config.faults)]
     if _is_foreign(config, devices):
         config = moved_in(config)
@@ -126,18 +127,18 @@ def plan_of(
         settings["description"] = notes
     settings |= changes or {}
     settings |= _renewed_nics(config, settings, unique, mac_prefix)
-    warnings += _bridge_warnings(vmid, GuestConfig.parse(vmid, "").edit(settings), resources)
+    warnings += _bridge_warnings(vmid, VmConfig.parse(vmid, "").edit(settings), resources)
     return Plan(settings, disks, cloudinit, configs.get(FIREWALL, ""), tuple(warnings), passwords)
 
 
-def _is_foreign(config: GuestConfig, devices: Mapping[str, int]) -> bool:
+def _is_foreign(config: VmConfig, devices: Mapping[str, int]) -> bool:
     """Returns whether Kvorum has not written a backup. Nothing tells that of a backup without disks."""
     main = config.document.parts[0]
     first_setting = main.entries[0][0] if main.entries else 1
     return bool(devices) and not any(map(_MAP.search, main.lines[: first_setting - 1]))
 
 
-def _lost_instance_id(config: GuestConfig, changes: Mapping[str, str]) -> list[str]:
+def _lost_instance_id(config: VmConfig, changes: Mapping[str, str]) -> list[str]:
     """Returns a warning if the guest of a foreign backup will get another instance id for cloud-init."""
     if INSTANCE_KEY in changes or "meta=" in config.text("cicustom"):
         return []
@@ -150,7 +151,7 @@ def _lost_instance_id(config: GuestConfig, changes: Mapping[str, str]) -> list[s
     ]
 
 
-def _archive_disks(config: GuestConfig, devices: Mapping[str, int]) -> tuple[ArchiveDisk, ...]:
+def _archive_disks(config: VmConfig, devices: Mapping[str, int]) -> tuple[ArchiveDisk, ...]:
     """Returns the original drive, storage and format of each disk in the archive.
 
     This information comes from the ``qmdump#map`` comments in the configuration. If a disk has no such
@@ -197,14 +198,12 @@ def _drive_without_data(key: str, disk: Disk, resources: NodeResources) -> tuple
     )
 
 
-def _notes(config: GuestConfig) -> str:
+def _notes(config: VmConfig) -> str:
     lines = config.document.description.splitlines(keepends=True)
     return "".join(line for line in lines if not _MAP.match(line))
 
 
-def _renewed_nics(
-    config: GuestConfig, settings: Mapping[str, str], unique: bool, prefix: str
-) -> dict[str, str]:
+def _renewed_nics(config: VmConfig, settings: Mapping[str, str], unique: bool, prefix: str) -> dict[str, str]:
     """Returns the settings of the backup's network cards, each with a new MAC address.
 
     The result is empty if ``unique`` is false. Cards that the restore request overrides are left out.
@@ -214,7 +213,7 @@ def _renewed_nics(
     return with_generated_values(config.vmid, renewed, prefix)
 
 
-def _bridge_warnings(vmid: int, config: GuestConfig, resources: NodeResources) -> list[str]:
+def _bridge_warnings(vmid: int, config: VmConfig, resources: NodeResources) -> list[str]:
     return [
         f"{key}: bridge '{nic.bridge}' does not exist here; create it, or choose another with 'qm set "
         f"{vmid} --{key} …', before you start the VM"

@@ -10,12 +10,13 @@ from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestManager
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.gate import Kind
 from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.guests.rights import Request, check_rights, check_target, kept_for_root
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
@@ -36,7 +37,7 @@ class RestoreWork(Restoring):
 
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
         registry, vmid = ctx.service(GuestManager).registry, options.vmid
-        config = registry.config(vmid) if registry.exists(vmid) else None
+        config = registry.vm_config(vmid) if registry.exists(vmid) else None
         request = Request(
             Kind.RESTORE, vmid, config, chosen=options.changes or {}, source=vmid, pool=options.pool,
             start=options.start,
@@ -111,7 +112,7 @@ async def _identity_of_backup(ctx: Context, options: RestoreOptions) -> str:
     return identities.token_in(text) or identities.ORIGINAL
 
 
-def _with_roots_settings(ctx: Context, prepared: Prepared, config: GuestConfig) -> Prepared:
+def _with_roots_settings(ctx: Context, prepared: Prepared, config: VmConfig) -> Prepared:
     """Returns a restore that keeps those settings of the overwritten VM that the caller may not remove."""
     plan = prepared.plan
     kept = kept_for_root(ctx, plan.settings, config)

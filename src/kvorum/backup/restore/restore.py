@@ -27,8 +27,7 @@ from kvorum.backup.worker.jobs import Disk as ArchivedDisk
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestError, GuestManager, storage_daemon, windows_passwords
-from kvorum.guests.cloudinit import allocate_drive
+from kvorum.guests import GuestError, GuestManager, storage_daemon
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
 from kvorum.guests.config.references import own_volumes
@@ -37,6 +36,9 @@ from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.vm import windows_passwords
+from kvorum.guests.vm.cloudinit import allocate_drive
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.creation import MAC_PREFIX
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
@@ -115,7 +117,7 @@ class Restores:
 
     def _with_password(self, options: RestoreOptions, plan: Plan) -> Plan:
         """Returns the plan with a Windows guest's password. Kvorum's own backups hold only its hash."""
-        config = GuestConfig.parse(options.vmid, "").edit(plan.settings)
+        config = VmConfig.parse(options.vmid, "").edit(plan.settings)
         if not (config.windows and (password_hash := config.text("cipassword"))):
             return plan
         passwords = {**plan.passwords, **options.passwords}
@@ -159,7 +161,7 @@ class Restores:
             ):
                 before = existing
                 if before is None:
-                    empty = GuestConfig.parse(vmid, "", self._registry.path(vmid))
+                    empty = VmConfig.parse(vmid, "", self._registry.path(vmid))
                     before = empty.edit({"lock": CREATE_LOCK})
                     await self._registry.create(before, who, prepared.identity)
                 new_disks = await self._allocate(prepared, operation, log)
@@ -183,7 +185,7 @@ class Restores:
         if options.start and not options.live:
             await power.start(self._manager, vmid, who, log, origin)
 
-    async def _check_target_vmid(self, options: RestoreOptions) -> GuestConfig | None:
+    async def _check_target_vmid(self, options: RestoreOptions) -> VmConfig | None:
         """Check that the restore may use the VM id. Raises ``KvorumError``.
 
         Returns the configuration of the guest that will be overwritten, or ``None`` if the id is free.
@@ -275,8 +277,8 @@ class Restores:
     async def _restore_live(
         self,
         prepared: Prepared,
-        before: GuestConfig,
-        after: GuestConfig,
+        before: VmConfig,
+        after: VmConfig,
         room: Room,
         rate: int,
         who: str,
@@ -383,7 +385,7 @@ def _disk(archived: ArchiveDisk, volume: VolumeId) -> Disk:
     return archived.disk.with_volume(volume, archived.size_bytes)
 
 
-def _restored_config(plan: Plan, new_disks: Mapping[str, Disk], before: GuestConfig) -> GuestConfig:
+def _restored_config(plan: Plan, new_disks: Mapping[str, Disk], before: VmConfig) -> VmConfig:
     """Returns the restored guest's configuration.
 
     If the restore overwrites a guest, that guest may have disks for which the backup has no replacement.
@@ -394,4 +396,4 @@ def _restored_config(plan: Plan, new_disks: Mapping[str, Disk], before: GuestCon
         volume = disk.volume
         if key not in new_disks and volume is not None and is_own(before.vmid, volume) and not disk.is_cdrom:
             settings[free_key("unused", settings)] = disk.file
-    return GuestConfig.parse(before.vmid, "", before.document.file).edit(settings)
+    return VmConfig.parse(before.vmid, "", before.document.file).edit(settings)

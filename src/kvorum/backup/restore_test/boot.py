@@ -87,7 +87,7 @@ class TestVms:
 
     async def _remove(self, record: Record) -> None:
         registry = self._manager.registry
-        if not registry.exists(record.vmid) or registry.config(record.vmid).name != record.name:
+        if not registry.exists(record.vmid) or registry.vm_config(record.vmid).name != record.name:
             return
         await self._manager.stop(record.vmid, origin=self._origin, skiplock=True)
         await self._removal.destroy(
@@ -101,7 +101,7 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
     Raises ``BackupError`` if the VM does not boot.
     """
     started_at = time.monotonic()
-    if manager.require_running(vmid).config.agent.enabled:
+    if manager.require_qemu(vmid).config.agent.enabled:
         while not await _agent_answers(manager, vmid):
             if await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
                 _check_reads(manager, vmid, started_at)
@@ -142,7 +142,7 @@ def _check_reads(manager: GuestManager, vmid: int, started_at: float) -> None:
 def _check_running(manager: GuestManager, vmid: int, started_at: float) -> float:
     """Returns the seconds since ``started_at``. Raises ``BackupError`` if the VM is no longer running."""
     elapsed = time.monotonic() - started_at
-    guest = manager.running(vmid)
+    guest = manager.qemu(vmid)
     if guest is None or guest.process.ended.is_set():
         raise BackupError(f"the VM stopped by itself {elapsed:.0f} s after its start")
     if guest.status != "running":
@@ -161,7 +161,7 @@ async def _agent_answers(manager: GuestManager, vmid: int) -> bool:
 
 async def _read_bytes(manager: GuestManager, vmid: int) -> int:
     """Returns the number of bytes that the guest has read from its drives, or 0 if QEMU does not answer."""
-    guest = manager.running(vmid)
+    guest = manager.qemu(vmid)
     if guest is None:
         return 0
     try:

@@ -16,10 +16,11 @@ from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, memory
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestError, GuestManager
+from kvorum.guests import GuestError, GuestManager
 from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
 from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Verification
 
@@ -78,7 +79,7 @@ class RestoreTests:
         log.line(f"restore test passed: {text}")
 
     def _check_memory(self, prepared: Prepared) -> None:
-        config = GuestConfig.parse(prepared.options.vmid, "").edit(prepared.plan.settings)
+        config = VmConfig.parse(prepared.options.vmid, "").edit(prepared.plan.settings)
         if reason := memory_shortage(config, self._free_memory()):
             raise BackupError(f"not enough resources for a restore test: {reason}")
 

@@ -24,6 +24,7 @@ from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.configs import parse_config
 from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.point_in_time import PointInTime, PointsInTime
@@ -183,7 +184,7 @@ class GuestBackups:
 
         async def on_start(pid: int) -> None:
             await self._lower_priority(pid)
-            if job.ionice >= _LOW_PRIORITY and (guest := self._manager.running(point.vmid)) is not None:
+            if job.ionice >= _LOW_PRIORITY and (guest := self._manager.qemu(point.vmid)) is not None:
                 throttle_tasks.append(asyncio.create_task(regulate(throttle, guest.monitor, pid, point)))
 
         try:
@@ -248,7 +249,7 @@ class GuestBackups:
             comments += f"qmdump#map:{key}:{device}:{volume.storage}:{format}:\n"
         settings = {key: value for key, value in config.settings.items() if key not in _OMITTED_KEYS}
         values = {**settings, "description": comments} if comments else settings
-        return GuestConfig.parse(config.vmid, "").edit(values).document.render()
+        return parse_config(config.vmid, "").edit(values).document.render()
 
 
 def _is_included(key: str, disk: Disk) -> bool:

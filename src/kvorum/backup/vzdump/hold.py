@@ -84,9 +84,9 @@ class Holds:
         with self._intents.operation(f"{vmid}") as intent, contextlib.ExitStack() as stack:
             async with gate.hold(operation):
                 stack.enter_context(gate.job(operation))
-                if self._manager.running(vmid) is None:  # a backup does not contain the cloud-init drive
+                if self._manager.qemu(vmid) is None:  # a backup does not contain the cloud-init drive
                     await next_start.with_instance_id(
-                        registry, self._manager.starter.storages, registry.config(vmid)
+                        registry, self._manager.storages, registry.vm_config(vmid)
                     )
                 await durable.in_thread(intent.write, Record(vmid=vmid, file=file, storage=storage))
                 try:
@@ -106,7 +106,7 @@ class Holds:
     async def _finish(self, record: Record) -> None:
         await self._unlock(record.vmid)
         if record.needs_start and self._manager.registry.exists(record.vmid):
-            if self._manager.running(record.vmid) is None:
+            if self._manager.qemu(record.vmid) is None:
                 await self._start(record.vmid)
             else:
                 await self._manager.resume(record.vmid, origin=Origin.BACKUP)

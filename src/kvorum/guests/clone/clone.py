@@ -18,12 +18,10 @@ from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, unknown_node
 from kvorum.core.features import INSTANCE_IDS
-from kvorum.guests import windows_passwords
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.clone.running import copy_running
-from kvorum.guests.cloudinit import allocate_drive, instance
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
 from kvorum.guests.errors import GuestError
@@ -31,10 +29,13 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.fit import warnings_at_source
 from kvorum.guests.qemu import block_nodes, seeding
-from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path, missing_folders
-from kvorum.guests.volumes.tpm_states import raw_copy
+from kvorum.guests.vm import windows_passwords
+from kvorum.guests.vm.cloudinit import allocate_drive, instance
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
+from kvorum.guests.vm.tpm_states import raw_copy
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages, convert, has_file
@@ -70,14 +71,14 @@ class Clones:
         self._storages = storages
         self._unfinished = unfinished
 
-    def check(self, options: CloneOptions) -> tuple[GuestConfig, list[_DriveCopy]]:
+    def check(self, options: CloneOptions) -> tuple[VmConfig, list[_DriveCopy]]:
         """Check a clone request, and return the original's configuration and the plan for each drive.
 
         Raises ``KvorumError`` if the guest can't be cloned with these options. Changes nothing.
         """
         self._manager.gate.check(Operation(Kind.CLONE, options.vmid, Origin.USER))
-        config = self._registry.config(options.vmid)
-        if self._manager.running(options.vmid) is None:
+        config = self._registry.vm_config(options.vmid)
+        if self._manager.qemu(options.vmid) is None:
             config = config.applied()  # the clone also gets the pending changes
         options.check(config)
         if owner := self._registry.owner(options.newid):
@@ -90,7 +91,7 @@ class Clones:
             for key, disk in plan.drives(config, options.snapshot).items()
         ]
         if (
-            self._manager.running(options.vmid) is not None
+            self._manager.qemu(options.vmid) is not None
             and not options.snapshot
             and "tpmstate0" in {c.key for c in copies}
         ):
@@ -142,7 +143,7 @@ class Clones:
 
         A full clone of a template does not take the mutex, so several such clones can run at the same time.
         """
-        config = self._registry.config(options.vmid)
+        config = self._registry.vm_config(options.vmid)
         if config.template and not options.linked(config):
             yield
             return
@@ -150,7 +151,7 @@ class Clones:
         async with self._manager.gate.hold(operation):
             yield
 
-    def _plan_copy(self, options: CloneOptions, config: GuestConfig, key: str, disk: Disk) -> _DriveCopy:
+    def _plan_copy(self, options: CloneOptions, config: VmConfig, key: str, disk: Disk) -> _DriveCopy:
         volume = disk.volume
         assert volume is not None, "plan.drives gives volumes"
         source = self._storages.of(volume)
@@ -185,7 +186,7 @@ class Clones:
             )
         return _DriveCopy(key, disk, source, target, new_format or target.capabilities.formats[0])
 
-    def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_DriveCopy]) -> None:
+    def _check_node(self, options: CloneOptions, config: VmConfig, copies: list[_DriveCopy]) -> None:
         """For a clone on another node, check that the clone's storages are shared and available there."""
         if not options.node or options.node == self._store.node:
             return
@@ -223,7 +224,7 @@ class Clones:
         return disks
 
     async def _create_cloudinit_drives(
-        self, options: CloneOptions, config: GuestConfig, operation: VolumeOperation
+        self, options: CloneOptions, config: VmConfig, operation: VolumeOperation
     ) -> dict[str, Disk]:
         """Create empty cloud-init drives for the clone. They are filled when the clone first starts."""
         disks = {}
@@ -238,7 +239,7 @@ class Clones:
         self, options: CloneOptions, copies: list[_DriveCopy], operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Copy the drives to new volumes, if these fit. Returns the clone's drives."""
-        guest = None if options.snapshot else self._manager.running(options.vmid)
+        guest = None if options.snapshot else self._manager.qemu(options.vmid)
         volumes, sizes, needs = self._storages.volumes, {}, []
         for copy in copies:
             volume, target = copy.disk.volume, copy.target
@@ -317,7 +318,7 @@ class Clones:
         self, options: CloneOptions, copies: list[_DriveCopy], new: _NewDisks, room: Room, log: TaskLog
     ) -> None:
         """Copy all drives of a running guest as of the same instant, while the guest continues to run."""
-        guest, resources = self._manager.require_running(options.vmid), self._manager.starter.resources
+        guest, resources = self._manager.require_qemu(options.vmid), self._manager.starter.resources
         targets, seeded, files = {}, [], []
         give = partial(resources.chown_to_guest, options.vmid)
         async with contextlib.AsyncExitStack() as stack:
@@ -336,7 +337,7 @@ class Clones:
                 await asyncio.to_thread(resources.chown_to_guest, options.newid, path)
 
     async def _finish(
-        self, options: CloneOptions, clone: GuestConfig, disks: Mapping[str, Disk], who: str
+        self, options: CloneOptions, clone: VmConfig, disks: Mapping[str, Disk], who: str
     ) -> None:
         """Commit the clone: set its drives, unlock it, and move it to the target node, all in one write."""
         final = clone.edit({key: str(disk) for key, disk in disks.items()}, frozenset({"lock"}))

@@ -8,10 +8,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kvorum.guests.config import Disk, GuestConfig, Nic
-from kvorum.guests.config.cloud import INSTANCE_KEY
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
 from kvorum.guests.errors import GuestError
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.cloud import INSTANCE_KEY
 from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
 
 LOCK = "clone"
@@ -46,11 +47,11 @@ class CloneOptions:
     mac_prefix: str = MAC_PREFIX
     """The prefix of the new MAC addresses for the clone's network cards."""
 
-    def linked(self, config: GuestConfig) -> bool:
+    def linked(self, config: VmConfig) -> bool:
         """Returns whether the clone's disks are linked to those of the original."""
         return config.template if self.full is None else not self.full
 
-    def check(self, config: GuestConfig) -> None:
+    def check(self, config: VmConfig) -> None:
         """Raise ``GuestError`` if the options contradict each other or do not fit the guest."""
         if self.linked(config) and (self.storage or self.format):
             option = "storage" if self.storage else "format"
@@ -100,12 +101,12 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
     return disks
 
 
-def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
+def cloudinit_drives(config: VmConfig, snapshot: str) -> dict[str, Disk]:
     """Returns the original's cloud-init drives by key. The clone gets empty drives in their place."""
     return {key: disk for key, disk in parse_drives(original(config, snapshot)).items() if is_cloudinit(disk)}
 
 
-def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
+def clone_of(config: VmConfig, options: CloneOptions, file: str) -> VmConfig:
     """Returns the clone's initial configuration.
 
     The clone gets new MAC addresses. An existing SMBIOS UUID or ``vmgenid`` is replaced too.
@@ -127,4 +128,4 @@ def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConf
     if notes := options.description or config.document.description:
         settings["description"] = notes
     drives(config, options.snapshot)
-    return GuestConfig.parse(options.newid, "", file).edit(settings)
+    return VmConfig.parse(options.newid, "", file).edit(settings)

@@ -1,7 +1,7 @@
-"""Reads and changes guests' configurations: the text, the settings, and the devices."""
+"""Reads and changes guests' configurations. Each type of guest adds its own settings."""
 
-from kvorum.guests.config.devices import Agent, Cpu, Disk, Machine, Nic, Vga
+from kvorum.guests.config.devices import Disk, Nic
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.model import GuestConfig
 
-__all__ = ["Agent", "Cpu", "Disk", "Document", "GuestConfig", "Machine", "Nic", "Vga"]
+__all__ = ["Disk", "Document", "GuestConfig", "Nic"]

@@ -11,9 +11,9 @@ from kvorum.core.sections import Problem
 from kvorum.guests.config.model import GuestConfig
 
 
-def problems(text: str, known: Known) -> Iterator[Problem]:
+def problems(format: type[GuestConfig], text: str, known: Known) -> Iterator[Problem]:
     """Yields the faults of the current and the pending settings, and the volumes on unknown storages."""
-    config = GuestConfig.parse(0, text)
+    config = format.parse(0, text)
     for fault in config.faults:
         yield Problem(int(fault.location.rpartition(" ")[2]), _without_secret(fault.cause))
     settings = config.document.settings()

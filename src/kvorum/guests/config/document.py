@@ -28,7 +28,7 @@ from kvorum.guests.errors import GuestConfigError
 _LINE = re.compile(r"[^\n]*\n|[^\n]+")
 _CR_LINE = re.compile(r"[^\r]*\r|[^\r]+")
 _KEY = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]*|machine\.layout")
-_DRIVE = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused)\d+|cdrom|vmstate")
+_DRIVE = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused|mp)\d+|cdrom|rootfs|vmstate")
 _TITLE = re.compile(r"\[([^\[\]]*)\]?")
 _WHOLE_TITLE = re.compile(r"\[[^\[\]]+\]")
 _BREAKS = "\x7f\x85\u2028\u2029"

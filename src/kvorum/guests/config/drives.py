@@ -13,6 +13,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk
 from kvorum.storage.names import content, is_cloudinit_volume, is_own, owner
 
+_SINGLE_DISKS = (*STATE_DISKS, "rootfs")
+_NUMBERED_DISKS = (*BUSES, "mp")
 _NON_DISK_CONTENT = {
     "iso": "an ISO image; add media=cdrom to use it as a CD",
     "import": "an image to import; write STORAGE:0,import-from=VOLUME to create a disk with its content",
@@ -24,8 +26,8 @@ _NON_DISK_CONTENT = {
 
 
 def is_disk_key(key: str) -> bool:
-    """Returns whether a setting is a drive, such as ``scsi0``, or a volume of the firmware or the TPM."""
-    return key in STATE_DISKS or (key.rstrip("0123456789") in BUSES and key[-1].isdigit())
+    """Returns whether a setting is a drive, a volume of the firmware or the TPM, or a container's mount."""
+    return key in _SINGLE_DISKS or (key.rstrip("0123456789") in _NUMBERED_DISKS and key[-1].isdigit())
 
 
 def parse_drives(settings: Mapping[str, str]) -> dict[str, Disk]:

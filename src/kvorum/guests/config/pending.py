@@ -1,6 +1,6 @@
 """Handles pending changes, which wait for the guest's next start.
 
-A change becomes pending if a running QEMU can't apply it. Pending changes are stored in the ``[PENDING]``
+A change is pending if a running guest can't apply it. Pending changes are stored in the ``[PENDING]``
 section of the configuration. Each new value has a line ``key: value``. All settings that are to be deleted
 are listed in one line, such as ``delete: net1,!scsi2``. A ``!`` before a drive means that its volume is
 destroyed too.
@@ -15,9 +15,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NotRequired, TypedDict
 
-from kvorum.guests.config import options
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.reading import read
+from kvorum.guests.config.schema import Schema
 
 SECTION = "PENDING"
 
@@ -50,9 +50,9 @@ class Pending:
         return frozenset(key for key, force in self.delete.items() if force)
 
     @classmethod
-    def of(cls, document: Document) -> Pending:
+    def of(cls, schema: Schema, document: Document) -> Pending:
         """Returns the pending changes in a configuration."""
-        reading = read(document, SECTION)
+        reading = read(schema, document, SECTION)
         ignored = dict(reading.ignored)
         words = re.split(r"[\s,;]+", ignored.pop("delete", ""))
         delete = {word.lstrip("!"): word.startswith("!") for word in words if word.lstrip("!")}
@@ -95,7 +95,7 @@ class Pending:
         )
 
 
-def rows(settings: Mapping[str, str], pending: Pending) -> list[Row]:
+def rows(schema: Schema, settings: Mapping[str, str], pending: Pending) -> list[Row]:
     """Returns a row for each setting: its value, its pending value, and whether it will be deleted.
 
     A row's ``delete`` is 1 for a pending deletion, and 2 if the drive's volume will be destroyed too.
@@ -104,9 +104,9 @@ def rows(settings: Mapping[str, str], pending: Pending) -> list[Row]:
     for key in sorted(settings.keys() | pending.changes.keys()):
         row: Row = {"key": key}
         if key in settings:
-            row["value"] = options.shown(key, settings[key])
+            row["value"] = schema.shown(key, settings[key])
         if key in pending.changes:
-            row["pending"] = options.shown(key, pending.changes[key])
+            row["pending"] = schema.shown(key, pending.changes[key])
         if key in pending.delete:
             row["delete"] = 2 if pending.delete[key] else 1
         result.append(row)

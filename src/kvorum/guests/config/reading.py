@@ -10,7 +10,7 @@ is ignored, with two exceptions:
 An invalid setting prevents a start if it defines a disk, a network card, a resource limit or other essential
 hardware. Unknown settings are kept, and never prevent a start.
 
-New values from users are checked more strictly: ``options.check`` refuses every invalid value.
+New values from users are checked more strictly: ``Schema.check`` refuses every invalid value.
 """
 
 from __future__ import annotations
@@ -21,22 +21,12 @@ from dataclasses import dataclass
 
 from kvorum.core import plain_text, property_string
 from kvorum.core.entry_checks import is_near_miss
-from kvorum.guests.config import options
 from kvorum.guests.config.devices import Disk
 from kvorum.guests.config.document import Document, Part
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.schema import Schema
 
 _SAFE_FALLBACKS = {"protection": "1", "template": "1"}
-_NON_ESSENTIAL = re.compile(
-    r"agent|allow-ksm|audio0|autostart|balloon|description|hotplug|import-working-storage|keyboard|lock|meta|"
-    r"migrate_(?:downtime|speed)|name|onboot|parent|protection|rng0|shares|snap(?:state|time)|spice_enhancements|"
-    r"startup|tablet|tags|tdf|unused\d+|vga|vmstatestorage|watchdog"
-)
-"""Matches the non-essential settings. A guest may start even if one of them is invalid.
-
-Ignoring such a setting does not affect the guest's disks, network cards, limits or other essential hardware.
-"""
-_CLOUD = re.compile(r"ci\w+|ipconfig\d+|kvorum-instance-id|nameserver|searchdomain|sshkeys")
 _CARD = re.compile(r"net\d+")
 _WORD = re.compile(r"[A-Za-z][\w-]*")
 
@@ -55,11 +45,11 @@ class Fault:
     def __str__(self) -> str:
         return f"{self.location}: {self.cause}"
 
-    def remedy(self, vmid: int) -> str:
+    def remedy(self, command: str, vmid: int) -> str:
         """Returns the part of an error message that says how to correct the fault."""
         if not self.key or self.key != self.key.lower():
             return "correct the line in the file"
-        change = f"'qm set {vmid} --"
+        change = f"'{command} set {vmid} --"
         return f"correct it with {change}{self.key} …', or remove it with {change}delete {self.key}'"
 
 
@@ -77,7 +67,7 @@ class Reading:
     faults: tuple[Fault, ...]
 
 
-def read(document: Document, section: str = "") -> Reading:
+def read(schema: Schema, document: Document, section: str = "") -> Reading:
     """Returns the settings and the errors in one section of a guest's configuration. Never raises.
 
     If ``section`` is empty, this reads the main part, which is the text before the first section.
@@ -87,15 +77,15 @@ def read(document: Document, section: str = "") -> Reading:
     faults: list[Fault] = []
     for key, setting in document.settings(section).items():
         try:
-            value = options.normalize(key, setting.value)
+            value = schema.normalize(key, setting.value)
         except ValueError as error:
-            faults.append(Fault(key, document.location(setting.line), str(error), _is_essential(key)))
-            value = _fallback_value(key, setting.value)
+            faults.append(Fault(key, document.location(setting.line), str(error), schema.is_essential(key)))
+            value = _fallback_value(schema, key, setting.value)
         if value:
             settings[key] = value
         else:
             ignored[key] = setting.value
-    faults += _line_faults(document, section)
+    faults += _line_faults(schema, document, section)
     if faults and not section and "protection" not in settings and _means_protection(document):
         settings["protection"] = "1"
     return Reading(settings, ignored, tuple(faults))
@@ -110,29 +100,11 @@ def _means_protection(document: Document) -> bool:
     return False
 
 
-def is_cloudinit_key(key: str) -> bool:
-    """Returns whether a setting concerns only the guest's cloud-init drive."""
-    return _CLOUD.fullmatch(key) is not None
-
-
-def _is_known(key: str) -> bool:
-    try:
-        options.option(key)
-    except ValueError:
-        return False
-    return True
-
-
-def _is_essential(key: str) -> bool:
-    """Returns whether an invalid value of this setting prevents a start. The key is case-insensitive."""
-    return _is_known(key.lower()) and not _NON_ESSENTIAL.fullmatch(key.lower())
-
-
-def _fallback_value(key: str, value: str) -> str:
+def _fallback_value(schema: Schema, key: str, value: str) -> str:
     """Returns the value to use in place of an invalid one, or an empty string to ignore the setting."""
     if key == "lock":
         return value
-    if is_disk_key(key) and _is_known(key):
+    if is_disk_key(key) and schema.knows(key):
         try:
             return str(Disk.parse(value))
         except ValueError:
@@ -140,7 +112,7 @@ def _fallback_value(key: str, value: str) -> str:
     return _SAFE_FALLBACKS.get(key, "")
 
 
-def _line_faults(document: Document, section: str) -> Iterator[Fault]:
+def _line_faults(schema: Schema, document: Document, section: str) -> Iterator[Fault]:
     """Returns faults for lines that are not settings, and for settings that a later line overrides."""
     parts = document.parts[1:] if section else document.parts[:1]
     for part in parts:
@@ -149,7 +121,9 @@ def _line_faults(document: Document, section: str) -> Iterator[Fault]:
         for number, line in part.unparsed_lines():
             word = _WORD.match(line)
             cause = f"'{plain_text.visible(line)}' is not a setting; write 'key: value' or '[section]'"
-            yield Fault("", document.location(number), cause, word is not None and _is_essential(word[0]))
+            yield Fault(
+                "", document.location(number), cause, word is not None and schema.is_essential(word[0])
+            )
         yield from _overridden(document, part)
 
 

@@ -14,6 +14,7 @@ import contextlib
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
@@ -22,6 +23,7 @@ from kvorum.guests.config.pending import SECTION
 from kvorum.guests.errors import GuestError
 from kvorum.storage.names import is_own, owner
 
+C = TypeVar("C", bound=GuestConfig)
 _MEMORY = "vmstate"
 
 
@@ -118,7 +120,7 @@ def foreign_message(ref: VolumeReference) -> str:
     return f"{ref.location} is '{ref.volume}', which {ownership}"
 
 
-def renamed(config: GuestConfig, names: Mapping[str, str]) -> GuestConfig:
+def renamed(config: C, names: Mapping[str, str]) -> C:
     """Returns the configuration with volumes renamed. ``names`` maps old names to new ones.
 
     Changes the current settings and the pending changes, but not the snapshots.
@@ -126,7 +128,7 @@ def renamed(config: GuestConfig, names: Mapping[str, str]) -> GuestConfig:
     return _with_drives(config, lambda key, disk: Disk(names.get(disk.file, disk.file), disk.options))
 
 
-def replaced(config: GuestConfig, old: VolumeId, new: VolumeId, size_bytes: int) -> GuestConfig:
+def replaced(config: C, old: VolumeId, new: VolumeId, size_bytes: int) -> C:
     """Returns the configuration with the volume ``old`` replaced by ``new``, of size ``size_bytes``.
 
     Pass the same volume twice to change only its size. Changes the current settings and the pending changes,
@@ -155,7 +157,7 @@ def _is_drive(key: str) -> bool:
     return is_disk_key(key) or re.fullmatch(r"unused\d+", key) is not None
 
 
-def _with_drives(config: GuestConfig, change: Callable[[str, Disk], Disk]) -> GuestConfig:
+def _with_drives(config: C, change: Callable[[str, Disk], Disk]) -> C:
     """Returns the configuration with the function ``change`` applied to each drive and unused volume.
 
     Drives in pending changes are included.

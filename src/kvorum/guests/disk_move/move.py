@@ -21,7 +21,7 @@ from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import owned
 from kvorum.guests.config.references import check_own
 from kvorum.guests.disk_move import mirror, switch
@@ -31,9 +31,10 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors, seeding
 from kvorum.guests.qemu.disks import blockdev, fd_set, node_name
-from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.guests.volumes.unlisted_snapshots import unlisted_snapshots
@@ -53,7 +54,7 @@ class Mover:
         self._storages = storages
         self._unfinished = unfinished
 
-    def check(self, options: DiskMoveOptions) -> GuestConfig:
+    def check(self, options: DiskMoveOptions) -> VmConfig:
         """Check that a disk can be moved, and return the guest's configuration.
 
         Changes nothing. Raises ``GuestError`` or ``StorageError`` if the check fails.
@@ -61,7 +62,7 @@ class Mover:
         self._manager.gate.check(Operation(Kind.MOVE_DISK, options.vmid, Origin.USER))
         registry = self._manager.registry
         registry.check_digest(options.vmid, options.digest or None)
-        config = registry.config(options.vmid)
+        config = registry.vm_config(options.vmid)
         check_own(
             config,
             f"can't move {options.key}",
@@ -69,12 +70,12 @@ class Mover:
         )
         old = self._storages.of(volume := volume_of(config, options.key))
         check(config, options, old.format(volume), self._format(options, old.format(volume)))
-        if options.key == "tpmstate0" and self._manager.running(options.vmid) is not None:
+        if options.key == "tpmstate0" and self._manager.qemu(options.vmid) is not None:
             raise GuestError(
                 f"can't move the state of the TPM while VM {options.vmid} is running: swtpm keeps "
                 f"'{volume}' open, and QEMU can't mirror it; shut the VM down first"
             ).because(ErrorCode.GUEST_RUNNING, vmid=options.vmid)
-        if options.key == "efidisk0" and not config.efi and self._manager.running(options.vmid) is not None:
+        if options.key == "efidisk0" and not config.efi and self._manager.qemu(options.vmid) is not None:
             raise GuestError(
                 f"can't move efidisk0 while VM {options.vmid} is running with SeaBIOS, which does not use "
                 "that disk; shut the VM down first"
@@ -95,7 +96,7 @@ class Mover:
             to_remove = [old] if options.delete and owned(vmid, disk_of(config, key)) is not None else []
             if to_remove:
                 await self._warn_of_lost_snapshots(config, old, log)
-            guest = None if key.startswith("unused") else self._manager.running(vmid)
+            guest = None if key.startswith("unused") else self._manager.qemu(vmid)
             size = await (block_nodes.size(guest.monitor, key) if guest else source.size(old))
             size, format = guest_visible_bytes(key, size), self._format(options, source.format(old))
             need = await self._storages.volumes.need_of_copy(old, size, target, format)
@@ -117,7 +118,7 @@ class Mover:
         rest = "" if options.delete else f"; '{old}' is now unused"
         log.line(f"{key} is now '{new}'" + (f"; the LUN '{old}' keeps its data" if is_lun(old) else rest))
 
-    async def _warn_of_lost_snapshots(self, config: GuestConfig, old: VolumeId, log: TaskLog) -> None:
+    async def _warn_of_lost_snapshots(self, config: VmConfig, old: VolumeId, log: TaskLog) -> None:
         try:
             if lost := await unlisted_snapshots(self._storages, config, old):
                 log.warn(f"'{old}' has snapshots that the VM does not list, and they are not moved: {lost}")
@@ -158,8 +159,8 @@ class Mover:
     async def _mirror(
         self,
         guest: RunningGuest,
-        config: GuestConfig,
-        after: GuestConfig,
+        config: VmConfig,
+        after: VmConfig,
         options: DiskMoveOptions,
         room: Room,
         log: TaskLog,
@@ -174,7 +175,7 @@ class Mover:
         await room.guard(mirror_to(starter, guest, options.key, disk, log, options.rate_kib_s))
         await run_to_completion(switch.commit_and_switch(starter, guest, [options.key], after, commit, log))
 
-    async def _commit(self, config: GuestConfig, after: GuestConfig, options: DiskMoveOptions) -> None:
+    async def _commit(self, config: VmConfig, after: VmConfig, options: DiskMoveOptions) -> None:
         names = {disk_of(config, options.key).file: disk_of(after, options.key).file}
         await self._manager.registry.replace(config, after, who=options.who, moved=names)
 

@@ -17,6 +17,7 @@ from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.disk_move.options import disk_of, snapshots_with, volume_of
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -152,7 +153,7 @@ class Reassigner:
         store, writes = self._manager.store, []
         for vmid, text in zip((move.vmid, move.target_vmid), texts, strict=True):
             writes.append(Write.of(registry.path(vmid), text))
-            writes += disk_ids.following(store, registry.config(vmid), GuestConfig.parse(vmid, text))
+            writes += disk_ids.following(store, registry.config(vmid), parse_config(vmid, text))
         await store.transact(
             writes,
             [Expect(file.path, file.version) for file in (source, target)],

@@ -13,8 +13,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import replaced
 from kvorum.guests.disk_move import mirror, switch
 from kvorum.guests.errors import GuestError, QmpLost
@@ -22,6 +22,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors
 from kvorum.guests.qemu.disks import fd_set, lock_fd_set
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.vm.config import VmConfig
 from kvorum.storage import Storages
 from kvorum.storage.images.protocol import is_same_volume
 
@@ -48,7 +49,7 @@ class DiskReconciler:
         The caller must hold ``GuestManager.exclusive`` for the guest. ``recorded`` lists the volumes of the
         interrupted move. If this method raises ``KvorumError``, the caller must not remove these volumes yet.
         """
-        guest = self._manager.running(vmid)
+        guest = self._manager.qemu(vmid) if self._manager.type_of(vmid) is GuestType.VM else None
         if guest is None or guest.record.incoming:
             return
         try:
@@ -62,7 +63,7 @@ class DiskReconciler:
         nodes = await block_nodes.query_nodes(guest.monitor)
         sets = await descriptors.fd_sets(guest.monitor)
         interrupted = []
-        for key, disk in self._manager.registry.config(guest.vmid).disks.items():
+        for key, disk in self._manager.registry.vm_config(guest.vmid).disks.items():
             _, second_node = block_nodes.names(key)
             has_second_set = fd_set(key, moved=True) in sets or lock_fd_set(key, moved=True) in sets
             if disk.volume is not None and (key in jobs or second_node in nodes or has_second_set):
@@ -86,7 +87,7 @@ class DiskReconciler:
             await mirror.cancel_job(monitor, key)
         if not await self._uses(guest, key, volume):
             await self._match_config_to_qemu(guest, key, recorded)
-        guest.config = self._manager.registry.config(guest.vmid)
+        guest.config = self._manager.registry.vm_config(guest.vmid)
 
     async def _match_config_to_qemu(
         self, guest: RunningGuest, key: str, recorded: Sequence[VolumeId]
@@ -96,7 +97,7 @@ class DiskReconciler:
         The volume must be among the guest's unused volumes or in ``recorded``, which lists the volumes of the
         interrupted move. Otherwise raises ``GuestError``.
         """
-        config = self._manager.registry.config(guest.vmid)
+        config = self._manager.registry.vm_config(guest.vmid)
         unused = [disk.volume for disk in config.unused.values()]
         for volume in (*recorded, *unused):
             if volume is not None and await self._uses(guest, key, volume):
@@ -131,7 +132,7 @@ def _has_open(pid: int, descriptor: int, path: Path) -> bool:
     return os.path.realpath(path) == str(Path(f"/proc/{pid}/fd/{descriptor}").readlink())
 
 
-def with_drive_volume(config: GuestConfig, key: str, volume: VolumeId) -> GuestConfig:
+def with_drive_volume(config: VmConfig, key: str, volume: VolumeId) -> VmConfig:
     """Returns the configuration in which the drive ``key`` uses ``volume``.
 
     If the volume had an ``unused`` entry, the entry is removed.

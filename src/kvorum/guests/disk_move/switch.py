@@ -12,11 +12,11 @@ from collections.abc import Awaitable, Callable, Sequence
 import msgspec
 
 from kvorum.core.errors import KvorumError, OutcomeUnknown
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move import mirror
 from kvorum.guests.errors import QmpError
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.interface import TaskLog
 
 FLUSH_S = 60.0
@@ -27,7 +27,7 @@ async def commit_and_switch(
     starter: QemuStarter,
     guest: RunningGuest,
     keys: Sequence[str],
-    after: GuestConfig,
+    after: VmConfig,
     commit: Callable[[], Awaitable[object]],
     log: TaskLog,
 ) -> None:

@@ -12,14 +12,15 @@ import msgspec
 
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Cpu, Disk, GuestConfig
-from kvorum.guests.config.cloud import custom
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import VolumeReference, volume_references
-from kvorum.guests.passthrough.model import Mapped
-from kvorum.guests.qemu.devices import DeviceNeeds, devices_of
-from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.config import Cpu, VmConfig
+from kvorum.guests.vm.config.cloud import custom
+from kvorum.guests.vm.machine.devices import DeviceNeeds, devices_of
+from kvorum.guests.vm.machine.processor import Processor
+from kvorum.guests.vm.passthrough.model import Mapped
 from kvorum.storage import StorageEntry
 
 
@@ -112,7 +113,7 @@ class Finding:
 class Verdict:
     """The answer of ``judge``. The guest is known to fit only if ``obstacles`` and ``unknown`` are empty."""
 
-    config: GuestConfig
+    config: VmConfig
     """The configuration that would run on the node, without everything in ``lost``.
 
     A migration's target chooses the names of the copied volumes, so they keep their old names here.
@@ -205,7 +206,7 @@ class Run:
 class Guest:
     """A guest on its present node. The object caches what it parses, so reuse it to judge several nodes."""
 
-    config: GuestConfig
+    config: VmConfig
     node: str
     storages: Mapping[str, StorageEntry]
     """The cluster's storages by id. A storage that is not listed counts as local."""
@@ -260,7 +261,7 @@ class Needs:
     allows_kvm: bool
 
     @classmethod
-    def of(cls, config: GuestConfig) -> Needs:
+    def of(cls, config: VmConfig) -> Needs:
         """Reads the needs from the current settings. Pending changes are not applied."""
         disks, snippets = config.disks, []
         if "cicustom" in config.settings and any(map(is_cloudinit, disks.values())):

@@ -15,10 +15,10 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.config import cpu_models
 from kvorum.guests.fit.model import Offer
-from kvorum.guests.qemu.machine_versions import common_types
-from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.vm.config import cpu_models
+from kvorum.guests.vm.machine.machine_versions import common_types
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.storage import Storages
 from kvorum.store import VALUE_BYTES, Store
 

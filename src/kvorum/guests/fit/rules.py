@@ -14,17 +14,19 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Cpu, Disk, GuestConfig, cpu_models, layout
-from kvorum.guests.config.cloud import INSTANCE_KEY
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import VolumeReference, foreign_message, volume_references
 from kvorum.guests.fit.model import Code, Finding, Guest, Needs, Node, Run, Verdict, Way, target_storage
-from kvorum.guests.hibernate.state import awake
-from kvorum.guests.passthrough.mappings import Kind
-from kvorum.guests.passthrough.model import Obstacle, no_entry
-from kvorum.guests.qemu import cpu, spice
-from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.obstacles import Obstacle
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.config import Cpu, VmConfig, cpu_models, layout
+from kvorum.guests.vm.config.cloud import INSTANCE_KEY
+from kvorum.guests.vm.hibernate.state import awake
+from kvorum.guests.vm.machine import cpu, spice
+from kvorum.guests.vm.machine.processor import Processor
+from kvorum.guests.vm.passthrough.mappings import Kind
+from kvorum.guests.vm.passthrough.model import no_entry
 from kvorum.storage.names import base_of
 
 _EMPTY_DRIVE = "none,media=cdrom"
@@ -165,7 +167,7 @@ class _Case:
 
     # Volumes in a failover
 
-    def without_lost_node(self) -> GuestConfig:
+    def without_lost_node(self) -> VmConfig:
         """Returns the configuration without what only the guest's own node has, and checks the rest."""
         guest, config = self._guest, self._guest.config
         references = guest.references
@@ -205,7 +207,7 @@ class _Case:
             config = _with_drive(config, ref, value)
         return config
 
-    def _without_saved_states(self, config: GuestConfig) -> GuestConfig:
+    def _without_saved_states(self, config: VmConfig) -> VmConfig:
         """Returns the configuration without its lock, and without the saved states that the replica lacks."""
         if "vmstate" in config.settings:
             message = "the saved memory does not match the replica, so the VM boots"
@@ -456,7 +458,7 @@ class _Case:
         self.unknown.append(Finding(code, message, remedy, key, value))
 
 
-def _with_drive(config: GuestConfig, ref: VolumeReference, value: str | None) -> GuestConfig:
+def _with_drive(config: VmConfig, ref: VolumeReference, value: str | None) -> VmConfig:
     """Returns the configuration with a drive or its pending change set to ``value``, or else removed."""
     if not ref.pending:
         return config.edit({}, frozenset({ref.key})) if value is None else config.edit({ref.key: value})

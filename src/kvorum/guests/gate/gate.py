@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError, NoQuorum
+from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
-from kvorum.guests.errors import GuestLocked
+from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.interface import TaskLog, Work
@@ -140,8 +141,13 @@ class Gate:
             self._check_free(operation)
 
     def ask_participants(self, operation: Operation) -> None:
-        """Raise ``KvorumError`` if a participant refuses the operation. Changes nothing."""
+        """Raise ``KvorumError`` if the guest's type or a participant refuses the operation."""
         try:
+            if (type := self._registry.type_of(operation.vmid)) not in operation.kind.rules.types:
+                raise GuestError(
+                    f"{type.label(operation.vmid)}: '{operation.kind.rules.purpose}' is not available for "
+                    "this type of guest"
+                )
             for participant in self._participants():
                 participant.check(operation)
         except KvorumError as error:
@@ -212,7 +218,7 @@ class Gate:
             async with asyncio.timeout(BUSY_WAIT_S):
                 await mutex.acquire()
         except TimeoutError:
-            raise _busy(vmid, self._holders.get(vmid)) from None
+            raise self._busy(vmid, self._holders.get(vmid)) from None
         self._holders[vmid] = operation
         try:
             yield
@@ -243,7 +249,8 @@ class Gate:
         self._check_quorum_for(operation)
         self._check_free(operation)
         if self.take_over(operation) is not None:
-            raise GuestLocked(f"VM {operation.vmid} has come under HA in the meantime; try again")
+            label = self._registry.label(operation.vmid)
+            raise GuestLocked(f"{label} has come under HA in the meantime; try again")
 
     def _check_quorum_for(self, operation: Operation) -> None:
         if not operation.kind.rules.needs_quorum or operation.without_quorum:
@@ -253,24 +260,33 @@ class Gate:
         except NoQuorum as error:
             if (command := _COMMANDS_WITHOUT_QUORUM.get(operation.kind)) is None:
                 raise
-            vmid = operation.vmid
-            hint = f"root can stop VM {vmid} on this node with 'qm {command} {vmid} --without-quorum 1'"
-            raise NoQuorum(f"{error}; {hint}") from None
+            vmid, type = operation.vmid, self._registry.type_of(operation.vmid)
+            raise NoQuorum(
+                f"{error}; root can stop {type.label(vmid)} on this node with "
+                f"'{type.command} {command} {vmid} --without-quorum 1'"
+            ) from None
 
     def _check_free(self, operation: Operation) -> None:
         """Raise ``GuestLocked`` if the configuration's lock or a long job keeps the operation out."""
         vmid, lock = operation.vmid, self._registry.lock(operation.vmid)
         skips_lock = operation.skiplock or operation.without_quorum
         if lock and not (skips_lock or operation.kind.rules.passes_lock(lock)):
-            raise locked(vmid, lock)
+            raise locked(vmid, lock, self._registry.type_of(vmid))
         for job in self._jobs.get(vmid, ()):
             if operation.may_run_beside(job.operation):
                 continue
             if job.give_way is None:
-                raise _busy(vmid, job.operation)
+                raise self._busy(vmid, job.operation)
             raise GuestLocked(
-                f"VM {vmid}: another operation is already reading its disks ({job.operation.purpose})"
+                f"{self._registry.label(vmid)}: another operation is already reading its disks "
+                f"({job.operation.purpose})"
             ).because(ErrorCode.GUEST_BUSY, vmid=vmid)
+
+    def _busy(self, vmid: int, other: Operation | None) -> GuestLocked:
+        purpose = "another operation" if other is None else other.purpose
+        return GuestLocked(
+            f"{self._registry.label(vmid)} is busy ({purpose}); wait until this has ended, then try again"
+        ).because(ErrorCode.GUEST_BUSY, vmid=vmid)
 
     async def _end_readers(self, operation: Operation) -> None:
         """End the jobs that read the guest's disks, except those that read them for another long job."""
@@ -294,20 +310,13 @@ class Gate:
         self._check_all(operation)  # time has passed
 
 
-def _busy(vmid: int, other: Operation | None) -> GuestLocked:
-    purpose = "another operation" if other is None else other.purpose
-    return GuestLocked(f"VM {vmid} is busy ({purpose}); wait until this has ended, then try again").because(
-        ErrorCode.GUEST_BUSY, vmid=vmid
-    )
-
-
-def locked(vmid: int, lock: str) -> GuestLocked:
+def locked(vmid: int, lock: str, type: GuestType = GuestType.VM) -> GuestLocked:
     """Returns the error for an operation that is refused because the guest's ``lock`` is set."""
     if lock == SUSPENDED:
         return GuestLocked(
             f"VM is locked ({lock}): its memory is saved on disk; run 'qm start {vmid}' to resume it"
         ).because(ErrorCode.GUEST_HIBERNATED, vmid=vmid)
     return GuestLocked(
-        f"VM is locked ({lock}): wait until that operation has ended; if no operation is running, run "
-        f"'qm unlock {vmid}' to remove the lock"
+        f"{type.noun} is locked ({lock}): wait until that operation has ended; if no operation is running, "
+        f"run '{type.command} unlock {vmid}' to remove the lock"
     ).because(ErrorCode.GUEST_LOCKED, vmid=vmid, lock=lock)

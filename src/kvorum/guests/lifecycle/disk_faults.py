@@ -12,7 +12,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.errors import DiskDamaged, GuestError
 from kvorum.guests.gate import Gate
-from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.storage import Storages
 from kvorum.storage.errors import NoSpace, NotADiskImage, UnreadableImage
 from kvorum.storage.images.inspection import inspect

@@ -153,5 +153,5 @@ class HostGuests:
                 await self._tasks.stop(self._start_upid, USER)
         self._marker.unlink(missing_ok=True)
         async with self._around_shutdown(task_log):
-            vmids = [guest.vmid for guest in self._manager.all_running() if not guest.record.incoming]
+            vmids = [guest.vmid for guest in self._manager.all_running() if not guest.is_incoming]
             await shut_down_in_order(self._manager, vmids, Origin.HOST, USER, task_log)

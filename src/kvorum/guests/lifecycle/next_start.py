@@ -1,28 +1,29 @@
 """Prepares a guest's start: applies its pending changes, and updates its cloud-init drive.
 
-The guest must be stopped, and the caller must hold ``GuestManager.exclusive`` for it.
+The guest must be stopped, and the caller must hold it (``Gate.hold``).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TypeVar, cast
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.claims import holder_of
-from kvorum.guests.cloudinit import CloudInit
-from kvorum.guests.cloudinit.drive import drive_of
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owned
 from kvorum.guests.registry import Registry
+from kvorum.guests.vm.cloudinit import CloudInit
+from kvorum.guests.vm.cloudinit.drive import drive_of
+from kvorum.guests.vm.config import VmConfig
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
 
+C = TypeVar("C", bound=GuestConfig)
 LogLine = Callable[[str], None]
 
 
-async def applied(
-    registry: Registry, storages: Storages, config: GuestConfig, log_line: LogLine
-) -> GuestConfig:
+async def applied(registry: Registry, storages: Storages, config: C, log_line: LogLine) -> C:
     """Apply and save a guest's pending changes. Returns the new configuration.
 
     If a pending change destroys a disk, this function also removes the disk's volume. The volume stays as
@@ -38,7 +39,8 @@ async def applied(
         log_line(f"{fault}; the setting is ignored")
     if not pending:
         return config
-    config = await with_instance_id(registry, storages, config)
+    if isinstance(config, VmConfig):
+        config = cast("C", await with_instance_id(registry, storages, config))
     after = config.applied()
     await registry.replace(config, after, who="root@pam")
     to_destroy = {disk.file for key, disk in config.disks.items() if key in config.to_destroy}
@@ -54,13 +56,14 @@ async def applied(
                 log_line(f"{key}: '{disk.file}' can't be removed now and is kept as an unused disk: {error}")
             else:
                 log_line(f"{key}: removed '{disk.file}'")
-                after = await registry.edit(config.vmid, {}, frozenset({key}), who="root@pam")
+                unused = frozenset({key})
+                after = cast("C", await registry.edit(config.vmid, {}, unused, who="root@pam"))
     return after
 
 
 async def with_instance_id(
-    registry: Registry, storages: Storages, config: GuestConfig, warn: LogLine = lambda text: None
-) -> GuestConfig:
+    registry: Registry, storages: Storages, config: VmConfig, warn: LogLine = lambda text: None
+) -> VmConfig:
     """Save the instance id that Proxmox VE has left on the guest's cloud-init drive, if there is one.
 
     Returns the saved configuration.
@@ -72,8 +75,8 @@ async def with_instance_id(
 
 
 async def with_cloudinit(
-    registry: Registry, storages: Storages, config: GuestConfig, log_line: LogLine, who: str = "root@pam"
-) -> GuestConfig:
+    registry: Registry, storages: Storages, config: VmConfig, log_line: LogLine, who: str = "root@pam"
+) -> VmConfig:
     """Update the content of the guest's cloud-init drive, if it has one.
 
     Saves and returns the updated configuration, which records the settings that are now on the drive.

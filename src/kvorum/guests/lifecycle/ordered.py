@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests.config.values import Startup
 from kvorum.guests.errors import GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
@@ -38,10 +38,10 @@ async def start_in_order(
     async def start(vmid: int, log: TaskLog) -> None:
         owner = manager.registry.owner(vmid)
         if owner not in (None, manager.store.node):
-            log.line(f"VM {vmid} is now on node '{owner}'")
+            log.line(f"{manager.label(vmid)} is now on node '{owner}'")
             return
         if manager.running(vmid) is None:
-            log.line(f"Starting VM {vmid}")
+            log.line(f"Starting {manager.label(vmid)}")
         await power.start(manager, vmid, who, log, origin)
 
     steps = groups({vmid: _startup(manager, vmid) for vmid in vmids})
@@ -72,7 +72,7 @@ async def shut_down_in_order(
     async def shut_down(vmid: int, log: TaskLog) -> None:
         down_s = _startup(manager, vmid).down_s
         seconds = timeout_s if down_s is None else down_s
-        log.line(f"Stopping VM {vmid} (timeout = {seconds:g} seconds)")
+        log.line(f"Stopping {manager.label(vmid)} (timeout = {seconds:g} seconds)")
         deadline = time.monotonic() + seconds
         operation = Operation(
             Kind.SHUTDOWN, vmid, origin, who=who, timeout=seconds, force=force, without_quorum=host_shutdown

@@ -29,7 +29,7 @@ def submit(manager: GuestManager, operation: Operation) -> Work:
     if kind is Kind.RESUME and manager.registry.lock(vmid) == SUSPENDED and manager.running(vmid) is None:
         work = submit(manager, replace(operation, kind=Kind.START))
         return replace(work, type="qmresume") if work.type == "qmstart" else work
-    task_type, action = _ACTIONS[kind]
+    name, action = _ACTIONS[kind]
 
     async def run(log: TaskLog) -> None:
         if reason := _reason_to_skip(manager, operation):
@@ -37,7 +37,7 @@ def submit(manager: GuestManager, operation: Operation) -> Work:
         else:
             await action(manager, operation, log)
 
-    work = Work(task_type, str(vmid), run)
+    work = Work(manager.type_of(vmid).tasks + name, str(vmid), run)
     if _reason_to_skip(manager, operation):
         return manager.gate.take_over(operation) or work
     return manager.gate.submit(operation, work, lambda: _check(manager, operation))
@@ -54,7 +54,7 @@ def _reason_to_skip(manager: GuestManager, operation: Operation) -> str:
     vmid, runs = operation.vmid, manager.running(operation.vmid) is not None
     if operation.origin not in _MANY_GUESTS or runs != (operation.kind is Kind.START):
         return ""
-    return f"VM {vmid} is already running" if runs else f"VM {vmid} is not running"
+    return f"{manager.label(vmid)} is {'already' if runs else 'not'} running"
 
 
 def _check(manager: GuestManager, operation: Operation) -> None:
@@ -67,7 +67,7 @@ def _check(manager: GuestManager, operation: Operation) -> None:
     manager.check_off(vmid)
     config = manager.registry.config(vmid)
     if config.template:
-        error = GuestConfigError(f"VM {vmid} is a template; clone it and start the clone")
+        error = GuestConfigError(f"{config.label} is a template; clone it and start the clone")
         raise error.meaning(Failure.NEVER)
     config.applied().check_complete()
 
@@ -105,12 +105,12 @@ async def _resume(manager: GuestManager, op: Operation, log: TaskLog) -> None:
 
 
 _ACTIONS: dict[Kind, tuple[str, Callable[[GuestManager, Operation, TaskLog], Awaitable[None]]]] = {
-    Kind.START: ("qmstart", _start),
-    Kind.STOP: ("qmstop", _stop),
-    Kind.SHUTDOWN: ("qmshutdown", _shut_down),
-    Kind.REBOOT: ("qmreboot", _reboot),
-    Kind.RESET: ("qmreset", _reset),
-    Kind.SUSPEND: ("qmsuspend", _suspend),
-    Kind.RESUME: ("qmresume", _resume),
+    Kind.START: ("start", _start),
+    Kind.STOP: ("stop", _stop),
+    Kind.SHUTDOWN: ("shutdown", _shut_down),
+    Kind.REBOOT: ("reboot", _reboot),
+    Kind.RESET: ("reset", _reset),
+    Kind.SUSPEND: ("suspend", _suspend),
+    Kind.RESUME: ("resume", _resume),
 }
-"""For each kind: the type of its task, and what the task does."""
+"""For each kind: the end of its task's type, and what the task does."""

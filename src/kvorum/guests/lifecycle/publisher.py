@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 class Publisher:
     """Publishes the guests' status records every ``INTERVAL_S``, and whenever a guest has started or ended.
 
-    If a QEMU runs on this node although the node has no configuration for it, the publisher calls
+    If a guest runs on this node although the node has no configuration for it, the publisher calls
     ``report_crash`` with a message.
     """
 
@@ -55,7 +55,6 @@ class Publisher:
         """Publish the guests' status once, then wait for the next interval or for ``notify_change``."""
         due = asyncio.get_running_loop().time() + INTERVAL_S
         self._changed.clear()
-        self._records.measure()
         strays = self._records.strays()
         for text in self._strays.of(strays):
             log.error("%s", text)

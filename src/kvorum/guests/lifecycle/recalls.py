@@ -16,6 +16,7 @@ from pathlib import Path
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
@@ -88,7 +89,7 @@ class Recalls:
                 if last is None or now - last >= REPEAT_S:
                     last = now
                     with contextlib.suppress(KvorumError):
-                        due.append((node, GuestConfig.parse(record.vmid, file.text, file.path)))
+                        due.append((node, parse_config(record.vmid, file.text, file.path)))
                 recalled_at[key] = last
         self._recalled_at = recalled_at
         return due

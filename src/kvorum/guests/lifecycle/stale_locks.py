@@ -28,8 +28,8 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import DiskLocked, GuestError
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu.disks import writable_volumes
-from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.registry import Registry, fenced_folder
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.storage.images import image_locks, lock_generations
 from kvorum.store import Delete, Store
 

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests.config.values import Startup
 
 
 @dataclass(frozen=True, slots=True)

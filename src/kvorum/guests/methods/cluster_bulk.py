@@ -18,7 +18,6 @@ from kvorum.core import ids
 from kvorum.core.errors import DeadlineExceeded, KvorumError, ParameterError
 from kvorum.core.ids import Upid
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import walk
@@ -27,6 +26,7 @@ from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.parameters import GuestPath
 from kvorum.guests.registry import owners
 from kvorum.guests.status.statistics import GuestRecord, read_records
+from kvorum.guests.vm.hibernate.hibernation import Hibernator
 from kvorum.interface import (
     Boolean,
     Context,

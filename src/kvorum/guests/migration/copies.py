@@ -10,10 +10,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.migration.request import Request, Seeds
 from kvorum.guests.snapshots.tree import Snapshot
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Departure
 from kvorum.interface import TaskLog
 from kvorum.store import Edit, File
@@ -86,13 +86,11 @@ class Copies(ABC):
         """
 
     @abstractmethod
-    async def with_snapshots(self, config: GuestConfig, copy: Copy) -> dict[str, str]:
+    async def with_snapshots(self, config: VmConfig, copy: Copy) -> dict[str, str]:
         """Maps each volume whose snapshots are all on the target to its copy. Raises ``KvorumError``."""
 
     @abstractmethod
-    async def name(
-        self, config: GuestConfig, copy: Copy, keys: Collection[str], log: TaskLog
-    ) -> dict[str, str]:
+    async def name(self, config: VmConfig, copy: Copy, keys: Collection[str], log: TaskLog) -> dict[str, str]:
         """Give the copies of the disks ``keys`` the names of these disks, and return their volumes by key.
 
         The guest must have the lock ``migrate``. If the migration fails, the target takes the names back.
@@ -108,7 +106,7 @@ class Copies(ABC):
 
     @abstractmethod
     def promote(
-        self, edit: Edit, file: File, moved: GuestConfig, target: str, ids: Ids | None, epoch: int | None
+        self, edit: Edit, file: File, moved: VmConfig, target: str, ids: Ids | None, epoch: int | None
     ) -> None:
         """Add a migration's commit to ``edit``. Raises ``KvorumError`` if the guest must stay.
 
@@ -118,7 +116,7 @@ class Copies(ABC):
 
     @abstractmethod
     async def protection(
-        self, config: GuestConfig, request: Request, target: str, log: TaskLog
+        self, config: VmConfig, request: Request, target: str, log: TaskLog
     ) -> Protection | None:
         """Plan how a migration keeps the guest protected, and log which restore points it can't keep.
 

@@ -21,7 +21,7 @@ _tasks: set[asyncio.Task[None]] = set()
 
 def end_soon(manager: GuestManager, vmid: int, target: str) -> None:
     """End the guest's QEMU on this node in the background."""
-    if (guest := manager.running(vmid)) is not None:
+    if (guest := manager.qemu(vmid)) is not None:
         guest.end_reason = f"migrated to '{target}'"
         start_task(_end(manager, vmid, target), keep_in=_tasks, name=f"end {vmid}")
 
@@ -31,7 +31,7 @@ async def until_gone(manager: GuestManager, vmid: int) -> None:
 
     The guest can't migrate back while its old QEMU exists. Raises ``GuestError`` if QEMU does not exit.
     """
-    guest = manager.running(vmid)
+    guest = manager.qemu(vmid)
     if guest is not None and guest.end_reason:
         async with manager.gate.hold(_departure(vmid, manager.store.node)):
             await manager.end(vmid, guest.end_reason)

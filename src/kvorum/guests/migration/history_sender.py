@@ -19,7 +19,6 @@ from kvorum.core import durable
 from kvorum.core.errors import Failure
 from kvorum.core.ids import VolumeId
 from kvorum.guests import storage_daemon
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, QmpError, QmpRefused
 from kvorum.guests.migration import differences, history
 from kvorum.guests.migration.differences import Export, Progress
@@ -29,13 +28,14 @@ from kvorum.guests.migration.request import Answer, Change, DiskRequest, Request
 from kvorum.guests.nbd import Extent, NbdClient
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
-from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.seeding import exported
 from kvorum.guests.rate import RateLimiter
 from kvorum.guests.snapshots.states import known_changes, open_state
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
+from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 
@@ -59,11 +59,11 @@ class HistorySender:
 
     async def plan(self, request: Request) -> Request:
         """Plan the steps. Returns the request with the size at which each volume begins. Copies nothing."""
-        config = GuestConfig.parse(request.vmid, request.config)
+        config = VmConfig.parse(request.vmid, request.config)
         disks = [await self._plan(config, disk) if disk.history else disk for disk in request.disks]
         return msgspec.structs.replace(request, disks=disks)
 
-    async def _plan(self, config: GuestConfig, disk: DiskRequest) -> DiskRequest:
+    async def _plan(self, config: VmConfig, disk: DiskRequest) -> DiskRequest:
         origins, volume = history.states(config, disk.volid), VolumeId.parse(disk.volid)
         sizes = {PRESENT: disk.size}
         if disk.format == "raw":  # a storage may have rounded the volume up, and so its snapshots

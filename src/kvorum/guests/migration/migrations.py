@@ -55,7 +55,7 @@ class Migrations:
             raise GuestError(f"VM {vmid} is already on node '{target}'; choose another target")
         check_node(target, manager.store.membership.nodes, "target")
         check_peers(manager.store, "Migration")
-        if manager.running(vmid) is not None and not request.online:
+        if manager.qemu(vmid) is not None and not request.online:
             raise GuestError(f"can't migrate running VM {vmid} without --online")
 
         async def run(log: TaskLog) -> None:
@@ -69,7 +69,7 @@ class Migrations:
     def options(self, request: MigrationRequest) -> MigrationOptions:
         """Complete a request with the options of the cluster and of the storages. Raises ``KvorumError``."""
         store, storages = self._manager.store, self._services.storages.config()
-        copied = copied_storages(self._manager.registry.config(request.vmid), storages, request.storages)
+        copied = copied_storages(self._manager.registry.vm_config(request.vmid), storages, request.storages)
         return MigrationOptions(
             vmid=request.vmid,
             target=request.target,

@@ -9,7 +9,7 @@ import msgspec
 from kvorum.core import plain_text
 from kvorum.core.errors import Failure
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
@@ -21,11 +21,12 @@ from kvorum.guests.migration.left_behind import left_behind
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import KEPT, DiskRequest, Request, copied_attached, with_pending_volumes
 from kvorum.guests.qemu import block_nodes, secret
-from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.qemu.seeding import FROM_BYTES
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
+from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.names import owner
@@ -48,7 +49,7 @@ class Outgoing:
         self._storages = storages
         self._options = options
 
-    async def check(self, config: GuestConfig, request: Request) -> None:
+    async def check(self, config: VmConfig, request: Request) -> None:
         """Raise ``GuestError`` if a disk, snapshot or device ties the guest to this node. Changes nothing."""
         options = self._options
         verdict = verdict_at_source(
@@ -73,7 +74,7 @@ class Outgoing:
     async def log_notes(self, request: Request, log: TaskLog) -> None:
         """Log what stays behind, and each thing that a later start would lack on the target."""
         options = self._options
-        config = self._manager.registry.config(options.vmid)
+        config = self._manager.registry.vm_config(options.vmid)
         found = warnings_at_source(
             self._manager, self._storages, config, options.target, options.storages or {}
         )
@@ -87,7 +88,7 @@ class Outgoing:
 
     def _check_snapshots_fit(self, request: Request) -> None:
         """Raise ``GuestError`` if a storage on the target can't hold a volume's snapshots."""
-        config = GuestConfig.parse(request.vmid, request.config)
+        config = VmConfig.parse(request.vmid, request.config)
         memories = {str(each.memory): name for name, each in tree.snapshots(config).items()}
         for disk in (disk for disk in request.disks if disk.history):
             origins, target = (
@@ -114,7 +115,7 @@ class Outgoing:
         QEMU itself refuses only when it is told to send the memory, which is after the disks were copied.
         """
         vmid = self._options.vmid
-        if (guest := self._manager.running(vmid)) is None:
+        if (guest := self._manager.qemu(vmid)) is None:
             return
         if reasons := ", ".join((await guest.monitor.execute("query-migrate")).get("blocked-reasons", ())):
             cause = "'clipboard=vnc' from 'vga' and restart the VM" if "vdagent" in reasons else "the cause"
@@ -144,7 +145,7 @@ class Outgoing:
         """
         options = self._options
         file = self._manager.registry.file(options.vmid)
-        config = GuestConfig.parse(options.vmid, file.text, file.path)
+        config = VmConfig.parse(options.vmid, file.text, file.path)
         unreadable = [
             fault for fault in config.faults if is_disk_key(fault.key) and fault.key in config.ignored
         ]
@@ -181,14 +182,14 @@ class Outgoing:
             channels=min(4, config.cpus + 1) if is_large else 0,
         )
 
-    def _without_restore_points(self, config: GuestConfig) -> GuestConfig:
+    def _without_restore_points(self, config: VmConfig) -> VmConfig:
         """Returns the configuration without the restore points that are in disks which must be copied."""
         for name, point in sorted(tree.restore_points(config).items()):
             if any(disk.volume and self._needs_copy(disk.volume, disk) for disk in point.disks.values()):
                 config = tree.deleted(config, name)
         return config
 
-    def _disks(self, config: GuestConfig) -> list[DiskRequest]:
+    def _disks(self, config: VmConfig) -> list[DiskRequest]:
         references = volume_references(config)
         discs = [(ref.key, ref.disk) for ref in references if ref.pending and ref.is_cd]
         drives = [*config.disks.items(), *config.unused.items(), *discs]
@@ -246,7 +247,7 @@ class Outgoing:
 
     async def with_processor(self, request: Request) -> Request:
         """Returns the request with what the guest needs of the target's processor."""
-        guest = self._manager.running(self._options.vmid)
+        guest = self._manager.qemu(self._options.vmid)
         needed = await needed_processor(self._manager, guest) if guest else None
         return msgspec.structs.replace(request, processor=needed)
 
@@ -273,9 +274,7 @@ class Outgoing:
                 async with asyncio.timeout(SIZE_DEADLINE_S):
                     size = await self._storages.of(volume).size(volume)
                 size = guest_visible_bytes(disk.key, size)
-                if disk.key in copied_attached(request) and (
-                    guest := self._manager.running(self._options.vmid)
-                ):
+                if disk.key in copied_attached(request) and (guest := self._manager.qemu(self._options.vmid)):
                     size = await block_nodes.size(guest.monitor, disk.key)
                 if disk.key == "tpmstate0":
                     size = max(size, TPM_BYTES)  # swtpm truncates its file to the needed size
@@ -295,7 +294,7 @@ class Outgoing:
 
         Such a job writes zeroes for every hole. Only files that are qcow2 or have ``discard=on`` drop them.
         """
-        drives, keys = GuestConfig.parse(request.vmid, request.config).disks, []
+        drives, keys = VmConfig.parse(request.vmid, request.config).disks, []
         for disk in request.disks:
             if disk.key in copied_attached(request) and not disk.history:
                 target, discards = (

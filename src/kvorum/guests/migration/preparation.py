@@ -18,8 +18,7 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.waiting import until_done
-from kvorum.guests.cloudinit import CloudInit, allocate_drive
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.fit import Node, offers
@@ -43,6 +42,8 @@ from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.states import copy_snapshots
+from kvorum.guests.vm.cloudinit import CloudInit, allocate_drive
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.names import claim_name
 from kvorum.storage import StorageError, Storages, convert, names
 from kvorum.storage.renames import Renames
@@ -94,7 +95,7 @@ class Preparation:
             space=await space.look(need.storage for need in needs(request, thin) if not errors[need.storage]),
             promised=space.promised,
             thin_storages=thin,
-            busy=self._manager.running(request.vmid) is not None or already_incoming,
+            busy=self._manager.qemu(request.vmid) is not None or already_incoming,
             owner=self._manager.registry.owner(request.vmid),
             memory_free_mib=psutil.virtual_memory().available >> 20,
             addresses=network.own_addresses() if request.network else (),
@@ -302,12 +303,12 @@ class Preparation:
         return store.membership.address_of(store.node) or "127.0.0.1"
 
 
-def moved_config(vmid: int, text: str, volumes: dict[str, str]) -> GuestConfig:
+def moved_config(vmid: int, text: str, volumes: dict[str, str]) -> VmConfig:
     """Returns the guest's configuration for the migration's target node.
 
     The setting ``lock`` is removed, and each copied disk refers to its new volume.
     """
-    config = GuestConfig.parse(vmid, text)
+    config = VmConfig.parse(vmid, text)
     changes = {}
     for key, volid in volumes.items():
         if key.startswith(KEPT):

@@ -6,12 +6,12 @@ the guest if its processor offers less (``guests.fit``), and hides what its proc
 
 from __future__ import annotations
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu import cpu
-from kvorum.guests.qemu.processor import DEFAULT_ADDRESS_BITS, Processor
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine import cpu
+from kvorum.guests.vm.machine.processor import DEFAULT_ADDRESS_BITS, Processor
 
 
-def needs(config: GuestConfig, argument: str, features: frozenset[str], own: Processor) -> Processor:
+def needs(config: VmConfig, argument: str, features: frozenset[str], own: Processor) -> Processor:
     """Returns what a guest that runs under KVM on the processor ``own`` needs of another processor.
 
     ``argument`` is the guest's ``-cpu`` argument, and ``features`` are the features that it asks for. Some
@@ -26,7 +26,7 @@ def needs(config: GuestConfig, argument: str, features: frozenset[str], own: Pro
 
 
 def argument_on_target(
-    config: GuestConfig, argument: str, accelerator: str, needed: Processor | None, own: Processor
+    config: VmConfig, argument: str, accelerator: str, needed: Processor | None, own: Processor
 ) -> str:
     """Returns the ``-cpu`` argument that gives an arriving guest the CPU that it has on the source.
 

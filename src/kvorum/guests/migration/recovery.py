@@ -56,7 +56,7 @@ def stopped_finisher(manager: GuestManager) -> Finisher:
     """
 
     def is_marked(vmid: int) -> bool:
-        return manager.running(vmid) is None and manager.registry.lock(vmid) == "migrate"
+        return manager.qemu(vmid) is None and manager.registry.lock(vmid) == "migrate"
 
     async def unlock(vmid: int, task_log: TaskLog) -> None:
         if is_marked(vmid):
@@ -82,7 +82,7 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
         return
     operation = Operation(Kind.CLEAN_UP, vmid, Origin.RECOVERY, "clean up after a migration")
     async with manager.gate.hold(operation):
-        if manager.running(vmid) is guest:
+        if manager.qemu(vmid) is guest:
             await _end_or_keep(manager, guest)
 
 

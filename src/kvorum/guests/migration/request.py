@@ -12,13 +12,14 @@ from typing import TypeAlias
 
 import msgspec
 
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import migrates_without_copy
 from kvorum.guests.config.references import renamed, volume_references
 from kvorum.guests.fit import Guest, Node, Run, Way, judge
 from kvorum.guests.migration import network
-from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.processor import Processor
 from kvorum.storage import StorageEntry
 from kvorum.storage.model import Stamp
 from kvorum.storage.space import Need, Statuses, refusals
@@ -116,7 +117,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The dirty bitmap that the target's QEMU begins on the disks in ``copies``, for the next replication."""
 
 
-def with_pending_volumes(config: GuestConfig) -> GuestConfig:
+def with_pending_volumes(config: VmConfig) -> VmConfig:
     """Returns the configuration to send to the target, with an ``unusedN`` entry for each pending volume.
 
     A volume is pending if it appears only in a pending change. The target ignores pending changes, so without
@@ -139,9 +140,9 @@ def moved_text(
     ones. The setting ``lock`` is removed, and so are the restore points that the request leaves out.
     The snapshots in ``added`` are new, and name the old volumes.
     """
-    config = GuestConfig.parse(request.vmid, text)
+    config = VmConfig.parse(request.vmid, text)
     if points := tree.restore_points(config):
-        sent = tree.snapshots(GuestConfig.parse(request.vmid, request.config))
+        sent = tree.snapshots(VmConfig.parse(request.vmid, request.config))
         config = functools.reduce(tree.deleted, sorted(points.keys() - sent.keys()), config)
     for each in added:
         config = config.with_document(
@@ -259,7 +260,7 @@ def problems(request: Request, facts: TargetFacts) -> list[str]:
     if facts.owner != request.source:
         reasons.append(f"VM {request.vmid} belongs to node '{facts.owner}', not to '{request.source}'")
     run = Run(request.accelerator, request.cpu, request.processor, request.machine, request.version)
-    guest = Guest(GuestConfig.parse(request.vmid, request.config), request.source, facts.storages, run)
+    guest = Guest(VmConfig.parse(request.vmid, request.config), request.source, facts.storages, run)
     node = replace(facts.node, storages={d.volid.partition(":")[0]: d.storage for d in request.disks})
     reasons += map(str, judge(guest, node, Way.LIVE if request.online else Way.OFFLINE).obstacles)
     reasons += refusals(needs(request, facts.thin_storages), facts.space, facts.promised, name)

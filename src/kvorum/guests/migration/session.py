@@ -15,7 +15,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.guests.migration.request import Request
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.nic.announce import Announcer
+from kvorum.guests.vm.machine.announce import Announcer
 from kvorum.storage.claims import Claim, RecordClaimant
 
 Arriving: TypeAlias = tuple[Request, dict[str, str]]

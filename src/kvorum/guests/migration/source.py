@@ -27,7 +27,6 @@ from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.core.waiting import until_done
 from kvorum.guests import disk_ids
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import renamed
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.lifecycle import next_start
@@ -63,6 +62,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
+from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Departure, Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages, identities
@@ -94,7 +94,7 @@ class Migration:
         self._log = log
         self._manager = services.manager
         self._outgoing = Outgoing(services.manager, services.storages, options)
-        self._guest: RunningGuest | None = services.manager.running(options.vmid)
+        self._guest: RunningGuest | None = services.manager.qemu(options.vmid)
         self._token = secrets.token_hex(16)
         store = services.manager.store
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
@@ -129,13 +129,13 @@ class Migration:
             async with self._manager.gate.lead_up(self._options.operation):
                 self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.gate.hold(self._options.operation):
-            if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
+            if self._manager.qemu(vmid) is self._guest:  # otherwise ``check`` refuses
                 if self._guest is not None and self._guest.record.needs_thaw:
                     await thaw(self._manager, self._guest, self._log)
                 if self._guest is None:  # the target writes a new cloud-init drive
-                    registry, storages = self._manager.registry, self._manager.starter.storages
+                    registry, storages = self._manager.registry, self._manager.storages
                     await next_start.with_instance_id(
-                        registry, storages, registry.config(vmid), self._log.warn
+                        registry, storages, registry.vm_config(vmid), self._log.warn
                     )
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             has_local_disks = any(not disk.shared for disk in self._request.disks)
@@ -181,7 +181,7 @@ class Migration:
         whole = {}
         if any(disk.history for disk in self._request.disks):
             with contextlib.suppress(KvorumError):
-                config = self._manager.registry.config(self._options.vmid)
+                config = self._manager.registry.vm_config(self._options.vmid)
                 whole = await self._services.copies.with_snapshots(config, self._replica)
         self._request = using_replica(self._request, self._replica.volumes, whole)
         if replicas := self._request.copies:
@@ -270,13 +270,13 @@ class Migration:
     async def check(self) -> None:
         """Check the migration's preconditions on this node. Changes nothing. Raises ``GuestError``."""
         store, options = self._manager.store, self._options
-        config = self._manager.registry.config(options.vmid)
+        config = self._manager.registry.vm_config(options.vmid)
         if options.target == store.node:
             raise GuestError(f"VM {options.vmid} is already on node '{options.target}'")
         if options.target not in {m.name for m in store.membership.members}:
             raise GuestError(f"node '{options.target}' is not in the cluster")
         self._target.check_online()
-        if self._manager.running(options.vmid) is not self._guest:
+        if self._manager.qemu(options.vmid) is not self._guest:
             raise GuestError(f"VM {options.vmid} was started or stopped in the meantime; try again").meaning(
                 Failure.TRY_AGAIN
             )
@@ -303,7 +303,7 @@ class Migration:
         if any(not disk.shared for disk in self._request.disks):
             self._request = await self._outgoing.keeping_names(self._request)
             if self._replica is not None and (keys := list(self._request.copies)):
-                config = GuestConfig.parse(self._options.vmid, self._config_text)
+                config = VmConfig.parse(self._options.vmid, self._config_text)
                 copies = await self._services.copies.name(config, self._replica, keys, self._log)
                 self._request = msgspec.structs.replace(self._request, copies=copies)
         await self._plan_protection()
@@ -335,12 +335,12 @@ class Migration:
         vmid, request = self._options.vmid, self._request
         if all(disk.shared for disk in request.disks):
             return
-        config, kept = GuestConfig.parse(vmid, self._config_text), set[str]()
+        config, kept = VmConfig.parse(vmid, self._config_text), set[str]()
         plan = await self._services.copies.protection(config, request, self._options.target, self._log)
         if plan is not None:
             self._protection, kept = plan, {*plan.staying, *plan.expired}
             self._request = msgspec.structs.replace(request, seeds=plan.seeds, bitmap=plan.bitmap)
-        kept |= tree.snapshots(GuestConfig.parse(vmid, request.config)).keys()
+        kept |= tree.snapshots(VmConfig.parse(vmid, request.config)).keys()
         for name in sorted(tree.snapshots(config).keys() - kept):
             self._log.warn(f"snapshot '{name}', a restore point inside the disks on this node, is removed")
 
@@ -370,7 +370,7 @@ class Migration:
             folder = secret.folder(starter.files.directory, options.vmid)
             await durable.in_thread(secret.write, folder, starter.resources, options.vmid, request.key)
             await secret.add(guest.monitor, folder, "client")
-        config = self._manager.registry.config(options.vmid)
+        config = self._manager.registry.vm_config(options.vmid)
         limits_kib_s = (options.rate_kib_s, config.number("migrate_speed", 0) << 10)
         self._memory = MemoryTransfer(guest.monitor, self._log, self._target.check_online)
         await self._memory.set_up(
@@ -439,7 +439,7 @@ class Migration:
     async def _commit(self) -> None:
         store, options, copies = self._manager.store, self._options, self._services.copies
         before, after = (
-            GuestConfig.parse(options.vmid, text) for text in (self._config_text, self._moved_text())
+            VmConfig.parse(options.vmid, text) for text in (self._config_text, self._moved_text())
         )
         moved = new_names(self._request, self._answer.volumes if self._answer else {})
 

@@ -28,7 +28,6 @@ from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import RETRY_S, Finisher, Pending
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -41,9 +40,10 @@ from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.nic import announce
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.guests.snapshots.quiesce import thaw_later
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine import announce
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 from kvorum.storage.space import Statuses
@@ -450,12 +450,12 @@ class Incoming:
                 with contextlib.suppress(QmpError):
                     await guest.monitor.execute("blockdev-del", {"node-name": node_name(key)})
             with contextlib.suppress(KvorumError):
-                guest.config = self._manager.registry.config(guest.vmid)
+                guest.config = self._manager.registry.vm_config(guest.vmid)
             await self._manager.starter.volumes.close_unused(guest)
         elif not session.request.online:
             if guest is not None:  # after a reboot of this node, that QEMU no longer exists
                 await self._manager.end(guest.vmid, "its disks were transferred")
-            if GuestConfig.parse(session.request.vmid, session.request.config).template:
+            if VmConfig.parse(session.request.vmid, session.request.config).template:
                 for volume in session.volumes.values():
                     await self._storages.of(volume).make_base(volume)
         await self._end(session)

@@ -18,7 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.waiting import until_done
 from kvorum.guests import storage_daemon
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
@@ -31,6 +31,7 @@ from kvorum.guests.qemu import nbd_server
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nbd_server import SOCKET
 from kvorum.guests.snapshots.quiesce import Quiesce
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 
@@ -109,7 +110,7 @@ class PointInTime:
     id: str
     at: float
     """When the disks were captured, in Unix seconds."""
-    config: GuestConfig
+    config: VmConfig
     """The guest's configuration at the instant when the disks were captured."""
     disks: dict[str, PointDisk] = field(default_factory=dict)
     lost_reason: str = ""
@@ -194,7 +195,7 @@ class PointsInTime(Participant):
 
         Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap. Raises ``GuestError``.
         """
-        guest = self._manager.running(vmid)
+        guest = self._manager.qemu(vmid)
         if guest is None:
             return None
         sizes = [
@@ -270,7 +271,7 @@ class PointsInTime(Participant):
 
         Raises ``GuestError``.
         """
-        guest = self._manager.running(vmid)
+        guest = self._manager.qemu(vmid)
         if guest is not None and guest.responsive.is_set():
             await running.forget(guest.monitor, list(guest.config.disks), tracker)
 
@@ -287,12 +288,12 @@ class PointsInTime(Participant):
     ) -> _ActivePoint:
         vmid, purpose, gate = operation.vmid, operation.purpose, self._manager.gate
         async with gate.hold(operation):
-            config = self._manager.registry.config(vmid)
+            config = self._manager.registry.vm_config(vmid)
             disks = {
                 key: disk for key, disk in config.disks.items()
                 if disk.volume is not None and not (disk.is_cdrom or is_cloudinit(disk)) and wanted(key, disk)
             }  # fmt: skip
-            guest = self._manager.running(vmid)
+            guest = self._manager.qemu(vmid)
             if guest is not None and guest.record.incoming:
                 raise GuestLocked(f"VM {vmid} is being migrated to this node")
             layer = running.BACKUP if operation.origin is Origin.BACKUP else running.REPLICATION
@@ -423,9 +424,8 @@ class PointsInTime(Participant):
 
     async def prepare(self, operation: Operation) -> None:
         """Retry the removal of an earlier point's block nodes, before an operation uses the guest's disks."""
-        guest = self._manager.running(operation.vmid)
-        needs_disks = operation.kind.rules.disks is not Disks.NOTHING
-        if needs_disks and operation.vmid in self._with_stale_nodes and guest is not None:
+        vmid, needs_disks = operation.vmid, operation.kind.rules.disks is not Disks.NOTHING
+        if needs_disks and vmid in self._with_stale_nodes and (guest := self._manager.qemu(vmid)):
             await self._end(guest)
 
     async def _watch(self, active: _ActivePoint) -> None:

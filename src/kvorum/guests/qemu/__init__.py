@@ -1,1 +1,1 @@
-"""Starts and controls a guest's QEMU: command line, process, QMP connection and hot-plugging."""
+"""Controls a QEMU process and its block layer: QMP, block nodes, NBD and jobs."""

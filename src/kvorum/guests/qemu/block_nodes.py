@@ -22,7 +22,7 @@ from typing import Any
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.qmp import Monitor
-from kvorum.guests.qemu.synchronous.nodes import Node, Part, raw
+from kvorum.guests.synchronous.nodes import Node, Part, raw
 from kvorum.storage.images.protocol import RbdAddress
 
 _SWITCH = "sync-"

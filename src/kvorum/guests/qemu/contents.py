@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.errors import GuestError
+from kvorum.guests.vm.config import VmConfig
 from kvorum.storage.errors import UnknownContent
 from kvorum.storage.images.formats import Holds
 
 
-def of_drive(config: GuestConfig, key: str) -> Holds:
+def of_drive(config: VmConfig, key: str) -> Holds:
     """Returns what the programs of a running guest take a drive's content for."""
     if key == "tpmstate0":
         return Holds.TPM_STATE

@@ -10,17 +10,18 @@ import asyncio
 import contextlib
 import logging
 
-from kvorum.guests.config import Disk, GuestConfig, Nic
+from kvorum.guests.config import Disk, Nic
 from kvorum.guests.errors import GuestError, QmpLost
-from kvorum.guests.passthrough.model import Obstacle
+from kvorum.guests.obstacles import Obstacle
 from kvorum.guests.qemu import io_errors
 from kvorum.guests.qemu.heartbeat import run_heartbeat
 from kvorum.guests.qemu.memory_statistics import MemoryStatistics
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.qemu.qmp import DEADLINE_S, Monitor
 from kvorum.guests.qemu.runtime import RunRecord
-from kvorum.guests.qemu.synchronous.nodes import failed_replica
 from kvorum.guests.qemu.throttle import limits
+from kvorum.guests.synchronous.nodes import failed_replica
+from kvorum.guests.vm.config import VmConfig
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +44,7 @@ class RunningGuest:
 
     def __init__(
         self,
-        config: GuestConfig,
+        config: VmConfig,
         record: RunRecord,
         process: Process,
         monitor: Monitor,
@@ -114,6 +115,16 @@ class RunningGuest:
         """The error message to show while QEMU does not answer. It advises running ``qm stop``."""
         pid, vmid = self.process.pid, self.vmid
         return f"VM {vmid}: QEMU (pid {pid}) is running but does not answer; run 'qm stop {vmid}' to stop it"
+
+    @property
+    def hang(self) -> str:
+        """``unresponsive_message`` while QEMU does not answer, else ""."""
+        return "" if self.responsive.is_set() else self.unresponsive_message
+
+    @property
+    def is_incoming(self) -> bool:
+        """Whether QEMU waits for an incoming migration."""
+        return self.record.incoming
 
     def lack_warning(self, key: str) -> str:
         """Returns the line for a task's log about a device in ``lacks``."""

@@ -15,16 +15,17 @@ import os
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.errors import GuestError
+from kvorum.guests.network import tap
 from kvorum.guests.qemu.kvm_host import device_groups
-from kvorum.guests.qemu.nic import tap
-from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.process import Identity, control_groups, find_by_uid_range
+from kvorum.guests.vm.config import VmConfig
 from kvorum.storage.names import owner
 from kvorum.systemd import Systemd
 
@@ -48,6 +49,20 @@ DEFAULT_WEIGHT = 100
 """The default ``CPUWeight`` of systemd."""
 BACKGROUND_WEIGHT = 10
 """The ``CPUWeight`` and ``IOWeight`` of background processes that must not slow down guests."""
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """The host's side of a network card: the descriptors of its tap.
+
+    A card without descriptors uses QEMU's built-in NAT.
+    """
+
+    fds: tuple[int, ...] = ()
+    """The tap's descriptors, one for each queue."""
+    vhost_fds: tuple[int, ...] = ()
+    mtu: int = 0
+    """The bridge's MTU, which a card with ``mtu=1`` inherits."""
 
 
 def guest_uid(vmid: int) -> int:
@@ -135,7 +150,7 @@ class HostResources(ABC):
         """
         return {}
 
-    def unenforced_limits_warning(self, config: GuestConfig) -> str:
+    def unenforced_limits_warning(self, config: VmConfig) -> str:
         """Returns a warning if this node can't enforce the guest's CPU or network limits, else ``""``."""
         limits = [key for key in LIMITS if key in config.settings]
         return f"{' and '.join(limits)} need a node with systemd" if limits else ""
@@ -277,7 +292,7 @@ class SystemHostResources(HostResources):
     async def limit(self, config: GuestConfig) -> None:
         await self._systemd.set_properties(f"{config.vmid}.scope", _limits(config))
 
-    def unenforced_limits_warning(self, config: GuestConfig) -> str:
+    def unenforced_limits_warning(self, config: VmConfig) -> str:
         limits = [key for key in LIMITS if key in config.settings]
         warnings = []
         if limits and "cpu" not in _controllers():

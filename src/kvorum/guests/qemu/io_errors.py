@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.qemu.block_nodes import names
+from kvorum.guests.vm.config import VmConfig
 
 WAITS_FOR_REPLICA = (
     "a write to its synchronous replica has failed; the VM goes on by itself as soon as the cluster has "
@@ -19,14 +19,14 @@ WAITS_FOR_REPLICA = (
 _NO_SPACE = "no space left"
 
 
-def message_from_event(config: GuestConfig, data: Mapping[str, Any]) -> str:
+def message_from_event(config: VmConfig, data: Mapping[str, Any]) -> str:
     """Returns a message that explains a BLOCK_IO_ERROR event and tells the admin what to do."""
     key = _disk_key(config, str(data.get("node-name", "")), str(data.get("qom-path", "")))
     reason = f"{data.get('operation', 'an access')} failed: {data.get('reason', 'I/O error')}"
     return _format_message(config, key, _NO_SPACE if data.get("nospace") else reason)
 
 
-def message_from_status(config: GuestConfig, devices: Sequence[Mapping[str, Any]]) -> str:
+def message_from_status(config: VmConfig, devices: Sequence[Mapping[str, Any]]) -> str:
     """Returns a message that explains which I/O error has paused a guest and tells the admin what to do.
 
     ``devices`` is the answer to ``query-block``. Use this if the daemon has missed the BLOCK_IO_ERROR event,
@@ -41,7 +41,7 @@ def message_from_status(config: GuestConfig, devices: Sequence[Mapping[str, Any]
     return _format_message(config, "", "I/O error")
 
 
-def _disk_key(config: GuestConfig, node: str, path: str) -> str:
+def _disk_key(config: VmConfig, node: str, path: str) -> str:
     """Returns a disk's key, such as ``scsi0``, or an empty string if no disk matches.
 
     The disk can match by its block node's name (``node``) or by its QOM path (``path``).
@@ -50,7 +50,7 @@ def _disk_key(config: GuestConfig, node: str, path: str) -> str:
     return next((key for key in config.disks if node in names(key) or key in parts), "")
 
 
-def _format_message(config: GuestConfig, key: str, cause: str) -> str:
+def _format_message(config: VmConfig, key: str, cause: str) -> str:
     disk = config.disks.get(key)
     location = f"{key} ('{disk.file}')" if disk is not None else "one of its disks"
     remedy = "free some space on its storage" if cause == _NO_SPACE else "check its storage"

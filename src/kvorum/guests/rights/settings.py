@@ -10,9 +10,10 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.access.objects import BRIDGES
 from kvorum.core.errors import PermissionDenied
-from kvorum.guests.config import Disk, GuestConfig, Nic, cloud
+from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, parse_drives
-from kvorum.guests.qemu.devices import device_for
+from kvorum.guests.vm.config import cloud
+from kvorum.guests.vm.machine.devices import device_for
 from kvorum.interface import Context
 from kvorum.storage.names import content
 

@@ -14,11 +14,11 @@ from collections.abc import Mapping
 
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
-from kvorum.guests.cloudinit.drive import new_drive_storage
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import content_type_error, is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
+from kvorum.guests.vm.cloudinit.drive import new_drive_storage
 from kvorum.interface import Context
 from kvorum.storage.names import base_of, content, is_cloudinit_volume, owner
 from kvorum.storage.rights import covers_earlier_vms, require_disk

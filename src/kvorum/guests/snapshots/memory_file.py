@@ -17,7 +17,7 @@ from pathlib import Path
 from kvorum.core.ids import VolumeId
 from kvorum.guests.errors import GuestError, QmpError
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.interface import TaskLog
 from kvorum.storage import OpenVolume, convert, has_file
 

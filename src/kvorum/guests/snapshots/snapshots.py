@@ -21,13 +21,11 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.qemu.devices import check_memory_can_be_saved
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
 from kvorum.guests.snapshots.disks import Disks
@@ -35,6 +33,8 @@ from kvorum.guests.snapshots.memory_file import for_loading
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.snapshots.tree import Snapshot, Step
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.devices import check_memory_can_be_saved
 from kvorum.guests.volumes.settling import MarkedGuests, alive, run_to_completion, warn_on_error
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
@@ -57,13 +57,13 @@ class Snapshots:
 
     # Taking
 
-    def check_taking(self, vmid: int, name: str) -> GuestConfig:
+    def check_taking(self, vmid: int, name: str) -> VmConfig:
         """Check that a snapshot with this name can be taken, and return the guest's configuration.
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
         self._manager.gate.check(Operation(Kind.SNAPSHOT, vmid, Origin.USER))
-        config = self._registry.config(vmid)
+        config = self._registry.vm_config(vmid)
         if config.template:
             raise GuestError(f"VM {vmid} is a template; templates have no snapshots")
         tree.check_name(config, name)
@@ -94,7 +94,7 @@ class Snapshots:
             # Replicas tell a snapshot from an earlier one of the same name by its time.
             taken_at = max(int(time.time()), self._deleted_at.pop((vmid, name), 0) + 1)
             locked = tree.begun(config, name, taken_at, description)
-            guest = self._manager.running(vmid)
+            guest = self._manager.qemu(vmid)
             for key, disk in tree.left_out(config).items():
                 log.line(f"{key} is not part of the snapshot: '{disk.file}' does not belong to VM {vmid}")
             if with_memory and guest is not None:
@@ -118,7 +118,7 @@ class Snapshots:
                 raise
             log.line(f"snapshot '{name}' of VM {vmid} is taken")
 
-    def _check_memory(self, config: GuestConfig) -> None:
+    def _check_memory(self, config: VmConfig) -> None:
         """Raise ``GuestError`` if a snapshot with memory would have to leave out a device or a disk.
 
         A rollback would not reset that disk, so its content would no longer match the saved memory.
@@ -131,7 +131,7 @@ class Snapshots:
                 "memory out"
             )
 
-    async def _take_running(self, guest: RunningGuest, config: GuestConfig, name: str, log: TaskLog) -> None:
+    async def _take_running(self, guest: RunningGuest, config: VmConfig, name: str, log: TaskLog) -> None:
         """Take a snapshot of a running guest's disks, but not of its memory.
 
         The guest agent freezes the file systems if it can.
@@ -144,7 +144,7 @@ class Snapshots:
             await disks.take(tree.disks(config), name)
 
     async def _take_with_memory(
-        self, guest: RunningGuest, config: GuestConfig, name: str, operation: VolumeOperation, log: TaskLog
+        self, guest: RunningGuest, config: VmConfig, name: str, operation: VolumeOperation, log: TaskLog
     ) -> dict[str, str]:
         """Take a snapshot of a running guest's disks and memory. Returns the settings for the saved memory.
 
@@ -173,13 +173,13 @@ class Snapshots:
 
     # Rolling back
 
-    async def check_rollback(self, vmid: int, name: str) -> tuple[GuestConfig, Snapshot]:
+    async def check_rollback(self, vmid: int, name: str) -> tuple[VmConfig, Snapshot]:
         """Check that a guest can be rolled back to the snapshot ``name``. Changes nothing.
 
         Returns the guest's configuration and the snapshot. Raises ``KvorumError`` if the check fails.
         """
         self._manager.gate.check(Operation(Kind.ROLLBACK, vmid, Origin.USER))
-        config = self._registry.config(vmid)
+        config = self._registry.vm_config(vmid)
         if config.template:
             raise GuestError(f"VM {vmid} is a template; templates can't be rolled back")
         snapshot = tree.snapshot(config, name)
@@ -211,7 +211,7 @@ class Snapshots:
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
                 await run_to_completion(self._finish_or_undo(vmid, log))
-            after = self._registry.config(vmid)
+            after = self._registry.vm_config(vmid)
             if after.lock == Step.ROLL_BACK.lock:
                 raise GuestError(
                     f"VM {vmid} is only partly rolled back to '{name}' and stays locked ({after.lock}); "
@@ -231,10 +231,10 @@ class Snapshots:
                     f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
                 )
 
-    async def _apply_rollback(self, config: GuestConfig, snapshot: Snapshot, log: TaskLog) -> None:
+    async def _apply_rollback(self, config: VmConfig, snapshot: Snapshot, log: TaskLog) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""
         vmid = config.vmid
-        if self._manager.running(vmid) is not None:
+        if self._manager.qemu(vmid) is not None:
             log.line(f"stopping VM {vmid}")
             await self._manager.end(vmid, f"going back to snapshot '{snapshot.name}'")
         await Disks(self._storages, vmid, None).roll_back(snapshot.disks, snapshot.name, log)
@@ -243,7 +243,7 @@ class Snapshots:
         await self._registry.replace(config, after, who="root@pam", rewritten=rolled_back)
 
     async def _resume_from_memory(
-        self, config: GuestConfig, snapshot: Snapshot, volume: VolumeId, log: TaskLog
+        self, config: VmConfig, snapshot: Snapshot, volume: VolumeId, log: TaskLog
     ) -> None:
         """Start QEMU with the saved machine type and CPU, and resume the guest with the saved memory."""
         starter = self._manager.starter
@@ -274,13 +274,13 @@ class Snapshots:
 
     # Deleting
 
-    def check_deleting(self, vmid: int, name: str) -> GuestConfig:
+    def check_deleting(self, vmid: int, name: str) -> VmConfig:
         """Check that a snapshot can be deleted, and return the guest's configuration.
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
         self._manager.gate.check(Operation(Kind.DELETE_SNAPSHOT, vmid, Origin.USER))
-        config = self._registry.config(vmid)
+        config = self._registry.vm_config(vmid)
         tree.snapshot(config, name)
         return config
 
@@ -306,7 +306,7 @@ class Snapshots:
             log.line(f"snapshot '{name}' of VM {vmid} is deleted")
 
     async def _delete(
-        self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
+        self, config: VmConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
     ) -> None:
         volumes = [snapshot.memory] if snapshot.memory is not None else []
         deleted_at = {**self._deleted_at, (config.vmid, snapshot.name): snapshot.taken_at}
@@ -319,20 +319,20 @@ class Snapshots:
 
     async def _unlock(self, vmid: int) -> None:
         """Unlock the guest after a snapshot's deletion has failed, so that it is usable until the retry."""
-        config = self._registry.config(vmid)
+        config = self._registry.vm_config(vmid)
         if config.lock == Step.DELETE.lock:
             await self._registry.replace(config, tree.unlocked(config), who="root@pam")
 
     async def describe(self, vmid: int, name: str, description: str, *, who: str) -> None:
         """Replace the notes of a snapshot."""
         async with self._manager.gate.hold(Operation(Kind.DESCRIBE_SNAPSHOT, vmid, Origin.USER)):
-            config = self._registry.config(vmid)
+            config = self._registry.vm_config(vmid)
             await self._registry.replace(config, tree.described(config, name, description), who=who)
 
     # Clean-up
 
     def _needs_recovery(self, vmid: int) -> bool:
-        return tree.unsettled(self._registry.config(vmid))
+        return tree.unsettled(self._registry.vm_config(vmid))
 
     async def _finish_or_undo(self, vmid: int, log: TaskLog) -> None:
         """Complete or undo the snapshot operations that are marked as unfinished in a guest's configuration.
@@ -344,8 +344,8 @@ class Snapshots:
             # The operation's last write may still be in flight. The store acknowledges this empty transaction
             # after all earlier ones, so if that write isn't visible then, it has failed.
             await self._store.transact((), who="root@pam")
-            for snapshot in tree.snapshots(self._registry.config(vmid)).values():
-                config = self._registry.config(vmid)
+            for snapshot in tree.snapshots(self._registry.vm_config(vmid)).values():
+                config = self._registry.vm_config(vmid)
                 match snapshot.step:
                     case Step.TAKE:
                         await self._disks(vmid).delete(snapshot.disks, snapshot.name, log)
@@ -366,6 +366,6 @@ class Snapshots:
             self.finisher.needs_recovery.set()
 
     def _disks(self, vmid: int) -> Disks:
-        guest = self._manager.running(vmid)
+        guest = self._manager.qemu(vmid)
         ended = guest is not None and guest.process.ended.is_set()
         return Disks(self._storages, vmid, None if ended else guest)

@@ -8,14 +8,14 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.qemu.cpu import old_cpu_argument
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
 from kvorum.guests.snapshots.memory import MemorySaver
 from kvorum.guests.snapshots.memory_file import MemoryFile, for_saving
 from kvorum.guests.snapshots.quiesce import retry_qmp
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.cpu import old_cpu_argument
 from kvorum.guests.volumes.settling import run_to_completion, warn_on_error
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages
@@ -29,7 +29,7 @@ SPARE_MIB = 256
 async def make_state(
     manager: GuestManager,
     storages: Storages,
-    config: GuestConfig,
+    config: VmConfig,
     name: str,
     on_reserve: OnReserve,
     log: TaskLog,
@@ -65,7 +65,7 @@ async def saving(guest: RunningGuest, log: TaskLog) -> AsyncIterator[MemorySaver
         await run_to_completion(warn_on_error(retry_qmp(lambda: memory.cancel_and_reset(guest.monitor)), log))
 
 
-def state_settings(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[str, str]:
+def state_settings(volume: VolumeId, guest: RunningGuest, config: VmConfig) -> dict[str, str]:
     """Returns the settings for loading saved memory: the volume, the machine type and the CPU model."""
     return {
         "vmstate": str(volume),
@@ -75,7 +75,7 @@ def state_settings(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -
 
 
 async def start_incoming_qemu(
-    manager: GuestManager, config: GuestConfig, machine: str, cpu: str
+    manager: GuestManager, config: VmConfig, machine: str, cpu: str
 ) -> RunningGuest:
     """Start QEMU with the given machine type and CPU. QEMU then waits for the guest's saved memory.
 
@@ -88,7 +88,7 @@ async def start_incoming_qemu(
     return guest
 
 
-def default_state_storage(config: GuestConfig) -> str:
+def default_state_storage(config: VmConfig) -> str:
     """Returns the default storage for a guest's saved memory.
 
     This is the guest's ``vmstatestorage`` if it is set, or else the storage of its first disk. A guest with

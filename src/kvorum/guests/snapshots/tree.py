@@ -20,12 +20,13 @@ from typing import NotRequired, TypedDict
 from kvorum.core import plain_text
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk, GuestConfig, Machine
-from kvorum.guests.config.cloud import INSTANCE_KEY
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, parse_drives
 from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import read
 from kvorum.guests.errors import GuestConfigError, GuestError
+from kvorum.guests.vm.config import Machine
+from kvorum.guests.vm.config.cloud import INSTANCE_KEY
 from kvorum.storage import snapshot_name
 
 
@@ -296,7 +297,9 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
     system that it was rolled back. Raises ``GuestConfigError`` if the snapshot's section has errors.
     """
     target = snapshot(config, name)
-    if blocker := next((fault for fault in read(config.document, name).faults if fault.essential), None):
+    if blocker := next(
+        (fault for fault in read(config.schema, config.document, name).faults if fault.essential), None
+    ):
         raise GuestConfigError(
             f"VM {config.vmid} can't be rolled back to '{name}': {blocker}; correct it in the file"
         )

@@ -1,49 +1,44 @@
-"""Reports the status of this node's guests, as records and as JSON for the API, and measures their usage.
+"""Reports the status of this node's guests, as records and as JSON for the API.
 
-A guest counts as running as long as its QEMU process exists, unless that QEMU only receives its disks.
 ``GuestRecord.problem`` describes any problem. For example, the guest's configuration may be invalid, or the
 guest may run here although its configuration is on another node.
 """
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
+from typing import Any
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import MemoEach
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.nic.tap import tap_name
 from kvorum.guests.registry import Registry
+from kvorum.guests.running import Runner, Running
 from kvorum.guests.status.row import encoded_row
-from kvorum.guests.status.statistics import GuestRecord, ProcessUsage, Traffic, cpu_share, traffic, usage
-
-SILENT = "does not answer"
-"""The ``qmpstatus`` of a guest whose QEMU runs, but does not answer."""
+from kvorum.guests.status.statistics import GuestRecord
 
 
 class Records:
     """The status records of one node's guests.
 
-    ``running`` contains the guests that have a QEMU on this node. The callback ``is_migrating_away`` returns
+    ``running`` contains the guests that run on this node. The callback ``is_migrating_away`` returns
     whether a guest is migrating to another node.
     """
 
     def __init__(
         self,
         registry: Registry,
-        running: Mapping[int, RunningGuest],
+        running: Mapping[int, Running],
+        runner: Callable[[GuestType], Runner[Any, Any]],
         is_migrating_away: Callable[[int], bool],
     ) -> None:
         self._registry = registry
         self._running = running
+        self._runner = runner
         self._is_migrating_away = is_migrating_away
-        self._usage: dict[int, ProcessUsage] = {}
-        self._cpu_shares: dict[int, float] = {}
-        self._traffic: dict[int, Traffic] = {}
         self._switched_off: MemoEach[int, GuestConfig, GuestRecord] = MemoEach(_switched_off)
         self._rows: MemoEach[int, GuestRecord, bytes] = MemoEach(encoded_row)
 
@@ -61,24 +56,13 @@ class Records:
         """Returns the guests that run on this node without their configuration, sorted by id."""
         return [self._stray(guest) for vmid, guest in sorted(self._running.items()) if self._is_stray(vmid)]
 
-    def rows(self) -> list[tuple[int, bytes]]:
-        """Returns each guest's id and its JSON-encoded row for the API. Unchanged rows come from a cache."""
+    def rows(self, type: GuestType) -> list[tuple[int, bytes]]:
+        """Returns the id and the API's row, as JSON, of each guest of a type. Unchanged rows are cached."""
         records = sorted([*self.all(), *self.strays()], key=lambda record: record.vmid)
         self._rows.keep_only({record.vmid for record in records})
-        return [(record.vmid, self._rows.of(record.vmid, record)) for record in records]
-
-    def measure(self) -> None:
-        """Measure each running guest's resource usage. The status records use the latest measurement."""
-        for vmid, guest in self._running.items():
-            sample = usage(guest.record.pid)
-            if sample is not None:
-                self._cpu_shares[vmid] = cpu_share(self._usage.get(vmid), sample, guest.config.cpus)
-                self._usage[vmid] = sample
-            numbers = (int(key.removeprefix("net")) for key in guest.config.nics)
-            self._traffic[vmid] = traffic(tap_name(vmid, number) for number in numbers)
-        for by_vmid in (self._usage, self._cpu_shares, self._traffic):
-            for vmid in by_vmid.keys() - self._running.keys():
-                del by_vmid[vmid]
+        return [
+            (record.vmid, self._rows.of(record.vmid, record)) for record in records if record.type == type.api
+        ]
 
     def _configured(self, vmid: int) -> GuestRecord:
         guest = self._running.get(vmid)
@@ -89,71 +73,46 @@ class Records:
             if guest is not None:
                 record = self._record(guest.config, guest, str(error))
                 return msgspec.structs.replace(record, lock=self._registry.lock(vmid))
+            type = self._registry.type_of(vmid)
             return GuestRecord(
-                vmid=vmid, name=f"VM {vmid}", status="stopped", qmpstatus="invalid configuration",
-                lock=self._registry.lock(vmid), problem=str(error),
+                vmid=vmid, name=type.label(vmid), status="stopped", qmpstatus="invalid configuration",
+                lock=self._registry.lock(vmid), problem=str(error), type=type.api,
             )  # fmt: skip
 
-    def _stray(self, guest: RunningGuest) -> GuestRecord:
-        record = self._record(guest.config, guest, self._stray_message(guest.vmid))
+    def _stray(self, guest: Running) -> GuestRecord:
+        record = self._record(guest.config, guest, self._stray_message(guest.config))
         return msgspec.structs.replace(record, lock=self._registry.lock(guest.vmid))
 
     def _is_stray(self, vmid: int) -> bool:
         guest, registry = self._running.get(vmid), self._registry
         absent_or_incoming = (
-            guest is None or guest.record.incoming
+            guest is None or guest.is_incoming
         )  # an incoming guest belongs to its source node
         return not (absent_or_incoming or registry.exists(vmid) or self._is_migrating_away(vmid))
 
-    def _stray_message(self, vmid: int) -> str:
+    def _stray_message(self, config: GuestConfig) -> str:
         """Returns the message for a guest that runs here while its configuration is missing or elsewhere."""
-        path, node = self._registry.path(vmid), self._registry.owner(vmid)
+        vmid, type, node = config.vmid, config.type, self._registry.owner(config.vmid)
+        path = type.config_path(self._registry.store.node, vmid)
+        stop = f"or stop the {type.noun} with '{type.command} stop {vmid}'"
         if node is None:
             return (
-                f"VM {vmid} runs here, but its configuration '{path}' is missing; restore it (pvecm "
-                f"config history {path}), or stop the VM with 'qm stop {vmid}'"
+                f"{config.label} runs here, but its configuration '{path}' is missing; restore it (pvecm "
+                f"config history {path}), {stop}"
             )
         return (
-            f"VM {vmid} runs here, but its configuration is on node '{node}'; move it back to '{path}', "
-            f"or stop the VM with 'qm stop {vmid}'"
+            f"{config.label} runs here, but its configuration is on node '{node}'; move it back to '{path}', "
+            f"{stop}"
         )
 
-    def _record(self, config: GuestConfig, guest: RunningGuest | None, config_error: str = "") -> GuestRecord:
+    def _record(self, config: GuestConfig, guest: Running | None, config_error: str = "") -> GuestRecord:
         record = self._switched_off.of(config.vmid, config)
-        if guest is None or guest.record.only_disks:
+        if guest is None:
             return record
-        unresponsive = "" if self._is_responsive(guest) else guest.unresponsive_message
-        problems = [
-            text
-            for text in (unresponsive, guest.io_error_message, config_error, config.fault_summary)
-            if text
-        ]
-        sample, net = self._usage.get(config.vmid), self._traffic.get(config.vmid, Traffic())
-        now = time.time()
-        report = guest.memory.current(now)
-        return msgspec.structs.replace(
-            record,
-            status="running",
-            qmpstatus=SILENT if unresponsive else guest.status,
-            problem="; ".join(problems),
-            cpu=self._cpu_shares.get(config.vmid, 0.0),
-            mem=min(sample.resident_bytes, record.maxmem) if sample else 0,
-            guestmem=min(report.total - report.free, record.maxmem) if report else 0,
-            freemem=min(report.free, record.maxmem) if report else 0,
-            diskread=sample.read_bytes if sample else 0,
-            diskwrite=sample.write_bytes if sample else 0,
-            netin=net.received,
-            netout=net.sent,
-            uptime=max(0, int(now - guest.record.running_since)),
-            pid=guest.record.pid,
-            machine=guest.record.machine,
-            accelerator=guest.record.accelerator,
-            version=guest.record.version,
-        )
-
-    def _is_responsive(self, guest: RunningGuest) -> bool:
-        sample = self._usage.get(guest.vmid)
-        return guest.responsive.is_set() and not (sample is not None and sample.stopped)
+        if config_error:
+            problem = "; ".join(filter(None, (config_error, record.problem)))
+            record = msgspec.structs.replace(record, problem=problem)
+        return self._runner(guest.config.type).record(guest, record)
 
 
 def _switched_off(vmid: int, config: GuestConfig) -> GuestRecord:
@@ -169,4 +128,6 @@ def _switched_off(vmid: int, config: GuestConfig) -> GuestRecord:
         lock=config.lock or "",
         tags=config.text("tags"),
         problem=config.fault_summary,
+        type=config.type.api,
+        maxswap=config.swap_mib << 20,
     )

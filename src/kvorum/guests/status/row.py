@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.interface import plain, to_json
 
@@ -14,6 +15,8 @@ def guest_row(record: GuestRecord) -> Row:
     """Convert a record to the API's row, without empty values."""
     row: Row = msgspec.to_builtins(record)
     machine, version, _ = row.pop("machine"), row.pop("version"), row.pop("accelerator")
+    if record.type == GuestType.VM.api:
+        del row["type"], row["swap"], row["maxswap"]
     row["kvorum-trouble"] = row.pop("trouble")  # the stored name of ``GuestRecord.problem``
     row["mem"] = record.shown_mem
     if not row.pop("guestmem"):

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.store import VALUE_BYTES, Store
 
 KEY = "guests"
@@ -24,6 +25,8 @@ INTERVAL_S = 1.2
 The web interface should show values that are at most 2 s old. This interval leaves a margin for busy nodes.
 """
 TTL_S = 15.0
+SILENT = "does not answer"
+"""The ``qmpstatus`` of a guest whose QEMU runs, but does not answer."""
 
 _COMPRESSED = b"\x78"
 """The first byte of zlib data (RFC 1950). It shows that a node has compressed its list of guests.
@@ -75,6 +78,10 @@ class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The memory in use as the guest reports it; 0 if it does not. Nodes of version 0.3 don't send it."""
     freemem: int = 0
     """The free memory as the guest reports it. It counts only with ``guestmem``."""
+    type: str = GuestType.VM.api
+    """``GuestType.api``. Nodes of version 0.3 don't send it."""
+    swap: int = 0
+    maxswap: int = 0
 
     @property
     def shown_mem(self) -> int:

@@ -77,10 +77,10 @@ async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:
 
     If the QMP connection has closed, QEMU is probably exiting, so this first waits up to 5 s for the exit.
     """
-    guest = manager.running(vmid)
+    guest = manager.qemu(vmid)
     if guest is not None and guest.monitor.closed.is_set():
         await guest.process.wait(QEMU_END_S)
-    return manager.running(vmid) if guest is not None and not guest.process.ended.is_set() else None
+    return manager.qemu(vmid) if guest is not None and not guest.process.ended.is_set() else None
 
 
 async def run_to_completion(work: Awaitable[T]) -> T:

@@ -30,6 +30,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, read_all
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
@@ -428,7 +429,7 @@ class Unfinished:
         except KvorumError as error:
             task_log.warn(f"{prefix}: can't clean up yet: {error}")
             return note
-        if (guest := self._manager.running(note.vmid)) is not None:
+        if self._manager.type_of(note.vmid) is GuestType.VM and (guest := self._manager.qemu(note.vmid)):
             await self._manager.starter.volumes.close_unused(guest)
         unrenamed = [
             pair for pair in note.reassigned if not await self._hand_over(prefix, note.vmid, *pair, task_log)
@@ -453,7 +454,7 @@ class Unfinished:
         Raises ``KvorumError`` if the disks must stay for another try.
         """
         vmid, registry, left = note.vmid, self._manager.registry, note.departure
-        if (guest := self._manager.running(vmid)) is not None and not registry.exists(vmid):
+        if (guest := self._manager.qemu(vmid)) is not None and not registry.exists(vmid):
             if guest.record.incoming or await guest.refresh() != "postmigrate":
                 raise GuestError("a QEMU of the VM is still running on this node")
             await self._manager.end(vmid, f"migrated to '{note.target}'")

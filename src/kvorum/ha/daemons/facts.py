@@ -11,8 +11,8 @@ from dataclasses import replace
 from kvorum.core import property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.hardware import Startup
+from kvorum.guests.config.values import Startup
+from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import config_path, lock_of, owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing, config, replica_age
@@ -174,12 +174,12 @@ class GuestFacts:
 
 def _size(vmid: int, file: File) -> Usage:
     with contextlib.suppress(KvorumError):
-        guest = GuestConfig.parse(vmid, file.text, file.path)
+        guest = parse_config(vmid, file.text, file.path)
         return Usage(float(guest.cpus), float(guest.memory_mib << 20))
     return NOTHING
 
 
 def _startup(vmid: int, file: File) -> Startup:
     with contextlib.suppress(KvorumError):
-        return GuestConfig.parse(vmid, file.text, file.path).startup
+        return parse_config(vmid, file.text, file.path).startup
     return Startup(None, None, None)

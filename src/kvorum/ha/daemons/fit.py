@@ -12,10 +12,10 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from kvorum.core.memo import Memo, MemoEach
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
 from kvorum.guests.fit.model import ON_EVERY_NODE
-from kvorum.guests.qemu.cpu import follows_host
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.machine.cpu import follows_host
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
 from kvorum.replication.transfer import announcement, carried, contents
@@ -195,7 +195,7 @@ def _guest(inputs: tuple[int, File, Cluster]) -> Guest:
     what its node offers.
     """
     vmid, file, cluster = inputs
-    config, offer = GuestConfig.parse(vmid, file.text, file.path), cluster.offer(_owner(file))
+    config, offer = VmConfig.parse(vmid, file.text, file.path), cluster.offer(_owner(file))
     accelerator = offer.accelerator if config.flag("kvm", True) else "tcg"
     run = Run(accelerator, processor=offer.processor if follows_host(config.cpu.type) else None)
     return Guest(config, _owner(file), cluster.storages, run)

@@ -19,6 +19,7 @@ from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.ha.model import Event, sid_of, vmid_of
@@ -206,7 +207,7 @@ class ReplicaFacts:
 
 def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
     try:
-        config = GuestConfig.parse(vmid, inputs.config.text, inputs.config.path)
+        config = parse_config(vmid, inputs.config.text, inputs.config.path)
     except KvorumError:
         return None  # no node can start a guest with an invalid configuration
     return contents.needs(config, inputs.shared, disk_ids.parse(inputs.ids))

@@ -8,7 +8,8 @@ from kvorum.cluster.quorum import Device, Shape, Voter, cautions
 from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration
-from kvorum.guests import GuestConfig, config_path
+from kvorum.guests import config_path
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Code
 from kvorum.ha import preconditions
 from kvorum.ha.ballots import Ballots
@@ -88,7 +89,7 @@ def _refusals_on_any_node(
         sid, rules, {section.id: members(section) for section in files.rules.file.sections}
     ):
         return conflicts
-    if GuestConfig.parse(vmid_of(sid), file.text).template:
+    if parse_config(vmid_of(sid), file.text).template:
         return [f"VM {vmid_of(sid)} is a template and can't be started."]
     if (report := lrm_reports(store).get(owner)) is not None and report.watchdog.problem:
         return [no_watchdog_message(owner, report), "See 'ha-manager watchdog-list' there."]

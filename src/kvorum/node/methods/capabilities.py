@@ -7,8 +7,8 @@ from typing import Literal, TypedDict
 from pydantic import Field
 
 from kvorum.guests import GuestManager
-from kvorum.guests.config import Cpu
-from kvorum.guests.config import cpu_models as custom
+from kvorum.guests.vm.config import Cpu
+from kvorum.guests.vm.config import cpu_models as custom
 from kvorum.interface import Context, LoggedIn, Where, method
 from kvorum.node import capabilities
 from kvorum.node.methods.models import AUDIT, NodePath, Row

@@ -8,10 +8,10 @@ from typing import Annotated, TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.config.passthrough import pci_addresses
-from kvorum.guests.passthrough.host_devices import HostDevices
-from kvorum.guests.passthrough.mappings import Entry, Kind
-from kvorum.guests.passthrough.model import Unavailable
+from kvorum.guests.obstacles import Unavailable
+from kvorum.guests.vm.config.passthrough import pci_addresses
+from kvorum.guests.vm.passthrough.host_devices import HostDevices
+from kvorum.guests.vm.passthrough.mappings import Entry, Kind
 from kvorum.interface import Boolean, Context, Fields, LoggedIn, Privilege, TextList, Where, method
 from kvorum.node import hardware
 from kvorum.node.methods.models import NodePath, Row

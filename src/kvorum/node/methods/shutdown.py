@@ -86,7 +86,7 @@ async def start_step(ctx: Context, p: StepParameters) -> str:
         await _wait_for_pause(ctx.store)
         await shutdown.begin(log)
         if p.step is not Step.BEGIN:
-            running = [guest.vmid for guest in manager.all_running() if not guest.record.incoming]
+            running = [guest.vmid for guest in manager.all_running() if not guest.is_incoming]
             vmids = [vmid for vmid in running if p.step is Step.FINISH or str(vmid) in p.vms]
             workers = max(1, len(vmids))
             await shut_down_in_order(manager, vmids, Origin.HOST, p.user, log, workers, timeout_s=p.timeout)

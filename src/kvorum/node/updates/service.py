@@ -93,7 +93,7 @@ class Updates:
 
     async def guests_with_old_qemu(self) -> list[int]:
         """Returns the running guests that need a restart or a migration to use the installed QEMU."""
-        pids = {guest.vmid: guest.record.pid for guest in self._guests.all_running()}
+        pids = {guest.vmid: guest.record.pid for guest in self._guests.all_qemus()}
         return await asyncio.to_thread(restarts.with_old_qemu, pids)
 
     @contextlib.asynccontextmanager

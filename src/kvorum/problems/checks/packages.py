@@ -14,9 +14,10 @@ from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.cluster.current import configuration_of
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests import GuestManager
-from kvorum.guests.qemu import spice, tpm_setup
+from kvorum.guests.vm.machine import spice, tpm_setup
 from kvorum.notifications import configuration as notifications
 from kvorum.notifications.senders import SENDMAIL
 from kvorum.problems.checks import programs
@@ -45,10 +46,10 @@ async def check(store: Store, guests: GuestManager, device: LocalDevice) -> list
 async def _of_guests(guests: GuestManager, node: str, *, has_tpm_tools: bool) -> list[Problem]:
     has_spice = guests.starter.facts.has_spice
     problems, has_tpm = [], False
-    for vmid in () if has_spice and has_tpm_tools else guests.registry.vmids():
+    for vmid in () if has_spice and has_tpm_tools else guests.registry.vmids_of(GuestType.VM):
         await asyncio.sleep(0)  # there may be thousands of guests
         try:
-            config = guests.registry.config(vmid)
+            config = guests.registry.vm_config(vmid)
             if not has_spice and spice.wanted(config):
                 problems.append(_spice(vmid, node))
             has_tpm = has_tpm or "tpmstate0" in config.disks

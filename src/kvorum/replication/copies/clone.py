@@ -12,12 +12,14 @@ from typing import NamedTuple
 
 from kvorum.backup.restore_test.isolation import has_external_effects
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, windows_passwords
+from kvorum.guests import GuestManager
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.config.devices import boot_order
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.vm import windows_passwords
+from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm.config.machine import boot_order
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication.transfer.replicas import Replicas
@@ -31,7 +33,7 @@ _NOT_REVIVED = re.compile(r"boot|lock|parent|template|vmgenid|vmstate|running.*|
 class Original(NamedTuple):
     """The copy that a new guest is made from."""
 
-    config: GuestConfig
+    config: VmConfig
     volumes: Mapping[str, tuple[str, str]]
     """Maps each disk's key to its volume, and to the snapshot that has the data, or "" for none."""
     moment: str
@@ -43,7 +45,7 @@ async def of_point(replicas: Replicas, job: str, id: str) -> tuple[str, Original
     replica, point = await asyncio.to_thread(replicas.point, job, id)
     volumes = {key: (volume, point.snapshot) for key, volume in point.disks.items()}
     return point.id, Original(
-        GuestConfig.parse(replica.vmid, point.config), volumes, f"restore point {point.id}"
+        VmConfig.parse(replica.vmid, point.config), volumes, f"restore point {point.id}"
     )
 
 
@@ -131,7 +133,7 @@ async def _need(storages: Storages, source: VolumeId, snapshot: str) -> Need:
     return await storages.volumes.need_of_copy(source, size, kind, kind.format(source), snapshot or None)
 
 
-def own_settings(config: GuestConfig) -> dict[str, str]:
+def own_settings(config: VmConfig) -> dict[str, str]:
     """Returns the settings that a guest gets back if it is created again from a copy. Does no I/O."""
     return {
         key: value
@@ -169,8 +171,8 @@ async def copy_volume(
 
 
 def cloned(
-    config: GuestConfig, newid: int, disks: Collection[str], file: str, name: str = ""
-) -> tuple[GuestConfig, list[str]]:
+    config: VmConfig, newid: int, disks: Collection[str], file: str, name: str = ""
+) -> tuple[VmConfig, list[str]]:
     """Returns the configuration for a guest cloned from a restore point, and a list of warnings. Does no I/O.
 
     The new configuration has no disks yet. ``config`` is the original guest's configuration. ``disks`` names

@@ -16,6 +16,7 @@ import msgspec
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
+from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.replication.transfer.contents import Needs, identity, uuid_of
 from kvorum.replication.transfer.replica import Labels, same_guest
@@ -180,7 +181,7 @@ def guest_of(store: Store, record: Failover) -> tuple[File, GuestConfig] | None:
 
 @functools.lru_cache(maxsize=256)
 def _parsed(vmid: int, text: str) -> GuestConfig:
-    return GuestConfig.parse(vmid, text)
+    return parse_config(vmid, text)
 
 
 def is_untouched(record: Failover, config: GuestConfig) -> bool:

@@ -169,7 +169,7 @@ class Failovers:
         if (found := failover.guest_of(store, record)) is None:
             now = Situation(store.node, "")
         else:
-            (file, config), guest = found, self._manager.running(vmid)
+            (file, config), guest = found, self._manager.qemu(vmid)
             needs = contents.read_needs(store, config)
             announced = self._announced.of(announcement.published(store))
             now = Situation(

@@ -15,6 +15,7 @@ from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.gate.kinds import Disks
@@ -130,7 +131,7 @@ async def accept_disks(store: Store, vmid: int, node: str, who: str) -> None:
     def change(edit: Edit) -> None:
         file = edit.original(config_path(node, vmid))
         if file and primary.node_of(store, vmid) not in ("", node) and not failover.pending(store, vmid):
-            _declare_primary(edit, file, GuestConfig.parse(vmid, file.text, file.path))
+            _declare_primary(edit, file, parse_config(vmid, file.text, file.path))
 
     await edit_files(store, change, who=who)
 
@@ -141,7 +142,7 @@ def _declare_primary(edit: Edit, file: File, config: GuestConfig) -> None:
     The old primary, which has the disks of ``file``, becomes a last state. So does each replica.
     """
     store, vmid, node, now = edit.store, config.vmid, file.path.split("/")[1], time.time()
-    before = GuestConfig.parse(vmid, file.text, file.path)
+    before = parse_config(vmid, file.text, file.path)
     volumes = {key: disk.file for key, disk in local_disks(before, read_shared_storages(store)).items()}
     job = next((job.id for job in jobs_of(store, vmid) if job.target == node), "")
     source = primary.node_of(store, vmid)

@@ -17,6 +17,7 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
+from kvorum.guests.configs import parse_config
 from kvorum.interface import Peers
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.last_state import LastState, LastStates
@@ -89,7 +90,7 @@ class Inventory:
     def config(self, vmid: int) -> GuestConfig | None:
         """Returns a guest's configuration, whichever node has it. Raises ``KvorumError`` if it is broken."""
         file = self._manager.registry.find_file(vmid)
-        return GuestConfig.parse(vmid, file.text, file.path) if file is not None else None
+        return parse_config(vmid, file.text, file.path) if file is not None else None
 
     async def holding(self, vmid: int) -> Holding:
         """Returns what this node has of a guest. A disk on a storage that fails counts as missing."""
@@ -131,7 +132,7 @@ class Inventory:
                     KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=volumes, stamps=stamps)
                 )
         return Holding(
-            runs=(guest := self._manager.running(vmid)) is not None and not guest.record.incoming,
+            runs=(guest := self._manager.running(vmid)) is not None and not guest.is_incoming,
             is_busy=self._manager.gate.busy(vmid) is not None,
             epoch=epoch,
             missing=tuple(sorted(disks.keys() - present.keys() if is_primary else disks)),

@@ -13,7 +13,8 @@ from collections.abc import Iterable, Sequence
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
-from kvorum.guests import GuestConfig, GuestManager, disk_ids
+from kvorum.guests import GuestManager, disk_ids
+from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.replication.copies import failover, legacy, off_nodes, primary
 from kvorum.replication.copies.inventory import Inventory
@@ -147,7 +148,7 @@ class CopyKeeper:
         """Make a guest's jobs start here, if it is here with its primary. Raises ``KvorumError``."""
         store, node = self._store, self._store.node
         if await self._has_arrived_untraced(vmid) and (file := store.read(self._manager.registry.path(vmid))):
-            move = primary.Move(node, GuestConfig.parse(vmid, file.text), disk_ids.read(store, vmid), None)
+            move = primary.Move(node, parse_config(vmid, file.text), disk_ids.read(store, vmid), None)
             await edit_files(store, lambda edit: primary.promote(edit, file, move), who=primary.ROOT)
 
         def change(edit: Edit) -> None:

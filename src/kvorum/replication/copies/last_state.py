@@ -26,9 +26,10 @@ from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
-from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests import GuestManager, config_path
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Keeper, Leftover, about_copies
 from kvorum.guests.snapshots import tree
@@ -522,7 +523,7 @@ class LastStates(Keeper):
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store
         file = store.read(config_path(store.node, state.vmid))
-        config = GuestConfig.parse(state.vmid, file.text if file is not None else "")
+        config = parse_config(state.vmid, file.text if file is not None else "")
         # A restore point's snapshot belongs to the replica, which removes it.
         lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
         snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
@@ -531,7 +532,7 @@ class LastStates(Keeper):
             volume = VolumeId.parse(name)
             newer = {each for replica in replicas for each in replica.snapshots.get(name, {})}
             if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
-                guest = self._manager.running(state.vmid)
+                guest = self._manager.qemu(state.vmid)
                 for snapshot in snapshots:
                     await Disks(self._storages, state.vmid, guest).delete(disks, snapshot, log)
             elif await self._release(state, volume):

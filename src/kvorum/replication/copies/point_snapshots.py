@@ -15,13 +15,14 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.hibernate.state import awake
 from kvorum.guests.migration.copies import Protection
 from kvorum.guests.migration.request import Request
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.vm.hibernate.state import awake
 from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried, contents
@@ -64,7 +65,7 @@ def with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica)
     """
     parent, is_apart = "", bool(tree.snapshots(config))
     for point in replica.points[:-1]:
-        earlier = GuestConfig.parse(replica.vmid, point.config)
+        earlier = parse_config(replica.vmid, point.config)
         point_config = judge.verdict(earlier, disks_of(replica, point)).config
         point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
         text = tree.point_note(replica.job, expires=False)
@@ -84,7 +85,7 @@ def with_lost_snapshots(config: GuestConfig, replica: Replica, shared: Collectio
     A snapshot with a shared disk stays lost, because it was deleted from that disk.
     """
     assert replica.newest is not None
-    then = GuestConfig.parse(config.vmid, replica.newest.config)
+    then = parse_config(config.vmid, replica.newest.config)
     incomplete = {
         ref.snapshot
         for ref in volume_references(then)
@@ -174,7 +175,7 @@ def across_migration(
 def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Request) -> bool:
     """Returns whether the guest's disks on the target will have a restore point's snapshot."""
     newest = replica.newest.disks if replica.newest is not None else {}
-    then, keys = GuestConfig.parse(config.vmid, point.config).disks, point.disks.keys() & config.disks.keys()
+    then, keys = parse_config(config.vmid, point.config).disks, point.disks.keys() & config.disks.keys()
     copied = {disk.key for disk in request.disks if not disk.shared}
 
     def has(key: str) -> bool:
@@ -189,7 +190,7 @@ def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Re
 
 def _as_snapshot(point: Point, config: GuestConfig, job: str, parent: str) -> tree.Snapshot:
     """Returns a restore point as a snapshot of the guest's present disks. It leaves out all other disks."""
-    then = GuestConfig.parse(config.vmid, point.config)
+    then = parse_config(config.vmid, point.config)
     disks = {
         key: str(Disk(config.disks[key].file, {k: v for k, v in disk.options.items() if k != "format"}))
         for key, disk in then.disks.items()
@@ -223,7 +224,7 @@ async def expire(
         return
     async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
         while (snapshot := oldest()) is not None:
-            await Disks(storages, vmid, manager.running(vmid)).delete(snapshot.disks, snapshot.name, log)
+            await Disks(storages, vmid, manager.qemu(vmid)).delete(snapshot.disks, snapshot.name, log)
             config = registry.config(vmid)
             await registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
             log.line(f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}")
@@ -237,7 +238,7 @@ async def delete_point_snapshots(
     The caller holds the guest's mutex. Raises ``KvorumError``.
     """
     config = manager.registry.config(replica.vmid)
-    snapshots = Disks(storages, replica.vmid, manager.running(replica.vmid))
+    snapshots = Disks(storages, replica.vmid, manager.qemu(replica.vmid))
     for point in replica.points:
         if point.snapshot not in tree.snapshots(config):
             disks = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}

@@ -27,12 +27,13 @@ from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import renamed, replaced, volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk, Verdict
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.migration import history
-from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.guests.volumes.copying import fill
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
@@ -105,12 +106,12 @@ class Promoter:
         commit then fails. Raises ``KvorumError``. After an error, it is safe to begin again.
         """
         vmid, store = record.vmid, self._store
-        if (waiting := self._manager.running(vmid)) is not None and waiting.record.incoming:
+        if (waiting := self._manager.qemu(vmid)) is not None and waiting.record.incoming:
             await self._manager.end(vmid, "its node was lost during the migration")
         if record.session:
             _check_in_sync(store, copy, record)
         judge = CopyJudge(store, record.source)
-        before = GuestConfig.parse(vmid, file.text, file.path)
+        before = parse_config(vmid, file.text, file.path)
         earlier, shared_until = _earlier_disks(store, before, copy, log)
         # A guest that has no other node still has its disks here, and they keep their names.
         named = copy.disks.keys() - earlier if record.source != store.node else set()
@@ -203,7 +204,7 @@ class Promoter:
                 key: disk for key, disk in own.items() if key not in local and self._has_snapshots(disk)
             }
             for name in stale:
-                await Disks(self._storages, vmid, self._manager.running(vmid)).delete(shared, name, log)
+                await Disks(self._storages, vmid, self._manager.qemu(vmid)).delete(shared, name, log)
         if config.template:
             await self._make_bases(config, local)
 

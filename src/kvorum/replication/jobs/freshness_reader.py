@@ -16,8 +16,8 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import disk_ids
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import Job, jobs
@@ -156,7 +156,7 @@ def _jobs_by_guest(all_jobs: Mapping[str, Job]) -> dict[int, list[Job]]:
 def _disks(vmid: int, inputs: _Inputs) -> _Disks:
     file, shared, ids = inputs
     try:
-        config = GuestConfig.parse(vmid, file.text, file.path)
+        config = parse_config(vmid, file.text, file.path)
         excluded = [
             key
             for key, disk in local_disks(config, shared).items()

@@ -13,8 +13,9 @@ from kvorum.core import sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, config_path, owners
+from kvorum.guests import config_path, owners
 from kvorum.guests.registry import Registry
+from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import (
     Boolean,
     Command,
@@ -343,7 +344,7 @@ def _warn_about_trims(ctx: Context, p: CreateParameters | UpdateParameters) -> N
     job = jobs(ctx.store).get(p.id)
     if job is None or not (p.mode or p.trim) or (file := Registry(ctx.store).find_file(job.vmid)) is None:
         return
-    config = GuestConfig.parse(job.vmid, file.text)
+    config = VmConfig.parse(job.vmid, file.text)
     if warning := trims.warning(job, replicated(config, ctx.service(Storages)), config.agent.enabled):
         ctx.warnings.append(warning)
 
@@ -426,7 +427,7 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> dict[Volu
     Returns the size of each volume. Raises ``KvorumError``.
     """
     file, storages = ctx.store.read(config_path(source, vmid)), ctx.service(Storages)
-    disks = replicated(GuestConfig.parse(vmid, file.text if file else ""), storages)
+    disks = replicated(VmConfig.parse(vmid, file.text if file else ""), storages)
     if not disks:
         raise KvorumError(
             f"VM {vmid} has no disk to replicate: all disks are on shared storages, have replicate=0, or "

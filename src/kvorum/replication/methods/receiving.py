@@ -8,7 +8,7 @@ import msgspec
 from pydantic import Field
 
 from kvorum.guests import GuestManager
-from kvorum.guests.qemu.synchronous.graph import node_obstacle
+from kvorum.guests.synchronous.graph import node_obstacle
 from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
 from kvorum.replication.methods.jobs import JobId
 from kvorum.replication.sync.source import Sessions

@@ -14,8 +14,8 @@ from kvorum.core.waiting import until_done
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.errors import QmpError
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.synchronous.graph import Graph, Phase
-from kvorum.guests.qemu.synchronous.nodes import Endpoint
+from kvorum.guests.synchronous.graph import Graph, Phase
+from kvorum.guests.synchronous.nodes import Endpoint
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Refused, Sync
 from kvorum.replication.jobs.config import Job

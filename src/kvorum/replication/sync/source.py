@@ -28,8 +28,8 @@ from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.synchronous.graph import Graph
 from kvorum.guests.snapshots.quiesce import Quiesce
+from kvorum.guests.synchronous.graph import Graph
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import primary
 from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
@@ -301,7 +301,7 @@ class Sessions(Participant):
     # Following the guests
 
     def _guest(self, vmid: int) -> RunningGuest | None:
-        guest = self._manager.running(vmid)
+        guest = self._manager.qemu(vmid)
         return None if guest is None or guest.record.incoming else guest
 
     def _of(self, vmid: int) -> _Followed | None:
@@ -358,7 +358,7 @@ class Sessions(Participant):
         """Give each guest that needs one a session. Returns the synchronous jobs of this node's guests."""
         registry = self._manager.registry
         own = [job for job in jobs(self._store).values() if job.is_sync and registry.exists(job.vmid)]
-        started = (guest.vmid for guest in self._manager.all_running() if guest.record.synchronous)
+        started = (guest.vmid for guest in self._manager.all_qemus() if guest.record.synchronous)
         for vmid in {*self._followed, *started, *(job.vmid for job in own)}:
             if self._guest(vmid) is None and not registry.exists(vmid):
                 self._drop(vmid)

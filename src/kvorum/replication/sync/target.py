@@ -19,10 +19,10 @@ from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.configs import parse_config
 from kvorum.guests.qemu.host_resources import HostResources
-from kvorum.guests.qemu.synchronous.nodes import Endpoint
-from kvorum.guests.qemu.synchronous.server import ReplicaServer
+from kvorum.guests.synchronous.nodes import Endpoint
+from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Sync
 from kvorum.replication.sync.obstacles import session_keys
@@ -94,7 +94,7 @@ class SessionHost:
             raise ReplicationError(f"the replica of job {job} has changed since its last run")
         async with contextlib.AsyncExitStack() as stack:
             volumes = {}
-            for key in session_keys(GuestConfig.parse(replica.vmid, newest.config), names):
+            for key in session_keys(parse_config(replica.vmid, newest.config), names):
                 volume = VolumeId.parse(names[key])
                 volumes[key] = await opened.open(self._storages.of(volume), volume, _user(job), Holds.DISK)
                 stack.push_async_callback(opened.close, volumes[key])

@@ -12,6 +12,7 @@ import msgspec
 from kvorum.core import sections
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import Replica, same_guest
@@ -69,7 +70,7 @@ def identity(config: GuestConfig) -> str:
 def uuid_of(config: GuestConfig) -> str:
     """Returns the guest's SMBIOS UUID, or an empty string if it has none."""
     try:
-        return config.smbios.fields.get("uuid", "").lower()
+        return config.uuid
     except ValueError:
         return ""
 
@@ -150,7 +151,7 @@ def copy_of(replica: Replica, shared: Collection[str] = ()) -> Announced | None:
     point = replica.newest
     if point is None:
         return None
-    config = GuestConfig.parse(replica.vmid, point.config)
+    config = parse_config(replica.vmid, point.config)
     sources = {key: str(config.disks[key].volume) for key in point.disks if key in config.disks}
     snapshots = carried.holding(config, shared, replica).names - {*replica.recent}
     return Announced(

@@ -18,6 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.features import COPY_RECORDS
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.guests.configs import parse_config
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.migration.copies import Copies, Copy, Protection
 from kvorum.guests.migration.request import Request
@@ -203,7 +204,7 @@ class ReplicaCopies(Copies):
             begun = await self._receiver.replicas.current(job.id)
             if begun is not None and begun.volumes and not begun.points:
                 raise KvorumError(f"job {job.id} is making a new replica instead")
-        config = GuestConfig.parse(vmid, left.config)
+        config = parse_config(vmid, left.config)
         self._failures[left.point] += 1
         is_kept = await keep_as_replica(self._receiver, self._storages, store, config, target, left)
         del self._failures[left.point]

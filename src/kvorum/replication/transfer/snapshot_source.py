@@ -20,7 +20,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig
+from kvorum.guests.configs import parse_config
 from kvorum.guests.migration import differences, history
 from kvorum.guests.migration.differences import Export
 from kvorum.guests.migration.history import PRESENT, Step
@@ -123,7 +123,7 @@ class SnapshotSender:
             return True
         if any(step.state.startswith(PREFIX) for step in plan.steps):
             return True  # a former restore point, which had no label until the user changed its note
-        then = carried.labels_of(GuestConfig.parse(self._job.vmid, newest.config), ())
+        then = carried.labels_of(parse_config(self._job.vmid, newest.config), ())
         known = {item for labels in then.values() for item in labels.items()}
         return any((step.state, plan.labels.get(step.state)) in known for step in plan.steps)
 

@@ -22,12 +22,13 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.guests import GuestConfig, config_path, storage_daemon
+from kvorum.guests import config_path, storage_daemon
+from kvorum.guests.configs import parse_config
 from kvorum.guests.migration import network
 from kvorum.guests.migration.transport import cluster_transport
 from kvorum.guests.point_in_time import NbdClient
-from kvorum.guests.qemu.synchronous import nodes as session_nodes
 from kvorum.guests.registry import Registry
+from kvorum.guests.synchronous import nodes as session_nodes
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.jobs.config import jobs
@@ -501,7 +502,7 @@ class Receiver:
         await self._store.transact(())  # this node now knows the migration's epoch, and refuses late runs
         async with self.exclusive(job):
             warnings: list[str] = []
-            guest = GuestConfig.parse((await self._replica(job)).vmid, config)
+            guest = parse_config((await self._replica(job)).vmid, config)
             point = (await self.names.lend(job, guest, keys.split(), warnings.append)).newest
             return Lent(volumes=point.disks if point is not None else {}, warnings=tuple(warnings))
 

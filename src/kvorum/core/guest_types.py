@@ -1,0 +1,46 @@
+"""Names the two types of guests. A guest's type is the folder that has its configuration."""
+
+from __future__ import annotations
+
+import re
+from enum import Enum
+
+CONFIG_PATH = re.compile(r"nodes/(?P<node>[^/]+)/(?P<folder>qemu-server|lxc)/(?P<vmid>\d+)\.conf")
+"""Matches the path of a guest's configuration below /etc/pve."""
+
+
+class GuestType(Enum):
+    """A type of guest, with the words that stand for it."""
+
+    VM = "qemu-server", "qemu", "vm", "VM", "qm", "qm"
+    CONTAINER = "lxc", "lxc", "ct", "CT", "pct", "vz"
+
+    def __init__(self, folder: str, api: str, prefix: str, noun: str, command: str, tasks: str) -> None:
+        self.folder = folder
+        """The folder with a node's configurations."""
+        self.api = api
+        """The name in the API's paths and rows, and in the names of backups."""
+        self.prefix = prefix
+        """The name in HA's resources and on a backup server, as in ``vm:100``."""
+        self.noun = noun
+        """The name in messages, as in ``VM 100``."""
+        self.command = command
+        self.tasks = tasks
+        """The start of the tasks' types, as in ``qmstart``."""
+
+    @classmethod
+    def of_path(cls, path: str) -> GuestType:
+        """Returns the type of the guest whose configuration is at ``path``."""
+        return cls.CONTAINER if path.rpartition("/")[0].endswith(f"/{cls.CONTAINER.folder}") else cls.VM
+
+    def label(self, vmid: int) -> str:
+        """Returns a guest's name in messages, such as ``CT 100``."""
+        return f"{self.noun} {vmid}"
+
+    def config_folder(self, node: str) -> str:
+        """Returns the folder with a node's configurations of this type."""
+        return f"nodes/{node}/{self.folder}"
+
+    def config_path(self, node: str, vmid: int) -> str:
+        """Returns the path of a guest's configuration on a node."""
+        return f"nodes/{node}/{self.folder}/{vmid}.conf"

@@ -1,0 +1,1 @@
+"""What only containers have: their settings, LXC, their file systems and templates."""

@@ -1,0 +1,1 @@
+"""Connects guests' network cards to the host's bridges, with VLANs and rate limits."""

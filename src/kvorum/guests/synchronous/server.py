@@ -1,0 +1,211 @@
+"""Serves a replica's volumes to the guest's QEMU on another node, for one session.
+
+The server is a qemu-storage-daemon. It outlives pvedaemon, so that a restart of pvedaemon stalls no guest.
+Its folder has all that a restarted pvedaemon needs to attach to it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import secrets
+import shutil
+import socket
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.guests import storage_daemon
+from kvorum.guests.errors import GuestError, QmpLost
+from kvorum.guests.qemu import secret
+from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources
+from kvorum.guests.qemu.process import Process, start_time
+from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.synchronous.nodes import Endpoint, export_name
+from kvorum.guests.vm.machine.firmware import compact
+from kvorum.storage import Source, has_file, supports_guest_direct_io
+
+READY_S = 30.0
+SNAPSHOT_S = 110.0
+_RECORD, _MONITOR, _LOG, _KEYS = "server.json", "qmp", "log", "tls"
+
+
+class _Record(msgspec.Struct, frozen=True, kw_only=True):
+    pid: int
+    started: int
+    endpoint: Endpoint
+    qcow2: frozenset[str]
+    raw_files: tuple[str, ...]
+
+
+class ReplicaServer:
+    """The storage daemon of one replica. The caller keeps the volumes open for as long as it runs."""
+
+    def __init__(self, folder: Path, record: _Record, process: Process) -> None:
+        self.endpoint = record.endpoint
+        self.keys = record.qcow2
+        """The disks whose snapshots the storage daemon takes."""
+        self.process = process
+        self._folder = folder
+        self._record = record
+        self._monitor: Monitor | None = None
+
+    @classmethod
+    async def start(
+        cls,
+        folder: Path,
+        address: str,
+        images: Mapping[str, Source],
+        resources: HostResources,
+        *,
+        secure: bool = True,
+    ) -> ReplicaServer:
+        """Serve ``images``, by disk key, under a new session id. Raises ``KvorumError``.
+
+        ``folder`` is for this replica alone, and must vanish with a reboot. An earlier server in it is ended.
+        """
+        if (earlier := cls.attach(folder)) is not None:
+            await earlier.stop()
+        with contextlib.ExitStack() as stack:
+            try:
+                listener, control = await durable.in_thread(_listen, stack, folder, address)
+            except OSError as error:
+                raise GuestError(f"the replica can't be served at {address}: {error}") from error
+            endpoint = Endpoint(
+                address=address, port=listener.getsockname()[1], key=secret.new_key() if secure else "",
+                session=secrets.token_hex(8), disks=tuple(images),
+            )  # fmt: skip
+            fds = (listener.fileno(), control.fileno())
+            arguments = await durable.in_thread(_command_line, folder, endpoint, images, *fds)
+            process = await Process.start(arguments, fds, folder / _LOG, None)
+        record = _Record(
+            pid=process.pid, started=start_time(process.pid), endpoint=endpoint,
+            qcow2=frozenset(key for key, image in images.items() if image.format == "qcow2"),
+            raw_files=tuple(str(i.path) for i in images.values() if i.format == "raw" and has_file(i.path)),
+        )  # fmt: skip
+        server = cls(folder, record, process)
+        try:
+            # Without this file, the process is still in pvedaemon's service, whose next start ends it.
+            (folder / _RECORD).write_bytes(msgspec.json.encode(record))
+            await server._wait_until_ready()
+            await resources.keep_beyond_daemon(process.pid, "replica")
+        except BaseException:
+            await asyncio.shield(server.stop())
+            raise
+        return server
+
+    @classmethod
+    def attach(cls, folder: Path) -> ReplicaServer | None:
+        """Returns the server that an earlier pvedaemon has started in ``folder``, if it still runs."""
+        try:
+            record = msgspec.json.decode((folder / _RECORD).read_bytes(), type=_Record)
+        except (OSError, msgspec.MsgspecError):
+            return None
+        process = Process.attach(record.pid, record.started, folder / _LOG)
+        return None if process is None else cls(folder, record, process)
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the storage daemon still runs."""
+        return not self.process.ended.is_set()
+
+    async def snapshot(self, keys: Collection[str], name: str) -> None:
+        """Take a snapshot of some of ``self.keys``, at one instant. Raises ``QmpError``."""
+        data = [{"device": key, "name": name} for key in keys]
+        actions = [{"type": "blockdev-snapshot-internal-sync", "data": each} for each in data]
+        await self._execute("transaction", {"actions": actions})
+
+    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
+        """Delete a snapshot of some of ``self.keys``. Raises ``QmpError``."""
+        for key in keys:
+            await self._execute("blockdev-snapshot-delete-internal-sync", {"device": key, "name": name})
+
+    async def flush(self) -> None:
+        """Write the raw volumes' data to disk, before a storage's snapshot. Raises ``GuestError``."""
+        for path in self._record.raw_files:
+            try:
+                await asyncio.to_thread(_sync, path)
+            except OSError as error:
+                raise GuestError(f"'{path}' can't be written to disk: {error.strerror}") from error
+
+    async def stop(self) -> None:
+        """End the session. Afterwards, the guest completes no write until it is released.
+
+        Raises ``GuestError`` if the process does not end. It may then still write to the volumes.
+        """
+        if not await self.process.kill():
+            raise GuestError(
+                f"the replica's storage daemon (pid {self.process.pid}) did not end: "
+                f"{self.process.why_still_alive()}"
+            )
+        await self.detach()
+        shutil.rmtree(self._folder, ignore_errors=True)
+
+    async def detach(self) -> None:
+        """Stop watching the storage daemon, which goes on serving."""
+        if self._monitor is not None:
+            await self._monitor.close()
+        self.process.detach()
+
+    async def _wait_until_ready(self) -> None:
+        try:
+            await self._execute("query-block-exports", {})
+        except QmpLost as error:
+            await self.process.wait(3.0)
+            reason = self.process.last_output().removeprefix(f"{storage_daemon.PROGRAM}: ") or error
+            raise GuestError(f"the replica can't be served: {reason}") from error
+
+    async def _execute(self, command: str, arguments: Mapping[str, object]) -> None:
+        if self._monitor is None or self._monitor.closed.is_set():
+            path = str(self._folder / _MONITOR)
+            self._monitor = await Monitor.connect("the replica's storage daemon", path, READY_S)
+        await self._monitor.execute(command, arguments, deadline_s=SNAPSHOT_S)
+
+
+# Blocking functions, for threads
+
+
+def _listen(stack: contextlib.ExitStack, folder: Path, address: str) -> tuple[socket.socket, socket.socket]:
+    """Returns the listening sockets for NBD and for QMP."""
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True, mode=0o700)
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    listener = stack.enter_context(socket.create_server((address, 0), family=family))
+    control = stack.enter_context(socket.socket(socket.AF_UNIX))
+    control.bind(str(folder / _MONITOR))
+    control.listen()
+    return listener, control
+
+
+def _command_line(
+    folder: Path, endpoint: Endpoint, images: Mapping[str, Source], listener: int, control: int
+) -> list[str]:
+    """Returns the storage daemon's arguments, and writes the TLS key that they name."""
+    line, tls = [*storage_daemon.command()], ""
+    if endpoint.key:
+        secret.write(folder / _KEYS, PlainHostResources(), 0, endpoint.key)
+        line, tls = [*line, "--object", secret.option(folder / _KEYS, "server")], ",tls-creds=tls"
+    for key, image in images.items():
+        direct = has_file(image.path) and image.path.exists()
+        direct = direct and supports_guest_direct_io(image.path, image.format)
+        node = storage_daemon.node(image, read_only=False, direct=direct)
+        line += ["--blockdev", compact({**node, "node-name": key, "detect-zeroes": "unmap"})]
+    line += ["--nbd-server", f"addr.type=fd,addr.str={listener},max-connections=0{tls}"]
+    for key in images:
+        for seed in (False, True):
+            name, through = export_name(endpoint.session, key, seed=seed), "on" if seed else "off"
+            export = f"type=nbd,id=e{name},name={name},node-name={key},writable=on,writethrough={through}"
+            line += ["--export", export]
+    chardev = f"socket,id=control,fd={control},server=on,wait=off"
+    return [*line, "--chardev", chardev, "--monitor", "chardev=control"]
+
+
+def _sync(path: str) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fdatasync(descriptor)
+    finally:
+        os.close(descriptor)

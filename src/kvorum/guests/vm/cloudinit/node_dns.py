@@ -1,0 +1,58 @@
+"""Finds the node's name servers and search domains, for guests that set none."""
+
+from __future__ import annotations
+
+import ipaddress
+from itertools import takewhile
+from pathlib import Path
+
+from kvorum.core import plain_text
+from kvorum.core.resolver import MAX_NAME_SERVERS, Resolver
+from kvorum.guests.config.values import is_domain
+
+RESOLV_CONF = Path("/etc/resolv.conf")
+UPSTREAM_FILES = (
+    Path("/run/systemd/resolve/resolv.conf"),
+    Path("/run/NetworkManager/no-stub-resolv.conf"),
+    Path("/run/dnsmasq/resolv.conf"),
+)
+"""The files in which the resolvers that listen on a loopback address list the servers that they ask."""
+_MAX_BYTES = 1 << 16
+
+
+def node_dns() -> Resolver:
+    """Returns the node's name servers that a guest can use, and the node's domains. Blocks on the disk."""
+    own = _read(RESOLV_CONF)
+    usable = for_guests(own)
+    if own.servers and not usable.servers:
+        for upstream in map(for_guests, map(_read, UPSTREAM_FILES)):
+            if upstream.servers:
+                return Resolver(upstream.servers, usable.domains or upstream.domains)
+    return usable
+
+
+def for_guests(resolver: Resolver) -> Resolver:
+    """Leaves out invalid entries, and the addresses that mean something only on the node."""
+    servers = dict.fromkeys(filter(_is_reachable, resolver.servers))
+    before_comment = takewhile(lambda word: word[0] not in "#;", resolver.domains)
+    return Resolver(tuple(servers)[:MAX_NAME_SERVERS], tuple(filter(is_domain, before_comment)))
+
+
+def _is_reachable(text: str) -> bool:
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    if isinstance(address, ipaddress.IPv6Address):
+        if address.scope_id or address.is_link_local:  # it needs the name of one of the node's cards
+            return False
+        address = address.ipv4_mapped or address
+    return not (address.is_loopback or address.is_unspecified)
+
+
+def _read(path: Path) -> Resolver:
+    try:
+        with path.open("rb") as file:
+            return Resolver.parse(plain_text.decode(file.read(_MAX_BYTES)))
+    except OSError:
+        return Resolver()

@@ -1,0 +1,226 @@
+"""Clones guests, converts them to templates, and tells whether a guest supports clones and snapshots."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Literal
+
+from pydantic import Field
+
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.guests.clone import plan
+from kvorum.guests.clone.clone import Clones
+from kvorum.guests.clone.plan import CloneOptions
+from kvorum.guests.clone.template import Templates
+from kvorum.guests.cluster_options import mac_prefix
+from kvorum.guests.config.references import own_volumes
+from kvorum.guests.gate import Kind
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.parameters import VmPath
+from kvorum.guests.rate import rate_kib_s
+from kvorum.guests.rights import Request, check_rights, check_target
+from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.vm.config import VmConfig, options
+from kvorum.guests.vm.preconditions import check_volumes
+from kvorum.interface import (
+    AllOf,
+    AnyOf,
+    Boolean,
+    Command,
+    Context,
+    NodeName,
+    Privilege,
+    StorageName,
+    TaskLog,
+    Vmid,
+    Where,
+    Work,
+    method,
+)
+from kvorum.storage import Storages
+
+_BASE = "/nodes/{node}/qemu/{vmid}"
+_MAY_CLONE = AllOf((
+    Privilege("/vms/{vmid}", "VM.Clone"),
+    AnyOf((Privilege("/vms/{newid}", "VM.Allocate"), Privilege("/pool/{pool}", "VM.Allocate"))),
+))  # fmt: skip
+
+
+class CloneParameters(VmPath):
+    newid: Vmid = Field(description="The VMID that the clone gets. No other guest may have it.")
+    name: str | None = Field(
+        None, description="The clone's name. Default: the original's name after 'Copy-of-VM-'."
+    )
+    description: str | None = Field(
+        None, max_length=8 << 10, description="Notes about the clone. Default: the original's notes."
+    )
+    pool: str | None = Field(None, description="An existing pool that the clone becomes a member of.")
+    snapname: str | None = Field(
+        None, max_length=40, description="Clone this snapshot instead of the VM's current state."
+    )
+    storage: StorageName | None = Field(
+        None,
+        description=(
+            "The storage for the disks of a full clone. Default: the storages of the original's disks."
+        ),
+    )
+    format: Literal["raw", "qcow2", "vmdk"] | None = Field(
+        None, description="The format of the disks of a full clone."
+    )
+    full: Boolean | None = Field(
+        None,
+        description=(
+            "Copy all disks (1), or create a linked clone (0). Default: a linked clone of a template, and a "
+            "full clone of any other VM."
+        ),
+    )
+    target: NodeName | None = Field(
+        None, description="The node for the clone. Another node requires the clone's disks on shared storage."
+    )
+    bwlimit: int | None = Field(
+        None,
+        ge=0,
+        description=(
+            "The speed limit for the copy, in KiB/s, instead of the configured one. 0: no limit. Only "
+            "privileged users can exceed the configured limit."
+        ),
+    )
+
+
+class TemplateParameters(VmPath):
+    disk: str | None = Field(
+        None,
+        pattern=r"^((ide|sata|scsi|virtio)\d+|efidisk0|tpmstate0)$",
+        description="Make only this disk, such as scsi0, a base image for linked clones. Default: all disks.",
+    )
+
+
+class FeatureParameters(VmPath):
+    feature: Literal["snapshot", "clone", "copy"] = Field(
+        description=(
+            "What to ask about: taking a snapshot ('snapshot'), a linked clone ('clone') or a full clone "
+            "('copy')."
+        )
+    )
+    snapname: str | None = Field(
+        None,
+        max_length=40,
+        description=(
+            "Ask about a clone of this snapshot instead of the VM's current state. Ignored for the feature "
+            "'snapshot'."
+        ),
+    )
+
+
+@method("POST", f"{_BASE}/clone", permission=_MAY_CLONE, where=Where.NODE, protected=True, task=True,
+        commands=(Command("qm clone", "vmid", "newid"),))  # fmt: skip
+async def clone(ctx: Context, p: CloneParameters) -> Work:
+    """Create a new VM as a full or linked clone of a VM or a template.
+
+    The clone's network cards get new MAC addresses.
+    """
+    if p.name is not None:
+        try:
+            options.SCHEMA.check("name", p.name)
+        except ValueError as error:
+            raise ParameterError({"name": str(error)}) from None
+    request = Request(Kind.CLONE, p.newid, source=p.vmid, pool=p.pool or "")
+    check_target(ctx, request)
+    clone_options = CloneOptions(
+        vmid=p.vmid,
+        newid=p.newid,
+        name=p.name or "",
+        description=p.description or "",
+        full=p.full,
+        snapshot=p.snapname or "",
+        node=p.target or "",
+        storage=p.storage or "",
+        format=p.format or "",
+        pool=p.pool or "",
+        mac_prefix=mac_prefix(ctx),
+    )
+    clones, who = ctx.service(Clones), ctx.identity.name
+    config, copies = clones.check(clone_options)
+    original = plan.original(config, clone_options.snapshot)
+    storage_ids = [kind.id for copy in copies for kind in (copy.source, copy.target)]
+    clone_options = replace(clone_options, rate_kib_s=rate_kib_s(ctx, "clone", p.bwlimit, storage_ids))
+    cloudinit = plan.cloudinit_drives(config, clone_options.snapshot).values()
+    targets = {copy.target.id for copy in copies}
+    targets |= {p.storage or disk.volume.storage for disk in cloudinit if disk.volume is not None}
+    check_rights(ctx, replace(request, inherited=original, storages=targets))
+    volumes = [copy.disk.volume for copy in copies if copy.disk.volume is not None]
+    await check_volumes(ctx.service(Storages), volumes)
+
+    async def run(log: TaskLog) -> None:
+        await clones.make(clone_options, who=who, log=log)
+
+    return Work("qmclone", str(p.vmid), run)
+
+
+@method("POST", f"{_BASE}/template", permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE,
+        protected=True, task=True, commands=(Command("qm template", "vmid"),))  # fmt: skip
+async def template(ctx: Context, p: TemplateParameters) -> Work:
+    """Convert a VM to a template, which can be cloned but no longer started.
+
+    The VM must be stopped and have no snapshots.
+    """
+    templates, who = ctx.service(Templates), ctx.identity.name
+    config = templates.check(p.vmid, p.disk or "")
+    await check_volumes(ctx.service(Storages), own_volumes(config))
+
+    async def run(log: TaskLog) -> None:
+        await templates.make(p.vmid, p.disk or "", who=who, log=log)
+
+    return Work("qmtemplate", str(p.vmid), run)
+
+
+@method("GET", f"{_BASE}/feature", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
+        protected=True)  # fmt: skip
+async def feature(ctx: Context, p: FeatureParameters) -> dict[str, object]:
+    """Tell whether a VM allows a snapshot, a linked clone or a full clone.
+
+    The answer also lists the nodes that can reach the VM's volumes.
+    """
+    manager, storages = ctx.service(GuestManager), ctx.service(Storages)
+    config = manager.registry.vm_config(p.vmid)
+    nodes = _eligible_nodes(ctx, config, storages)
+    return {"hasFeature": _has_feature(storages, config, p.feature, p.snapname or ""), "nodes": nodes}
+
+
+def _has_feature(storages: Storages, config: VmConfig, feature: str, snapshot: str) -> bool:
+    try:
+        if feature == "snapshot":
+            Disks(storages, config.vmid, None).check(tree.disks(config))
+            return not config.template
+        drives = plan.drives(config, snapshot)
+        if feature == "copy":
+            return True
+        CloneOptions(config.vmid, 0, full=False, snapshot=snapshot).check(config)
+        for disk in drives.values():
+            assert disk.volume is not None
+            kind = storages.of(disk.volume)
+            capabilities = kind.capabilities
+            if kind.format(disk.volume) not in capabilities.clones or (
+                snapshot and not capabilities.snapshot_clones
+            ):
+                return False
+    except KvorumError:
+        return False
+    return True
+
+
+def _eligible_nodes(ctx: Context, config: VmConfig, storages: Storages) -> list[str]:
+    """Returns this node, and all other nodes that can reach the guest's volumes on shared storage."""
+    local_node = ctx.store.node
+    used = {disk.volume.storage for disk in config.disks.values() if disk.volume is not None}
+    entries = {entry.id: entry for entry in storages.config().entries}
+    return sorted(
+        member.name
+        for member in ctx.store.membership.members
+        if member.name == local_node
+        or all(
+            name in entries and entries[name].shared and entries[name].available_on(member.name)
+            for name in used
+        )
+    )
