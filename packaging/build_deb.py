@@ -254,10 +254,9 @@ def add_files(content: Path, version: str) -> None:
     put(
         content / "usr/share/kvorum/corosync.conf.d/kvorum.conf", (HERE / "corosync-drop-in.conf").read_text()
     )
-    put(
-        content / "usr/lib/systemd/system/networking.service.d/kvorum.conf",
-        (HERE / "networking-drop-in.conf").read_text(),
-    )
+    for unit in ("networking", "lxc-net"):
+        drop_in = (HERE / f"{unit}-drop-in.conf").read_text()
+        put(content / f"usr/lib/systemd/system/{unit}.service.d/kvorum.conf", drop_in)
     put(content / "usr/share/kvorum/prometheus-alerts.yml", (HERE / "prometheus-alerts.yml").read_text())
     modules = next((content / HOME).glob("lib/python3.*/site-packages")) / "kvorum"
     put(content / "usr/share/kvorum/before_move.py", (modules / "moving/before_move.py").read_text(), 0o755)

@@ -18,6 +18,7 @@ _MASKED_UNITS = (
     "e2scrub_all.timer",
     "fstrim.timer",
     "ldconfig.service",
+    "lxc-monitord.service",
     "systemd-journal-catalog-update.service",
     "systemd-modules-load.service",
     "systemd-networkd-wait-online.service",
@@ -72,6 +73,15 @@ def nspawn_argv(machine: Machine, places: Places, *, lossy: bool, devices: tuple
 # share the processors, so real-time priority is disabled. With it, the corosync processes slow everything
 # else down, and a write takes three times as long.
 _COROSYNC_PRIORITY = "[Service]\nCapabilityBoundingSet=~CAP_SYS_NICE\nNice=-15\n"
+# Containers in a node need lxcfs, which refuses to run in a container, and LXC needs to write /proc/sys/net.
+_LXCFS_IN_A_NODE = """\
+[Unit]
+ConditionVirtualization=
+
+[Service]
+ExecStartPre=/usr/bin/mount --bind /proc/sys/net /proc/sys/net
+ExecStartPre=/usr/bin/mount -o remount,bind,rw /proc/sys/net
+"""
 _ZFS_UNIT = """\
 [Unit]
 Description=ZFS in user space, and this lab node's pool
@@ -133,6 +143,7 @@ def machine_files(machine: Machine, plan: Plan, password_hash: str, machine_id: 
     }
     if not machine.plain:
         files["etc/systemd/system/zfs-fuse.service"] = File(_ZFS_UNIT)
+        files["etc/systemd/system/lxcfs.service.d/50-kvorum-lab.conf"] = File(_LXCFS_IN_A_NODE)
         files["usr/local/lib/kvorum-lab/pool"] = File(_POOL_SCRIPT, 0o755)
         files["usr/sbin/fence_lab"] = File(Path(__file__).with_name("fence_lab.py").read_text(), 0o755)
         files["etc/default/pve-ha-manager"] = File(f"WATCHDOG_DEVICE={WATCHDOG}\n")

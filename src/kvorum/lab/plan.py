@@ -64,6 +64,10 @@ PACKAGES = (
     "ca-certificates",
     "procps",
     "sqlite3",
+    "uidmap",
+    "lzop",
+    "skopeo",
+    "umoci",
 )
 """The Debian packages that a node has in addition to Kvorum. Other machines have ``PLAIN_PACKAGES``."""
 PLAIN_PACKAGES = ("systemd", "systemd-sysv", "dbus", "openssh-server", "iproute2", "iputils-ping", "procps")
