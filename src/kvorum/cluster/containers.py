@@ -1,7 +1,6 @@
 """Preserves the configurations of a joining node's containers.
 
-Kvorum runs no containers, but only a configuration protects the volumes of one that has moved in. The node
-writes these files itself after the join, so the cluster's version does not matter.
+The node writes these files itself after the join, so the cluster's version does not matter.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
+from kvorum.core.guest_types import CONFIG_PATH
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.store import is_private, set_aside
 
@@ -38,7 +39,7 @@ def _problem(node: str, folder: Path, differences: set_aside.Differences) -> Pro
 
 def _summary(paths: Sequence[str]) -> str:
     """Returns the first paths, guests first, in a form that needs no translation. Hides private names."""
-    ordered = sorted(paths, key=lambda path: ("/qemu-server/" not in path, is_private(path)))
+    ordered = sorted(paths, key=lambda path: (not CONFIG_PATH.fullmatch(path), is_private(path)))
     names = ["priv/…" if is_private(path) else path[:100] for path in ordered[:_PATHS_SHOWN]]
     more = f" (+{len(paths) - _PATHS_SHOWN})" if len(paths) > _PATHS_SHOWN else ""
     return ", ".join(names) + more if names else "-"

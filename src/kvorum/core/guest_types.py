@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from enum import Enum
+from typing import Literal
 
+ApiName = Literal["qemu", "lxc"]
 CONFIG_PATH = re.compile(r"nodes/(?P<node>[^/]+)/(?P<folder>qemu-server|lxc)/(?P<vmid>\d+)\.conf")
 """Matches the path of a guest's configuration below /etc/pve."""
 
@@ -15,10 +17,10 @@ class GuestType(Enum):
     VM = "qemu-server", "qemu", "vm", "VM", "qm", "qm"
     CONTAINER = "lxc", "lxc", "ct", "CT", "pct", "vz"
 
-    def __init__(self, folder: str, api: str, prefix: str, noun: str, command: str, tasks: str) -> None:
+    def __init__(self, folder: str, api: ApiName, prefix: str, noun: str, command: str, tasks: str) -> None:
         self.folder = folder
         """The folder with a node's configurations."""
-        self.api = api
+        self.api: ApiName = api
         """The name in the API's paths and rows, and in the names of backups."""
         self.prefix = prefix
         """The name in HA's resources and on a backup server, as in ``vm:100``."""

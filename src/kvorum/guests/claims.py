@@ -1,7 +1,7 @@
 """Finds the volumes that guests' configurations name. Such a volume must not be removed.
 
 Every mention counts: a drive, an unused disk, a pending change, a snapshot, saved memory, a line that can't
-be parsed, and a comment. The configurations of containers count too, although Kvorum does not run them.
+be parsed, and a comment.
 """
 
 from __future__ import annotations
@@ -11,20 +11,18 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.pending import SECTION
 from kvorum.guests.errors import GuestError
-from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claim, Claimant, Strength, names_in
 from kvorum.storage.names import is_lun, wwid_of
 from kvorum.store import File, Store
 
-_FOLDERS = ("qemu-server", "lxc")
-_GUEST = re.compile(r"nodes/[^/]+/qemu-server/(\d+)\.conf")
 _HEADER = re.compile(r"\s*\[(.*)\]\s*")
 _KEY = re.compile(r"\s*([a-z]+\d*)\s*:")
 _MAX_FILES_IN_LOOP = 10
@@ -41,7 +39,7 @@ class ConfigurationClaims(Claimant):
 
     async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
         store = self._store
-        folders = [f"nodes/{node}/{folder}" for node in store.names("nodes") for folder in _FOLDERS]
+        folders = [type.config_folder(node) for node in store.names("nodes") for type in GuestType]
         files = [
             file
             for folder in folders
@@ -61,16 +59,18 @@ class ConfigurationClaims(Claimant):
         store = self._store
         nodes = {file.path.split("/")[1] for file in files} & {*store.membership.online} - {store.node}
         return {
-            config_path(node, record.vmid)
+            type.config_path(node, record.vmid)
             for node in nodes
             for record in read_records(store, node).get(node, ())
             if record.status == "running"
+            for type in GuestType
         }
 
 
 def claims_in(file: File, node: str, runs_elsewhere: bool) -> Iterator[Claim]:
     """Yields the claims of one configuration, as the node ``node`` sees them. Does no I/O."""
-    guest, section, home = _GUEST.fullmatch(file.path), "", file.path.split("/")[1]
+    guest, section, home = CONFIG_PATH.fullmatch(file.path), "", file.path.split("/")[1]
+    type = GuestType.of_path(file.path)
     for number, line in enumerate(file.text.split("\n"), 1):
         if header := _HEADER.fullmatch(line):
             section = header[1]
@@ -78,33 +78,38 @@ def claims_in(file: File, node: str, runs_elsewhere: bool) -> Iterator[Claim]:
         for name in names_in(line):
             reason, remedy = f"line {number} of /etc/pve/{file.path} names it", "remove that line first"
             if guest and (is_disk_key(key) or key.startswith(("unused", "vmstate"))):
-                reason, remedy = _explain(guest[1], section, key)
+                reason, remedy = _explain(type, guest["vmid"], section, key)
             claim = Claim(
                 name=name, type=ConfigurationClaims.label, holder=holder_of(file.path, key, section),
                 reason=reason, remedy=remedy, elsewhere=home != node,
             )  # fmt: skip
             yield claim
             if guest and runs_elsewhere and not section and is_disk_key(key):
-                yield replace(
-                    claim, reason=f"VM {guest[1]} is running on node '{home}'", strength=Strength.USES
-                )
+                reason = f"{type.noun} {guest['vmid']} is running on node '{home}'"
+                yield replace(claim, reason=reason, strength=Strength.USES)
 
 
-def _explain(vmid: str, section: str, key: str) -> tuple[str, str]:
+def _explain(type: GuestType, vmid: str, section: str, key: str) -> tuple[str, str]:
     """Returns the reason and the remedy for a drive or for saved memory."""
+    guest, command = f"{type.noun} {vmid}", type.command
     if section == SECTION:
-        return f"VM {vmid} has it as a pending {key}", f"revert that first (qm set {vmid} --revert {key})"
+        return (
+            f"{guest} has it as a pending {key}",
+            f"revert that first ({command} set {vmid} --revert {key})",
+        )
     if section:
         return (
-            f"snapshot '{section}' of VM {vmid} has it as {key}",
-            f"delete the snapshot first (qm delsnapshot {vmid} {section})",
+            f"snapshot '{section}' of {guest} has it as {key}",
+            f"delete the snapshot first ({command} delsnapshot {vmid} {section})",
         )
     if key == "vmstate":
-        return f"VM {vmid} has its saved memory there", f"start the VM first (qm start {vmid})"
-    return (
-        f"VM {vmid} has it as {key}",
-        f"remove it from the VM instead (qm disk unlink {vmid} --idlist {key} --force 1)",
+        return f"{guest} has its saved memory there", f"start the VM first (qm start {vmid})"
+    how = (
+        f"disk unlink {vmid} --idlist {key} --force 1"
+        if type is GuestType.VM
+        else f"set {vmid} --delete {key}"
     )
+    return f"{guest} has it as {key}", f"remove it from the {type.noun} instead ({command} {how})"
 
 
 def holder_of(path: str, key: str, section: str = "") -> str:
@@ -113,10 +118,10 @@ def holder_of(path: str, key: str, section: str = "") -> str:
 
 
 async def guests_naming(storages: Storages, *volumes: VolumeId) -> set[int]:
-    """Returns the ids of the VMs whose configurations name one of the volumes."""
+    """Returns the ids of the guests whose configurations name one of the volumes."""
     found = await storages.volumes.claims(volumes, only=ConfigurationClaims.label)
-    matches = (_GUEST.match(claim.holder) for claims in found.values() for claim in claims)
-    return {int(match[1]) for match in matches if match}
+    matches = (CONFIG_PATH.match(claim.holder) for claims in found.values() for claim in claims)
+    return {int(match["vmid"]) for match in matches if match}
 
 
 async def check_luns(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:

@@ -36,20 +36,21 @@ class Removal:
         manager.registry.file(vmid)
         manager.gate.check(operation)
         if manager.running(vmid) is not None:
-            raise GuestError(f"VM {vmid} is running - destroy failed; stop it first").because(
+            raise GuestError(f"{manager.label(vmid)} is running - destroy failed; stop it first").because(
                 ErrorCode.GUEST_RUNNING, vmid=vmid
             )
         await manager.check_not_elsewhere(vmid)
         config = manager.registry.config(vmid)
         if config.flag("protection"):
             raise GuestError(
-                f"can't remove VM {vmid} - protection mode enabled; run 'qm set {vmid} --protection 0' first"
+                f"can't remove {config.label} - protection mode enabled; run '{config.type.command} set "
+                f"{vmid} --protection 0' first"
             ).because(ErrorCode.GUEST_PROTECTED, vmid=vmid)
         for volume in own_volumes(config) if config.template else ():
             if clones := await self._storages.of(volume).clones(volume):
                 raise GuestError(
-                    f"can't remove VM {vmid}: the linked clone '{clones[0]}' needs its disk '{volume}'; "
-                    "remove the clones first"
+                    f"can't remove {config.label}: the linked clone '{clones[0]}' needs its disk "
+                    f"'{volume}'; remove the clones first"
                 ).because(ErrorCode.GUEST_HAS_CLONES, vmid=vmid, clone=str(clones[0]))
         return config
 

@@ -23,6 +23,7 @@ from typing import TypeAlias
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import CONFIG_PATH
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
@@ -151,8 +152,8 @@ async def follow_hand_edits(store: Store) -> None:
 
     Runs until it is cancelled.
     """
-    async for change in store.watch(f"nodes/{store.node}/qemu-server/"):
-        if change.file is not None:
+    async for change in store.watch(f"nodes/{store.node}/"):
+        if change.file is not None and CONFIG_PATH.fullmatch(change.file.path):
             with contextlib.suppress(KvorumError, ValueError):  # no quorum, or no valid configuration
                 await _drop_absent(store, change.file)
 

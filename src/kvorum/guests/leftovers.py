@@ -23,7 +23,7 @@ from kvorum.guests.config.drives import parse_drives
 from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.registry import SUSPENDED, owners
+from kvorum.guests.registry import SUSPENDED, containers, owners
 from kvorum.guests.volumes.origins import Maker, maker, why_kept
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Volume
@@ -165,7 +165,7 @@ class Leftovers:
         guests = {vmid: node == store.node for vmid, node in nodes.items()}
         # A guest that runs here claims the volumes that it has open, unless it is still arriving.
         busy = {guest.vmid for guest in self._manager.all_running() if not guests.get(guest.vmid)}
-        busy |= {vmid for vmid in nodes if self._manager.gate.busy(vmid)} | self._containers()
+        busy |= {vmid for vmid in nodes if self._manager.gate.busy(vmid)} | containers(store.guests())
         files = map(self._manager.registry.find_file, {volume.vmid for volume in volumes if volume.vmid})
         named = {name for file in files if file is not None for name in _drives(file.text)}
         leftovers += [
@@ -183,10 +183,6 @@ class Leftovers:
         subject = f"'{stray.volume}' has the id {stray.vmid}, which no VM has"
         why = f"{subject if made_by is Maker.CONTAINER else stray.why}; {why_kept(stray.volume, made_by)}"
         return msgspec.structs.replace(stray, kind="foreign", why=why)
-
-    def _containers(self) -> set[int]:
-        """Returns the ids of the LXC containers in /etc/pve. Kvorum must leave their volumes alone."""
-        return {int(vmid) for vmid, path in self._manager.store.guests().items() if "/lxc/" in path}
 
     def _locks(self, recovering: Collection[int]) -> list[Leftover]:
         """Returns a leftover for each guest lock that no operation holds.

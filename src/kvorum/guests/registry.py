@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Collection, Mapping, Sequence
-from typing import TypeVar
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError
@@ -17,6 +16,7 @@ from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.model import C
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.errors import GuestError
@@ -27,7 +27,6 @@ from kvorum.storage import identities
 from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
-C = TypeVar("C", bound=GuestConfig)
 _NAME = re.compile(r"(\d+)\.conf")
 
 SUSPENDED = "suspended"
@@ -43,6 +42,14 @@ def config_path(node: str, vmid: int) -> str:
 def config_folder(node: str) -> str:
     """Returns the folder with the configurations of a node's VMs."""
     return GuestType.VM.config_folder(node)
+
+
+def config_file(store: Store, node: str, vmid: int) -> File | None:
+    """Returns the configuration of a guest of either type, if it is on this node."""
+    for type in GuestType:
+        if (file := store.read(type.config_path(node, vmid))) is not None:
+            return file
+    return None
 
 
 def fenced_record(vmid: int, fenced_node: str, new_node: str) -> Write:
@@ -76,6 +83,13 @@ def owners(guests: Mapping[str, str]) -> dict[int, str]:
         int(match["vmid"]): match["node"] for match in map(CONFIG_PATH.fullmatch, guests.values()) if match
     }
     return dict(sorted(nodes.items()))
+
+
+def containers(guests: Mapping[str, str]) -> frozenset[int]:
+    """Returns the ids of the containers. ``guests`` is the result of ``Store.guests``."""
+    return frozenset(
+        int(vmid) for vmid, path in guests.items() if GuestType.of_path(path) is GuestType.CONTAINER
+    )
 
 
 def wrong_type(vmid: int, actual: GuestType) -> GuestError:
@@ -138,7 +152,7 @@ class Registry:
 
         The error names the ``expected`` type if no guest has the id.
         """
-        file = self._file_on(self.store.node, vmid)
+        file = config_file(self.store, self.store.node, vmid)
         if file is None:
             owner = self.owner(vmid)
             type = self.type_of(vmid) if owner else expected
@@ -159,25 +173,23 @@ class Registry:
 
     def exists(self, vmid: int) -> bool:
         """Returns whether this node has a guest's configuration, even one that can't be read."""
-        return self._file_on(self.store.node, vmid) is not None
+        return config_file(self.store, self.store.node, vmid) is not None
 
     def find_file(self, vmid: int) -> File | None:
         """Returns a guest's configuration file, whichever node has it. Returns ``None`` if no node does."""
-        if (file := self._file_on(self.store.node, vmid)) is not None:
+        if (file := config_file(self.store, self.store.node, vmid)) is not None:
             return file
-        files = (self._file_on(node, vmid) for node in self.store.names("nodes"))
+        files = (config_file(self.store, node, vmid) for node in self.store.names("nodes"))
         return next((file for file in files if file is not None), None)
-
-    def _file_on(self, node: str, vmid: int) -> File | None:
-        for type in GuestType:
-            if (file := self.store.read(type.config_path(node, vmid))) is not None:
-                return file
-        return None
 
     def lock(self, vmid: int) -> str:
         """Returns the ``lock`` of a guest on this node, or an empty string. Works on a broken file too."""
-        file = self._file_on(self.store.node, vmid)
+        file = config_file(self.store, self.store.node, vmid)
         return "" if file is None else lock_of(file.text)
+
+    def passwords(self, vmid: int) -> Passwords:
+        """Returns the plain passwords that belong to a guest's configuration, for a copy of it."""
+        return windows_passwords.read(self.store, vmid)
 
     def check_digest(self, vmid: int, digest: str | None) -> None:
         """Raise ``Conflict`` if ``digest`` is given and no longer matches the guest's configuration file."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
 
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.model import C
 from kvorum.guests.status.statistics import GuestRecord
 
 LogLine = Callable[[str], None]
@@ -43,7 +44,6 @@ class Running(Protocol):
         """Let go of the guest, which continues to run."""
 
 
-C = TypeVar("C", bound=GuestConfig)
 R = TypeVar("R", bound=Running)
 
 

@@ -38,7 +38,7 @@ def of_node(node: str, record: NodeRecord, now: int) -> Iterator[Point]:
 def of_guest(record: GuestRecord, now: int) -> Iterator[Point]:
     """Yields a guest's values. Only a running guest has a load."""
     names = _GUEST | _RUNNING | _COUNTERS if record.status == "running" else _GUEST
-    return _points(f"qemu/{record.vmid}", record, names, now)
+    return _points(f"{record.type}/{record.vmid}", record, names, now)
 
 
 def of_storage(node: str, record: StorageRecord, now: int) -> Iterator[Point]:

@@ -70,7 +70,7 @@ def of_guests(node: str, guests: Sequence[GuestRecord], host: Host) -> Iterator[
     """Yields the load of a node's guests."""
     rows: list[Row] = [
         (
-            (node, str(g.vmid), g.name, "qemu"),
+            (node, str(g.vmid), g.name, g.type),
             (
                 int(g.status == "running"), g.cpu, g.cpus, g.shown_mem, g.mem,
                 g.freemem if g.guestmem else None, g.maxmem, g.disk, g.maxdisk, g.uptime,

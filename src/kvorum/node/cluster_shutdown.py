@@ -13,10 +13,11 @@ from enum import StrEnum
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
-from kvorum.guests import config_path, owners
+from kvorum.guests import owners
 from kvorum.guests.config.values import Startup
 from kvorum.guests.configs import parse_config
 from kvorum.guests.lifecycle.start_order import backwards
+from kvorum.guests.registry import config_file
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing
 from kvorum.interface import Peers, TaskLog
@@ -174,7 +175,7 @@ async def _each(nodes: Iterable[str], action: Callable[[str], Awaitable[None]], 
 
 
 def _startup(store: Store, node: str, vmid: int) -> Startup:
-    file = store.read(config_path(node, vmid))
+    file = config_file(store, node, vmid)
     with contextlib.suppress(KvorumError):
-        return parse_config(vmid, file.text if file is not None else "").startup
+        return (parse_config(vmid, file.text, file.path) if file else parse_config(vmid, "")).startup
     return Startup(None, None, None)

@@ -30,12 +30,10 @@ def members(
     """Lists a pool's members for the API, one row each: first the guests, then the storages.
 
     ``guests`` and ``storages`` have a row for each guest and storage that the caller may see. ``kind`` limits
-    the result to ``qemu`` or ``storage``. A storage is listed only once, even if several nodes have it. In
-    that case, the row from ``node`` is preferred.
+    the result to ``qemu``, ``lxc`` or ``storage``. A storage is listed once, even if several nodes have it.
+    In that case, the row from ``node`` is preferred.
     """
-    rows: list[Row] = []
-    if kind in (None, "qemu"):
-        rows += [row for row in guests if row["vmid"] in pool.vms]
+    rows = [row for row in guests if row["vmid"] in pool.vms and kind in (None, row.get("type"))]
     if kind in (None, "storage"):
         rows_by_storage: dict[str, Row] = {}
         for row in storages:

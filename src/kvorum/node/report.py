@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 import kvorum
+from kvorum.core.guest_types import GuestType
 from kvorum.node import facts, installed, network, record
 from kvorum.store import Store
 from kvorum.store.cluster_files import ClusterFiles
@@ -37,7 +38,7 @@ async def gather(store: Store, files: ClusterFiles) -> str:
         ("network", await asyncio.to_thread(_network)),
     ]
     parts += [(f"/etc/pve/{path}", text) for path, text in files.report(store)]
-    guests = store.names(f"nodes/{store.node}/qemu-server")
+    guests = [name for type in GuestType for name in store.names(type.config_folder(store.node))]
     parts.append(("guests", "".join(f"{name}\n" for name in guests)))
     return "\n".join(f"==== {title} ====\n{text}" for title, text in parts)
 

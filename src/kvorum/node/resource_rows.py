@@ -17,6 +17,7 @@ from msgspec import UNSET
 
 from kvorum.access import Pool, UserConfig
 from kvorum.access.files import user_cfg
+from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
 from kvorum.guests import GuestRecord, owners
 from kvorum.guests.lifecycle.stray_qemus import KEY as STRAYS
@@ -88,7 +89,7 @@ class ResourceRows:
     def all(self) -> Iterator[tuple[str, bytes]]:
         """Yields the resource id and the JSON row of every node, guest and storage."""
         yield from ((f"node/{name}", row) for name, row in self.nodes().items())
-        yield from ((f"qemu/{vmid}", row) for vmid, row in self.guests().items())
+        yield from ((_id_of(row), row) for row in self.guests().values())
         yield from ((f"storage/{node}/{name}", row) for (node, name), row in self.storages().items())
 
     def _make_guests(
@@ -115,9 +116,10 @@ class ResourceRows:
                     for other_vmid, (name, _) in node_rows.items()
                 }
             name, tags = configured_labels(self._store, node, vmid)
+            name, type = names.get(vmid) or name, GuestType.of_path(paths.get(str(vmid), ""))
             rows[vmid] = _encoder.encode(
                 resources.silent_guest_row(
-                    vmid, node, names.get(vmid) or name or UNSET, notes.get(vmid, NO_NOTE), tags or UNSET
+                    vmid, node, name or UNSET, notes.get(vmid, NO_NOTE), tags or UNSET, type
                 )
             )
         stray_rows = {
@@ -146,6 +148,11 @@ class ResourceRows:
             }
 
         return self._guest_row_caches.setdefault(node, Memo(make))
+
+
+def _id_of(row: bytes) -> str:
+    """Returns the id in a guest's JSON row, which begins with ``{"id":"``."""
+    return row.split(b'"', 4)[3].decode()
 
 
 def _make_notes(inputs: tuple[Mapping[int, str], Mapping[int, str]]) -> dict[int, Note]:

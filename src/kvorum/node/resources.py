@@ -17,6 +17,7 @@ from typing import Literal, NamedTuple, NotRequired, TypedDict
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VMID_MIN
 from kvorum.guests import GuestRecord
 from kvorum.node.record import NodeRecord
@@ -35,7 +36,7 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"tro
     """
 
     id: str
-    type: Literal["qemu"] = "qemu"
+    type: Literal["qemu", "lxc"]
     vmid: int
     node: str
     status: str = "unknown"
@@ -143,7 +144,8 @@ def bare_node_row(row: NodeRow) -> NodeRow:
 def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
     """Returns a guest's row, built from the record that its node has published."""
     return GuestRow(
-        id=f"qemu/{record.vmid}",
+        id=f"{record.type}/{record.vmid}",
+        type=record.type,
         vmid=record.vmid,
         node=node,
         status=record.status,
@@ -170,7 +172,12 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
 
 
 def silent_guest_row(
-    vmid: int, node: str, name: str | UnsetType = UNSET, note: Note = NO_NOTE, tags: str | UnsetType = UNSET
+    vmid: int,
+    node: str,
+    name: str | UnsetType = UNSET,
+    note: Note = NO_NOTE,
+    tags: str | UnsetType = UNSET,
+    type: GuestType = GuestType.VM,
 ) -> GuestRow:
     """Returns the row of a guest whose node has published no record for it. The status is ``unknown``.
 
@@ -178,8 +185,9 @@ def silent_guest_row(
     the new node publishes a record.
     """
     return GuestRow(
-        id=f"qemu/{vmid}", vmid=vmid, node=node, name=name, tags=tags, pool=note.pool, hastate=note.hastate
-    )
+        id=f"{type.api}/{vmid}", type=type.api, vmid=vmid, node=node, name=name, tags=tags, pool=note.pool,
+        hastate=note.hastate,
+    )  # fmt: skip
 
 
 def storage_rows(snapshot: Snapshot) -> list[StorageRow]:

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
 from kvorum.storage.model import Volume
@@ -83,8 +84,8 @@ def token_in(text: str) -> str | None:
 
 
 def configuration(store: Store, vmid: int) -> File | None:
-    """Returns the configuration of the VM that has this id, whichever node has it."""
-    files = (store.read(f"nodes/{node}/qemu-server/{vmid}.conf") for node in store.names("nodes"))
+    """Returns the configuration of the guest that has this id, whichever node has it."""
+    files = (store.read(type.config_path(node, vmid)) for node in store.names("nodes") for type in GuestType)
     return next((file for file in files if file is not None), None)
 
 

@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from kvorum.core.entry_checks import Known, Named
+from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.store.api import Rename, Store
 from kvorum.store.edits import Edit
@@ -111,9 +112,11 @@ class ClusterFile:
 
     def is_checked_here(self, path: str, store: Store) -> bool:
         """Returns whether this node checks the file. Only its own node checks a node's or a guest's file."""
-        parts, folder = self.parts(path), _NODE_FOLDER.format(node=store.node)
+        parts = self.parts(path)
         if "vmid" in parts and "node" not in parts:
-            return store.read(f"{folder}qemu-server/{parts['vmid']}.conf") is not None
+            return any(
+                store.read(f"{type.config_folder(store.node)}/{parts['vmid']}.conf") for type in GuestType
+            )
         return parts.get("node", store.node) == store.node
 
 

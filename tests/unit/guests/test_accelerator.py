@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.guests.processor import Processor
 from kvorum.guests.qemu import kvm_host
 from kvorum.guests.vm.machine import accelerator
 from kvorum.guests.vm.machine.accelerator import Accelerator, KvmTest
-from kvorum.guests.vm.machine.processor import Processor
 
 QEMU = "qemu-system-x86_64"
 needs_qemu = pytest.mark.skipif(not shutil.which(QEMU), reason="no qemu-system-x86_64 here")

@@ -7,9 +7,9 @@ import itertools
 import pytest
 
 from kvorum.guests.errors import GuestConfigError
+from kvorum.guests.processor import Processor
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine import cpu, limits, memory
-from kvorum.guests.vm.machine.processor import Processor
 
 HOTPLUG = "numa: 1\nhotplug: memory\n"
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvorum.guests.fit import Guest, Node, Offer, Way, judge
+from kvorum.guests.processor import Processor
 from kvorum.guests.vm.config import Cpu, VmConfig, cpu_models
-from kvorum.guests.vm.machine.processor import Processor
 
 TEXT = """# ours
 cpu-model: avx

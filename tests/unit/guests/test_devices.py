@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.devices import DeviceNeeds, device_for, devices_of
+from kvorum.guests.vm.machine.devices import device_for, devices_of
 
 
 def test_devices_are_acquired_by_kind_and_number() -> None:

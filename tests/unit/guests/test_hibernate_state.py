@@ -6,6 +6,7 @@ import pytest
 
 from kvorum.guests.errors import GuestError
 from kvorum.guests.registry import SUSPENDED
+from kvorum.guests.snapshots.tree import awake
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.hibernate import state
 from kvorum.guests.vm.hibernate.state import SUSPENDING, CleanupAction
@@ -47,7 +48,7 @@ def test_suspending_and_resuming_restores_the_configuration() -> None:
     before = VmConfig.parse(100, "memory: 64\nname: a\n[one]\nmemory: 64\nvmstate: local:100/x.raw\n")
     hibernated = state.suspended(state.begun(before), SAVED)
     assert hibernated.lock == "suspended" and str(state.need_memory(hibernated)) == SAVED["vmstate"]
-    assert state.awake(hibernated).document.render() == before.document.render()
+    assert awake(hibernated).document.render() == before.document.render()
     assert state.unlocked(state.begun(before)).document.render() == before.document.render()
 
 
@@ -55,4 +56,4 @@ def test_a_lock_without_memory_is_reported_with_the_remedy() -> None:
     config = VmConfig.parse(100, "lock: suspended\n")
     with pytest.raises(GuestError, match=r"'vmstate' is missing.*qm unlock 100"):
         state.need_memory(config)
-    assert state.awake(config).lock is None
+    assert awake(config).lock is None

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from kvorum.core.paths import Paths
 from kvorum.guests.errors import GuestError
+from kvorum.guests.obstacles import Mapped
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.hardware import Usb
 from kvorum.guests.vm.config.passthrough import HostPci, Virtiofs
@@ -21,7 +22,6 @@ from kvorum.guests.vm.machine.devices import Extras, devices_of, virtiofs
 from kvorum.guests.vm.passthrough import host_devices, host_use, sysfs
 from kvorum.guests.vm.passthrough.claims import Claim
 from kvorum.guests.vm.passthrough.host_devices import HostDevices
-from kvorum.guests.vm.passthrough.model import Mapped
 from kvorum.storage.host.mount_table import Mounted
 from kvorum.store.memory import MemoryStore
 

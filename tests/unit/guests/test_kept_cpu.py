@@ -23,10 +23,10 @@ from kvorum.guests import GuestManager
 from kvorum.guests.errors import MigrationFailed, StartFailed
 from kvorum.guests.fit import offers
 from kvorum.guests.migration import fit
+from kvorum.guests.processor import Processor
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.state_volume import start_incoming_qemu
 from kvorum.guests.vm import emulation
-from kvorum.guests.vm.machine.processor import Processor
 from kvorum.guests.vm.methods.migrate import PreconditionParameters, preconditions
 from kvorum.interface import Context, Services
 from kvorum.storage import Storages

@@ -6,9 +6,9 @@ import pytest
 
 from kvorum.guests.fit import Guest, Node, Offer, Run, Way, judge
 from kvorum.guests.migration import processors
+from kvorum.guests.processor import Processor
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.cpu import cpu_argument
-from kvorum.guests.vm.machine.processor import Processor
 
 V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})
 OLD, NEW = Processor(V2, 39), Processor(V2 | {"avx", "avx2"}, 46)

@@ -14,8 +14,8 @@ from kvorum.guests import config_path
 from kvorum.guests.fit import Demands, Guest, Offer, Verdict, Way, judge, offers
 from kvorum.guests.fit import Node as Target
 from kvorum.guests.migration.request import Request, TargetFacts, problems
+from kvorum.guests.processor import Processor
 from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.processor import Processor
 from kvorum.ha import changes
 from kvorum.ha.crm import Transaction
 from kvorum.ha.daemons import fit

@@ -12,9 +12,10 @@ import pytest
 from guests_world import QEMU, World
 from replication_world import KEYS, MIB, UUID, Replication
 
+from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.errors import KvorumError
 from kvorum.guests.vm.config import VmConfig
-from kvorum.replication.copies.clone import clone, cloned
+from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import rollback as rollbacks
 from kvorum.replication.transfer.replica import Point, Replica, completed, find_point, space

@@ -989,7 +989,7 @@ export interface Answers {
   "GET /cluster/resources": {
     data: Array<{
       id: string;
-      type: "qemu";
+      type: "qemu" | "lxc";
       vmid: number;
       node: string;
       status: string;
@@ -2351,7 +2351,7 @@ export interface Answers {
       comment?: string;
       members?: Array<{
         id: string;
-        type: "qemu";
+        type: "qemu" | "lxc";
         vmid: number;
         node: string;
         status: string;
@@ -2549,7 +2549,7 @@ export interface Events {
   };
   resource: {
     id: string;
-    type: "qemu";
+    type: "qemu" | "lxc";
     vmid: number;
     node: string;
     status: string;

@@ -21,6 +21,7 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, config_path, owners
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
+from kvorum.guests.registry import Registry, containers
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
@@ -239,10 +240,12 @@ async def not_backed_up(ctx: Context, p: NoParameters) -> list[Uncovered]:
     broken = ctx.service(FileChecks).without_effect(FILE)
     working = [job for job in backup_jobs(ctx.store).values() if job.id not in broken]
     covered = coverage.actually_backed_up(working, owner_of, users.text if users else "")
+    covered -= containers(ctx.store.guests())  # a job fails for them
+    type_of = Registry(ctx.store).type_of
     return [
-        {"vmid": vmid, "type": "qemu", "name": names[vmid]}
+        {"vmid": vmid, "type": type_of(vmid).api, "name": names[vmid]}
         if names.get(vmid)
-        else {"vmid": vmid, "type": "qemu"}
+        else {"vmid": vmid, "type": type_of(vmid).api}
         for vmid in sorted(owner_of.keys() - covered)
         if not is_test_vm(vmid) and ctx.allowed(f"/vms/{vmid}", "VM.Audit")
     ]

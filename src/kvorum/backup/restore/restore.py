@@ -211,7 +211,8 @@ class Restores:
                 "choose another id, or overwrite it with --force"
             ).because(ErrorCode.GUEST_ID_TAKEN, vmid=vmid, node=owner)
         removal = Removal(self._manager, self._storages, self._unfinished)
-        return await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER))
+        await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER))
+        return self._manager.registry.vm_config(vmid)
 
     def _source_storage(self, archive: Archive) -> StorageKind | None:
         """Returns the storage that holds a backup, or ``None`` for a file outside all storages."""

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 
 from kvorum.backup.restore.plan import Plan
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.vm.config.machine import boot_order
 from kvorum.storage import Volume, prune
 
@@ -64,7 +64,7 @@ def is_test_vm(vmid: int) -> bool:
     return FIRST_ID <= vmid < FIRST_ID + IDS
 
 
-def memory_shortage(config: VmConfig, free: int) -> str:
+def memory_shortage(config: GuestConfig, free: int) -> str:
     """Returns an error message if ``free`` bytes of memory are not enough for a test VM.
 
     Returns an empty string if they are enough.

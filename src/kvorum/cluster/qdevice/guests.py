@@ -19,6 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from kvorum.core.guest_types import GuestType
+
 if TYPE_CHECKING:
     from kvorum.store import Store
 
@@ -95,21 +97,21 @@ def _has_address(text: str, machine: MachineAddresses) -> bool:
         key, _, value = line.partition(":")
         if key.startswith("net") and machine.macs & {mac.lower() for mac in _MAC.findall(value)}:
             return True
-        if key.startswith("ipconfig") and machine.ips & set(_ADDRESS.findall(value)):
+        if key.startswith(("ipconfig", "net")) and machine.ips & set(_ADDRESS.findall(value)):
             return True
     return False
 
 
 def _configs_in_store(store: Store) -> Iterator[tuple[Guest, str]]:
     for node in store.names("nodes"):
-        for name in store.names(f"nodes/{node}/qemu-server"):
-            file = store.read(f"nodes/{node}/qemu-server/{name}")
-            if file is not None:
-                yield Guest(name.removesuffix(".conf"), node), file.text
+        for folder in (type.config_folder(node) for type in GuestType):
+            for name in store.names(folder):
+                if (file := store.read(f"{folder}/{name}")) is not None:
+                    yield Guest(name.removesuffix(".conf"), node), file.text
 
 
 def _configs_on_disk(etc_pve: Path) -> Iterator[tuple[Guest, str]]:
-    for path in etc_pve.glob("nodes/*/qemu-server/*.conf"):
+    for path in (path for type in GuestType for path in etc_pve.glob(f"{type.config_folder('*')}/*.conf")):
         try:
             yield Guest(path.stem, path.parent.parent.name), path.read_text(errors="replace")
         except OSError:

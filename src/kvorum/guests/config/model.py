@@ -6,7 +6,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import ClassVar, Self
+from typing import ClassVar, Self, TypeVar
 
 from kvorum.core import property_string
 from kvorum.core.errors import Failure
@@ -187,6 +187,11 @@ class GuestConfig(ABC):
         """The bridge of each network card that has one, by the card's key."""
 
     @property
+    def has_agent(self) -> bool:
+        """Whether the guest is set up for an agent, which can freeze and trim its file systems."""
+        return False
+
+    @property
     def uuid(self) -> str:
         """The UUID of the guest's machine in lower case, or "" if it has none."""
         return ""
@@ -225,6 +230,10 @@ class GuestConfig(ABC):
             if "startup" in self.settings
             else Startup(None, None, None)
         )
+
+
+C = TypeVar("C", bound=GuestConfig)
+"""For a function that returns the type of configuration that it gets."""
 
 
 def sort_key(key: str) -> tuple[str, int]:

@@ -14,16 +14,15 @@ import contextlib
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, is_foreign, owned
+from kvorum.guests.config.model import C
 from kvorum.guests.config.pending import SECTION
 from kvorum.guests.errors import GuestError
 from kvorum.storage.names import is_own, owner
 
-C = TypeVar("C", bound=GuestConfig)
 _MEMORY = "vmstate"
 
 

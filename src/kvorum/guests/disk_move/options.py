@@ -8,6 +8,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign, parse_drives
+from kvorum.guests.config.model import C
 from kvorum.guests.config.references import replaced
 from kvorum.guests.errors import GuestError
 
@@ -81,7 +82,7 @@ def check(config: GuestConfig, options: DiskMoveOptions, old_format: str, format
         ).because(ErrorCode.SNAPSHOT_NEEDS_DISK, vmid=config.vmid, drive=options.key, snapshot=snapshots[0])
 
 
-def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> GuestConfig:
+def moved(config: C, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> C:
     """Returns the configuration after a disk was moved to ``volume``. Pending changes are updated too.
 
     The old volume is kept as ``unused`` if it belongs to the guest and ``options.delete`` is false.

@@ -1,4 +1,4 @@
-"""Answers one question for the whole product: can this VM run on that node, and what would be lost?
+"""Answers one question for the whole product: can this guest run on that node, and what would be lost?
 
     verdict = judge(Guest(config, "n1", storages), Node("n2", offer), Way.FAILOVER)
     if verdict.obstacles:
@@ -9,7 +9,8 @@ Migration, its dialog, ``ha-manager add``, HA's outlook and placement, and the f
 They differ only in how much they know about the node. ``offers`` publishes a node's facts to the cluster.
 """
 
-from kvorum.guests.fit.model import Code, Demands, Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way
+from kvorum.guests.fit.guest import Demands, Guest
+from kvorum.guests.fit.model import Code, Finding, Node, Offer, ReplicaDisk, Run, Verdict, Way
 from kvorum.guests.fit.rules import judge
 
 __all__ = [

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
-from functools import cached_property
 from typing import NamedTuple
 
 import msgspec
@@ -14,14 +14,8 @@ from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.config.references import VolumeReference, volume_references
-from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.config import Cpu, VmConfig
-from kvorum.guests.vm.config.cloud import custom
-from kvorum.guests.vm.machine.devices import DeviceNeeds, devices_of
-from kvorum.guests.vm.machine.processor import Processor
-from kvorum.guests.vm.passthrough.model import Mapped
-from kvorum.storage import StorageEntry
+from kvorum.guests.obstacles import DeviceNeeds, Mapped
+from kvorum.guests.processor import Processor
 
 
 class Way(Enum):
@@ -113,7 +107,7 @@ class Finding:
 class Verdict:
     """The answer of ``judge``. The guest is known to fit only if ``obstacles`` and ``unknown`` are empty."""
 
-    config: VmConfig
+    config: GuestConfig
     """The configuration that would run on the node, without everything in ``lost``.
 
     A migration's target chooses the names of the copied volumes, so they keep their old names here.
@@ -202,123 +196,58 @@ class Run:
     qemu_version: str = ""
 
 
-@dataclass(frozen=True)
-class Guest:
-    """A guest on its present node. The object caches what it parses, so reuse it to judge several nodes."""
+class Findings:
+    """Collects the findings about one guest and one node."""
 
-    config: VmConfig
-    node: str
-    storages: Mapping[str, StorageEntry]
-    """The cluster's storages by id. A storage that is not listed counts as local."""
-    run: Run | None = None
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.obstacles: list[Finding] = []
+        self.lost: list[Finding] = []
+        self.warnings: list[Finding] = []
+        self.unknown: list[Finding] = []
 
-    def is_shared(self, storage: str) -> bool:
-        """Returns whether all nodes that have the storage see the same data."""
-        return storage in self._shared
-
-    @cached_property
-    def _shared(self) -> frozenset[str]:
-        return frozenset(name for name, entry in self.storages.items() if entry.shared)
-
-    @cached_property
-    def local_disks(self) -> dict[str, Disk]:
-        """The disks that a replica must contain, by key."""
-        return local_disks(self.config, self._shared)
-
-    @cached_property
-    def references(self) -> list[VolumeReference]:
-        """Every reference to a volume, also in pending changes and snapshots."""
-        return volume_references(self.config)
-
-    @cached_property
-    def restore_points(self) -> frozenset[str]:
-        """The snapshots that are restore points."""
-        return frozenset(tree.restore_points(self.config))
-
-    @cached_property
-    def now(self) -> Needs:
-        """What the guest needs with its current settings."""
-        return Needs.of(self.config)
-
-    @cached_property
-    def at_boot(self) -> Needs:
-        """What the guest needs at its next start, which applies the pending changes."""
-        return Needs.of(self.config.applied()) if self.config.pending else self.now
+    def not_known(self, code: Code, fact: str, remedy: str, key: str = "", value: str = "") -> None:
+        """Record that the node may or may not have what the guest needs."""
+        message = f"{f'{key}: ' if key else ''}it is not known whether node '{self.node.name}' {fact}"
+        self.unknown.append(Finding(code, message, remedy, key, value))
 
 
-@dataclass(frozen=True, slots=True)
-class Needs:
-    """What a configuration needs of a node, apart from its drives' volumes. The mappings are by key."""
+class Needs(ABC):
+    """What a configuration needs of a node, apart from its drives' volumes. The mappings are by key.
 
-    bridges: Mapping[str, str]
-    snippets: tuple[tuple[str, VolumeId], ...]
-    devices: Mapping[str, DeviceNeeds]
-    """The devices that are part of the node."""
-    paths: Mapping[str, str]
-    files: frozenset[str]
-    """The volumes of the attached drives."""
-    cpu: Cpu
-    allows_kvm: bool
+    Each type of guest has a subclass with the rules that only this type has.
+    """
 
-    @classmethod
-    def of(cls, config: VmConfig) -> Needs:
+    def __init__(self, config: GuestConfig, devices: Mapping[str, DeviceNeeds]) -> None:
         """Reads the needs from the current settings. Pending changes are not applied."""
-        disks, snippets = config.disks, []
-        if "cicustom" in config.settings and any(map(is_cloudinit, disks.values())):
-            snippets += [("cicustom", volume) for volume in custom(config.text("cicustom")).values()]
-        if "hookscript" in config.settings:
-            snippets.append(("hookscript", VolumeId.parse(config.text("hookscript"))))
-        devices = {device.key: device.needs() for device in devices_of(config)}
-        return cls(
-            {key: needs.bridge for key, needs in devices.items() if needs.bridge},
-            tuple(snippets),
-            {key: needs for key, needs in devices.items() if needs.of_node},
-            {key: needs.path for key, needs in devices.items() if needs.path},
-            frozenset(disk.file for disk in disks.values()),
-            config.cpu,
-            config.flag("kvm", True),
-        )
+        script = config.text("hookscript")
+        self.bridges = config.bridges
+        self.snippets = [("hookscript", VolumeId.parse(script))] if script else []
+        self.devices = {key: needs for key, needs in devices.items() if needs.of_node}
+        """The devices that are part of the node."""
+        self.paths = {key: needs.path for key, needs in devices.items() if needs.path}
+        self.files = frozenset(disk.file for disk in config.disks.values())
+        """The volumes of the attached drives."""
 
+    @abstractmethod
+    def newer_part(self) -> tuple[str, str] | None:
+        """Returns the key and the name of a part of the guest that needs Kvorum 0.4, if it has one."""
 
-@dataclass(frozen=True, slots=True)
-class Demands:
-    """The storages, bridges, files and mappings that ``judge`` may look up. It ignores all others."""
+    def check_device(self, found: Findings, key: str, failures: list[Finding]) -> None:
+        """Check one of ``devices``. Adds to ``failures`` what would make a start fail."""
+        found.not_known(Code.DEVICE, "has this device", "connect one there, or remove the setting", key)
 
-    storages: frozenset[str]
-    bridges: frozenset[str]
-    files: frozenset[VolumeId]
-    mappings: frozenset[str]
+    @abstractmethod
+    def check_boot(self, found: Findings, failures: list[Finding]) -> None:
+        """Check what else a start needs."""
 
-    @classmethod
-    def of(cls, guest: Guest) -> Demands:
-        """Collects the names from the guest's settings, pending changes and snapshots."""
-        both = (guest.now, guest.at_boot)
-        snippets = {volume for needs in both for _, volume in needs.snippets}
-        return cls(
-            frozenset(volume.storage for volume in (*snippets, *(ref.volume for ref in guest.references))),
-            frozenset(bridge for needs in both for bridge in needs.bridges.values()),
-            frozenset(snippets | {ref.volume for ref in guest.references if not ref.is_owned}),
-            frozenset(
-                device.mapping for needs in both for device in needs.devices.values() if device.mapping
-            ),
-        )
+    @abstractmethod
+    def check_live(self, found: Findings, source: str, run: Run) -> None:
+        """Check that the running guest can move from the node ``source`` with its memory."""
 
-    def profile(self, name: str, offer: Offer, storages: Mapping[str, StorageEntry]) -> Hashable:
-        """Returns what the node ``name`` has of these demands.
-
-        Nodes with equal profiles and replicas get the same verdict, apart from the wording of its messages.
-        """
-        node = Node(name, offer)
-        return (
-            offer.accelerator,
-            offer.processor,
-            offer.has_layouts,
-            None if offer.cpu_models is None else frozenset(offer.cpu_models.items()),
-            None if offer.mappings is None else tuple(offer.mappings.get(id) for id in sorted(self.mappings)),
-            None if offer.bridges is None else offer.bridges & self.bridges,
-            frozenset((volume, node.has(volume)) for volume in self.files),
-            frozenset(id for id in self.storages if id in storages and storages[id].available_on(name)),
-        )
+    def run_on(self, offer: Offer) -> Run | None:
+        """Returns the virtual hardware that the guest gets at most, if it boots on a node with this offer."""
+        return None
 
 
 def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]:

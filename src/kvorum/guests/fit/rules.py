@@ -14,25 +14,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import VolumeReference, foreign_message, volume_references
-from kvorum.guests.fit.model import Code, Finding, Guest, Needs, Node, Run, Verdict, Way, target_storage
-from kvorum.guests.obstacles import Obstacle
+from kvorum.guests.fit.guest import Guest
+from kvorum.guests.fit.model import Code, Finding, Findings, Needs, Node, Run, Verdict, Way, target_storage
 from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.config import Cpu, VmConfig, cpu_models, layout
-from kvorum.guests.vm.config.cloud import INSTANCE_KEY
-from kvorum.guests.vm.hibernate.state import awake
-from kvorum.guests.vm.machine import cpu, spice
-from kvorum.guests.vm.machine.processor import Processor
-from kvorum.guests.vm.passthrough.mappings import Kind
-from kvorum.guests.vm.passthrough.model import no_entry
+from kvorum.guests.snapshots.tree import awake
 from kvorum.storage.names import base_of
 
 _EMPTY_DRIVE = "none,media=cdrom"
-_SHUT_DOWN = "shut the VM down before you migrate it"
-_PORTABLE_TYPES = frozenset({"host", "max", "kvm32", "kvm64", "qemu32", "qemu64"})
-"""The CPU types that boot on every processor."""
 
 
 def judge(guest: Guest, node: Node, way: Way) -> Verdict:
@@ -51,7 +42,7 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
             case.check_bridges(guest.now, case.obstacles)
         case.check_cloudinit_snippets()
         if way is Way.LIVE:
-            case.check_live(guest.run or Run(""))
+            guest.now.check_live(case, guest.node, guest.run or Run(""))
         case.check_boot(case.warnings)
     obstacles = tuple(dict.fromkeys(case.obstacles))
     settled = {(finding.code, finding.key, finding.value) for finding in obstacles}
@@ -72,25 +63,21 @@ def start_obstacles(guest: Guest, node: Node) -> tuple[Finding, ...]:
     return tuple(dict.fromkeys(case.obstacles))
 
 
-class _Case:
-    """Collects the findings about one guest and one node."""
+class _Case(Findings):
+    """Applies the rules that hold for every type of guest."""
 
     def __init__(self, guest: Guest, node: Node) -> None:
-        self._guest, self._node, self._vmid = guest, node, guest.config.vmid
-        self.obstacles: list[Finding] = []
-        self.lost: list[Finding] = []
-        self.warnings: list[Finding] = []
-        self.unknown: list[Finding] = []
+        super().__init__(node)
+        self._guest, self._vmid = guest, guest.config.vmid
 
     def check_version(self) -> None:
         """Check that the node's Kvorum knows the guest's settings."""
-        offer = self._node.offer
+        offer = self.node.offer
         if not offer.accelerator or offer.has_layouts:
             return
-        config = self._guest.config
-        if layout.is_named(config) or INSTANCE_KEY in config.settings:
-            key = layout.KEY if layout.is_named(config) else INSTANCE_KEY
-            message = f"{key} needs Kvorum 0.4, which node '{self._node.name}' does not have"
+        if needed := self._guest.now.newer_part():
+            key, what = needed
+            message = f"{what} needs Kvorum 0.4, which node '{self.node.name}' does not have"
             self.obstacles.append(Finding(Code.VERSION, message, "upgrade that node", key))
 
     # Volumes in a migration
@@ -142,11 +129,11 @@ class _Case:
 
     def _check_present(self, ref: VolumeReference, failures: list[Finding]) -> None:
         """Check a volume that the node must already have: a CD, or a disk on a shared storage."""
-        volume, key, name = ref.volume, ref.key, self._node.name
+        volume, key, name = ref.volume, ref.key, self.node.name
         code, found = Code.CD if ref.is_cd else Code.VOLUME, self._has(volume)
         remedy = f"eject it (qm set {self._vmid} --{key} {_EMPTY_DRIVE}) or copy it to node '{name}'"
         if found is None:
-            self._not_known(code, f"has '{volume}'", remedy, key, str(volume))
+            self.not_known(code, f"has '{volume}'", remedy, key, str(volume))
         elif not found:
             message = f"{key}: '{volume}' is on node '{self._guest.node}' only"
             if self._is_shared(volume):
@@ -167,7 +154,7 @@ class _Case:
 
     # Volumes in a failover
 
-    def without_lost_node(self) -> VmConfig:
+    def without_lost_node(self) -> GuestConfig:
         """Returns the configuration without what only the guest's own node has, and checks the rest."""
         guest, config = self._guest, self._guest.config
         references = guest.references
@@ -175,9 +162,9 @@ class _Case:
             config = self._without_saved_states(config)
             references = volume_references(config)
         replicas = {
-            disk.file: self._node.replica[key]
+            disk.file: self.node.replica[key]
             for key, disk in guest.local_disks.items()
-            if key in self._node.replica
+            if key in self.node.replica
         }
         for ref in references:
             if ref.snapshot:
@@ -207,14 +194,14 @@ class _Case:
             config = _with_drive(config, ref, value)
         return config
 
-    def _without_saved_states(self, config: VmConfig) -> VmConfig:
+    def _without_saved_states(self, config: GuestConfig) -> GuestConfig:
         """Returns the configuration without its lock, and without the saved states that the replica lacks."""
         if "vmstate" in config.settings:
             message = "the saved memory does not match the replica, so the VM boots"
             self.lost.append(Finding(Code.MEMORY, message, "check its file systems", "vmstate"))
         config = awake(config)
         for name in tree.snapshots(config):
-            if name in self._node.snapshots:
+            if name in self.node.snapshots:
                 config = tree.unmarked(config, name)
                 continue
             remedy = "use a backup to go back to an earlier state"
@@ -225,7 +212,7 @@ class _Case:
 
     def _has_disc(self, ref: VolumeReference) -> bool:
         """Returns whether the node is known to have a CD. An empty drive is better than a failed start."""
-        volume, name = ref.volume, self._node.name
+        volume, name = ref.volume, self.node.name
         found = False if self._storage_obstacle(volume.storage) else self._has(volume)
         if not found:
             lacks = "may not have" if found is None else "does not have"
@@ -236,14 +223,14 @@ class _Case:
 
     def _leave_behind(self, ref: VolumeReference) -> None:
         """Record a local volume that the node has no replica of. Only an attached disk is an obstacle."""
-        key, volume, vmid, name = ref.key, str(ref.volume), self._vmid, self._node.name
+        key, volume, vmid, name = ref.key, str(ref.volume), self._vmid, self.node.name
         code = Code.PENDING if ref.pending else Code.UNUSED
         if not ref.pending and not key.startswith("unused"):
             code = Code.REPLICA if ref.disk.flag("replicate", True) else Code.EXCLUDED
             remedy = "replicate the VM there" if code is Code.REPLICA else "remove replicate=0 from the disk"
             if ref.is_foreign:
                 code, remedy = Code.FOREIGN, f"{ref.remedy}, because replication copies only a VM's own disks"
-            if self._node.replica:
+            if self.node.replica:
                 remedy += ", or start the VM without this disk by 'pvesr recover'"
             message = f"{key}: node '{name}' has no replica of '{volume}'"
             self.obstacles.append(Finding(code, message, remedy, key, volume))
@@ -275,7 +262,7 @@ class _Case:
                 is_cd = disk.is_cdrom and not is_cloudinit(disk)
                 remedy = f"{finding.remedy}, or {eject}" if is_cd else finding.remedy
                 self.obstacles.append(replace(finding, message=f"{key}: {finding.message}", remedy=remedy))
-            elif self._node.has(volume) is False and not is_cloudinit(disk):
+            elif self.node.has(volume) is False and not is_cloudinit(disk):
                 code, remedy = Code.CD, f"copy the image to that storage, or {eject}"
                 if not disk.is_cdrom:
                     code = Code.VOLUME
@@ -292,140 +279,30 @@ class _Case:
         self.check_bridges(needs, failures)
         for key, volume in needs.snippets:
             self._check_snippet(key, volume, failures)
-        for key, device in needs.devices.items():
-            if device.mapping:
-                self._check_mapping(key, device.mapping, needs, failures)
-            else:
-                remedy = "connect one there, or remove the setting"
-                self._not_known(Code.DEVICE, "has this device", remedy, key)
+        for key in needs.devices:
+            needs.check_device(self, key, failures)
         for key, path in needs.paths.items():
-            self._not_known(Code.PATH, f"has '{path}'", "move the data to a storage", key, path)
-        if (resolved := self._resolved_cpu(needs.cpu, failures)) is not None and needs.allows_kvm:
-            self._check_cpu_type(resolved, needs.cpu.type, failures)
-
-    def _resolved_cpu(self, wanted: Cpu, failures: list[Finding]) -> Cpu | None:
-        """Returns the CPU that the guest gets, or ``None`` if the node may lack its custom model."""
-        offer = self._node.offer
-        if (resolved := cpu_models.resolve(wanted, offer.cpu_models or {})) is not None:
-            return resolved
-        if offer.cpu_models is not None:
-            message, remedy = cpu_models.missing(wanted.type)
-            failures.append(Finding(Code.PROCESSOR, f"cpu: {message}", remedy, "cpu", wanted.type))
-        elif offer.accelerator:
-            message = f"cpu: the Kvorum on node '{self._node.name}' is too old for the CPU type {wanted.type}"
-            failures.append(Finding(Code.VERSION, message, "upgrade it", "cpu", wanted.type))
-        else:
-            self._not_known(Code.PROCESSOR, f"can run the CPU type {wanted.type}", "try a start there")
-        return None
-
-    def _check_mapping(self, key: str, id: str, needs: Needs, failures: list[Finding]) -> None:
-        offer, node = self._node.offer, self._node.name
-        kind, _, name = id.partition("/")
-        noun = Kind(kind).noun
-        if offer.mappings is None:
-            self._not_known(Code.MAPPING, f"can use {noun} '{name}'", "check the mapping", key, name)
-            return
-        wanted = sum(device.exclusive and device.mapping == id for device in needs.devices.values())
-        if (state := offer.mappings.get(id)) is None:
-            obstacle = no_entry(noun, name, node)
-        elif not state.works:
-            obstacle = state.obstacles[0]
-        elif state.free is not None and state.free + state.users.count(self._vmid) < wanted:
-            others = ", ".join(f"VM {vmid}" for vmid in sorted({*state.users} - {self._vmid}))
-            obstacle = Obstacle(
-                f"{noun} '{name}' has too few free devices on node '{node}'",
-                f"stop {others} there" if others else "add another one",
-            )
-        else:
-            return
-        failures.append(Finding(Code.MAPPING, f"{key}: {obstacle.message}", obstacle.remedy, key, name))
+            self.not_known(Code.PATH, f"has '{path}'", "move the data to a storage", key, path)
+        needs.check_boot(self, failures)
 
     def check_bridges(self, needs: Needs, failures: list[Finding]) -> None:
         """Check that the node has each network card's bridge."""
-        bridges = self._node.offer.bridges
+        bridges = self.node.offer.bridges
         for key, bridge in needs.bridges.items():
             if bridges is None:
-                self._not_known(Code.BRIDGE, f"has bridge '{bridge}'", "check its network", key, bridge)
+                self.not_known(Code.BRIDGE, f"has bridge '{bridge}'", "check its network", key, bridge)
             elif bridge not in bridges:
-                message = f"{key}: bridge '{bridge}' does not exist on node '{self._node.name}'"
+                message = f"{key}: bridge '{bridge}' does not exist on node '{self.node.name}'"
                 failures.append(Finding(Code.BRIDGE, message, "create it there", key, bridge))
 
     def _check_snippet(self, key: str, volume: VolumeId, failures: list[Finding]) -> None:
         found = False if self._storage_obstacle(volume.storage) else self._has(volume)
         remedy = "copy it there, or keep it on a shared storage"
         if found is None:
-            self._not_known(Code.SNIPPET, f"has '{volume}'", remedy, key, str(volume))
+            self.not_known(Code.SNIPPET, f"has '{volume}'", remedy, key, str(volume))
         elif not found:
-            message = f"{key}: '{volume}' does not exist on node '{self._node.name}'"
+            message = f"{key}: '{volume}' does not exist on node '{self.node.name}'"
             failures.append(Finding(Code.SNIPPET, message, remedy, key, str(volume)))
-
-    def _check_cpu_type(self, wanted: Cpu, type: str, failures: list[Finding]) -> None:
-        """``type`` is the name that the guest's configuration has for ``wanted``."""
-        offer, name = self._node.offer, self._node.name
-        if offer.accelerator not in ("", "kvm"):
-            message = f"node '{name}' can't use KVM ({offer.reason}), so a VM that starts there is emulated"
-            self.warnings.append(Finding(Code.ACCELERATOR, message, "see 'pvenode problems' there"))
-            return
-        level, features = cpu.level_features(wanted), offer.processor.features
-        if offer.accelerator and (missing := (level or frozenset()) - features):
-            message = (
-                f"the processor of node '{name}' lacks features of the CPU type {type} "
-                f"({', '.join(sorted(missing))})"
-            )
-            failures.append(
-                Finding(Code.PROCESSOR, message, f"choose the CPU type {cpu.best_level(offer.processor)}")
-            )
-            return
-        # Only QEMU knows the features of a named model, and the other names of a flag.
-        added = {flag[1:] for flag in wanted.flags if flag[0] == "+"}
-        known = wanted.type in _PORTABLE_TYPES or (level is not None and bool(offer.accelerator))
-        if not known or (added - features and wanted.type not in ("host", "max")):
-            self._not_known(Code.PROCESSOR, f"can run the CPU type {type}", "try a start there")
-
-    # What a running guest needs
-
-    def check_live(self, run: Run) -> None:
-        """Check that the node can give the running guest its virtual hardware."""
-        node, config = self._node, self._guest.config
-        for key in self._guest.now.devices:
-            message = f"{key} is a device of node '{self._guest.node}'"
-            self.obstacles.append(Finding(Code.DEVICE, message, f"remove it first, or {_SHUT_DOWN}", key))
-        if run.accelerator == "kvm":
-            self._check_processor(run.processor)
-        if node.machine_types is None:
-            self._not_known(Code.QEMU, "has a QEMU that can take the VM", "the migration checks that")
-        elif run.machine not in node.machine_types:
-            message = (
-                f"QEMU {node.qemu_version} on node '{node.name}' does not support the machine type "
-                f"'{run.machine}' (this node has QEMU {run.qemu_version})"
-            )
-            self.obstacles.append(Finding(Code.QEMU, message, "upgrade QEMU there"))
-        if node.has_spice is False and spice.wanted(config):
-            message = f"the VM has a SPICE display, which QEMU on node '{node.name}' does not support"
-            remedy = f"install {spice.PACKAGE} there and restart pvedaemon"
-            self.obstacles.append(Finding(Code.QEMU, message, remedy))
-
-    def _check_processor(self, needed: Processor | None) -> None:
-        offer, name = self._node.offer, self._node.name
-        if offer.accelerator not in ("", "kvm"):
-            message = f"the VM runs with KVM, which node '{name}' does not support: {offer.reason}"
-            self.obstacles.append(Finding(Code.ACCELERATOR, message, f"repair KVM there, or {_SHUT_DOWN}"))
-            return
-        if needed is None or not offer.accelerator:
-            self._not_known(Code.PROCESSOR, "can give the VM its CPU", "the migration checks that")
-            return
-        lacks, offered = [], offer.processor
-        if missing := needed.features - offered.features:
-            lacks.append(f"lacks features that the VM uses ({', '.join(sorted(missing))})")
-        other = f"the CPU type {cpu.best_level(offered)}" if missing else "a CPU type"
-        if needed.address_bits > offered.address_bits:
-            lacks.append(f"has {offered.address_bits} address bits, but the VM uses {needed.address_bits}")
-            other += f" with phys-bits={offered.address_bits}"
-        if lacks:
-            message = f"the processor of node '{name}' {' and '.join(lacks)}"
-            self.obstacles.append(
-                Finding(Code.PROCESSOR, message, f"{_SHUT_DOWN}, or restart it with {other}")
-            )
 
     # Facts
 
@@ -433,16 +310,16 @@ class _Case:
         return self._guest.is_shared(volume.storage)
 
     def _target_storage(self, volume: VolumeId) -> str:
-        return target_storage(self._node.storages, volume.storage, shared=self._is_shared(volume))
+        return target_storage(self.node.storages, volume.storage, shared=self._is_shared(volume))
 
     def _has(self, volume: VolumeId) -> bool | None:
         """Returns whether the node has a volume. It has those of a shared storage, unless it says no."""
-        found = self._node.has(volume)
+        found = self.node.has(volume)
         return True if found is None and self._is_shared(volume) else found
 
     def _storage_obstacle(self, storage: str) -> Finding | None:
-        name, entry = self._node.name, self._guest.storages.get(storage)
-        if error := self._node.storage_errors.get(storage):
+        name, entry = self.node.name, self._guest.storages.get(storage)
+        if error := self.node.storage_errors.get(storage):
             message, _, remedy = f"node '{name}': {error}".partition("; ")
             return Finding(Code.STORAGE, message, remedy or "run 'pvesm status' there", value=storage)
         if entry is None or entry.available_on(name):
@@ -453,12 +330,8 @@ class _Case:
         message = f"storage '{storage}' is not available on node '{name}'"
         return Finding(Code.STORAGE, message, remedy, value=storage)
 
-    def _not_known(self, code: Code, fact: str, remedy: str, key: str = "", value: str = "") -> None:
-        message = f"{f'{key}: ' if key else ''}it is not known whether node '{self._node.name}' {fact}"
-        self.unknown.append(Finding(code, message, remedy, key, value))
 
-
-def _with_drive(config: VmConfig, ref: VolumeReference, value: str | None) -> VmConfig:
+def _with_drive(config: GuestConfig, ref: VolumeReference, value: str | None) -> GuestConfig:
     """Returns the configuration with a drive or its pending change set to ``value``, or else removed."""
     if not ref.pending:
         return config.edit({}, frozenset({ref.key})) if value is None else config.edit({ref.key: value})

@@ -76,5 +76,5 @@ async def run_or_warn(storages: Storages, config: GuestConfig, phase: Phase, log
     try:
         await run(storages, config, phase, log_line)
     except KvorumError as error:
-        log.warning("VM %d: %s", config.vmid, error)
+        log.warning("%s: %s", config.label, error)
         log_line(f"WARNING: {error}")

@@ -6,12 +6,13 @@ The guest must be stopped, and the caller must hold it (``Gate.hold``).
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import cast
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.claims import holder_of
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owned
+from kvorum.guests.config.model import C
 from kvorum.guests.registry import Registry
 from kvorum.guests.vm.cloudinit import CloudInit
 from kvorum.guests.vm.cloudinit.drive import drive_of
@@ -19,7 +20,6 @@ from kvorum.guests.vm.config import VmConfig
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
 
-C = TypeVar("C", bound=GuestConfig)
 LogLine = Callable[[str], None]
 
 

@@ -10,6 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.values import Startup
 from kvorum.guests.errors import GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -23,6 +24,8 @@ WORKERS = 4
 SHUTDOWN_TIMEOUT_S = 180
 """The time limit for a guest's shutdown, if its ``startup`` setting has no ``down`` value."""
 GuestAction = Callable[[int, TaskLog], Awaitable[None]]
+Label = Callable[[int], str]
+"""Returns a guest's name in messages."""
 
 
 async def start_in_order(
@@ -45,7 +48,7 @@ async def start_in_order(
         await power.start(manager, vmid, who, log, origin)
 
     steps = groups({vmid: _startup(manager, vmid) for vmid in vmids})
-    await walk_groups(steps, workers, start, log)
+    await walk_groups(steps, workers, start, log, manager.label)
 
 
 async def shut_down_in_order(
@@ -89,19 +92,23 @@ async def shut_down_in_order(
                     return
 
     steps = backwards({vmid: _startup(manager, vmid) for vmid in vmids})
-    await walk_groups(steps, workers, shut_down, log)
+    await walk_groups(steps, workers, shut_down, log, manager.label)
 
 
-async def walk_groups(steps: Sequence[Group], workers: int, action: GuestAction, log: TaskLog) -> None:
+async def walk_groups(
+    steps: Sequence[Group], workers: int, action: GuestAction, log: TaskLog, label: Label = GuestType.VM.label
+) -> None:
     """Run ``action`` for each guest, one group after another."""
     for number, group in enumerate(steps):
-        await walk(group.vmids, workers, action, log)
+        await walk(group.vmids, workers, action, log, label)
         if group.pause_s and number + 1 < len(steps):
             log.line(f"waiting {group.pause_s} s before the next guests")
             await asyncio.sleep(group.pause_s)
 
 
-async def walk(vmids: Sequence[int], workers: int, action: GuestAction, log: TaskLog) -> None:
+async def walk(
+    vmids: Sequence[int], workers: int, action: GuestAction, log: TaskLog, label: Label = GuestType.VM.label
+) -> None:
     """Call ``action`` for each guest. At most ``workers`` calls run at once.
 
     A ``KvorumError`` from one call is logged as a warning. The other calls continue.
@@ -114,7 +121,7 @@ async def walk(vmids: Sequence[int], workers: int, action: GuestAction, log: Tas
             try:
                 await action(vmid, log)
             except KvorumError as error:
-                log.warn(f"VM {vmid}: {error}")
+                log.warn(f"{label(vmid)}: {error}")
         done += 1
         log.progress(done / len(vmids))
 

@@ -17,7 +17,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import config_path
+from kvorum.guests.registry import config_file
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.images import delegations
@@ -81,7 +81,7 @@ class Recalls:
         now, recalled_at, due = time.monotonic(), {}, []
         for node in nodes:
             for record in read_records(self._store, node).get(node, ()):
-                file = self._store.read(config_path(node, record.vmid)) if record.pid else None
+                file = config_file(self._store, node, record.vmid) if record.pid else None
                 if file is None:
                     continue
                 key = (record.vmid, record.pid, file.version)

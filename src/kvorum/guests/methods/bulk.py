@@ -164,7 +164,7 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
     running = [vmid for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
 
     async def suspend(vmid: int, log: TaskLog) -> None:
-        log.line(f"Suspending VM {vmid}")
+        log.line(f"Suspending {manager.label(vmid)}")
         await power.submit(manager, Operation(Kind.SUSPEND, vmid, Origin.BULK, who=ctx.identity.name)).run(
             log
         )

@@ -24,7 +24,7 @@ from kvorum.guests.lifecycle.ordered import walk
 from kvorum.guests.methods.bulk import SelectedGuests, check_online, require_all_named
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.parameters import GuestPath
-from kvorum.guests.registry import owners
+from kvorum.guests.registry import Registry, owners
 from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.guests.vm.hibernate.hibernation import Hibernator
 from kvorum.interface import (
@@ -184,7 +184,9 @@ def _guest_work(ctx: Context, p: GuestTaskParameters) -> Work:
     operation = partial(Operation, vmid=p.vmid, origin=Origin.BULK, who=p.user)
     match p.action:
         case "start" if running is not None and running.status == "paused":
-            return replace(power.submit(manager, operation(Kind.RESUME)), type="qmstart")
+            return replace(
+                power.submit(manager, operation(Kind.RESUME)), type=f"{manager.type_of(p.vmid).tasks}start"
+            )
         case "start":
             return power.submit(manager, operation(Kind.START))
         case "shutdown":
@@ -243,6 +245,8 @@ def _work(
     ]
     peers, store, user = ctx.service(Peers), ctx.store, ctx.identity.name
 
+    label = Registry(store).label
+
     async def guest(vmid: int, log: TaskLog) -> None:
         node = owners(store.guests()).get(vmid)
         if node is None:
@@ -250,13 +254,13 @@ def _work(
         request = {"action": action, "user": user, **parameters}
         path = f"/kvorum/nodes/{node}/bulk/{vmid}"
         upid = str(await peers.call(node, "POST", path, request, timeout=ASK_TIMEOUT_S))
-        log.line(f"VM {vmid}: {action} on node '{node}': {upid}")
+        log.line(f"{label(vmid)}: {action} on node '{node}': {upid}")
         status = await wait_for_task(peers, node, upid)
         if status != OK:
             raise KvorumError(status)
 
     max_workers = p.max_workers or p.maxworkers or workers
-    return Work(f"bulk{action}", "", lambda log: walk(vmids, max_workers, guest, log))
+    return Work(f"bulk{action}", "", lambda log: walk(vmids, max_workers, guest, log, label))
 
 
 def _should_include(record: GuestRecord | None, wanted_status: str) -> bool:

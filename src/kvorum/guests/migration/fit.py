@@ -10,10 +10,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.fit import Code, Finding, Guest, Node, Offer, Run, Verdict, Way, judge, offers
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import processors
+from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.cpu import model_of
-from kvorum.guests.vm.machine.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 from kvorum.storage import Storages
 from kvorum.store.node_versions import node_versions
 

@@ -19,6 +19,7 @@ from kvorum.core import durable
 from kvorum.core.errors import Failure
 from kvorum.core.ids import VolumeId
 from kvorum.guests import storage_daemon
+from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.errors import GuestError, QmpError, QmpRefused
 from kvorum.guests.migration import differences, history
 from kvorum.guests.migration.differences import Export, Progress
@@ -35,7 +36,6 @@ from kvorum.guests.rate import RateLimiter
 from kvorum.guests.snapshots.states import known_changes, open_state
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.firmware import guest_visible_bytes
-from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 

@@ -10,6 +10,7 @@ from kvorum.core import plain_text
 from kvorum.core.errors import Failure
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
+from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
@@ -26,7 +27,6 @@ from kvorum.guests.qemu.seeding import FROM_BYTES
 from kvorum.guests.snapshots import tree
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.firmware import guest_visible_bytes
-from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.names import owner

@@ -6,9 +6,9 @@ the guest if its processor offers less (``guests.fit``), and hides what its proc
 
 from __future__ import annotations
 
+from kvorum.guests.processor import DEFAULT_ADDRESS_BITS, Processor
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine import cpu
-from kvorum.guests.vm.machine.processor import DEFAULT_ADDRESS_BITS, Processor
 
 
 def needs(config: VmConfig, argument: str, features: frozenset[str], own: Processor) -> Processor:

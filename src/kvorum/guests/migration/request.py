@@ -17,9 +17,9 @@ from kvorum.guests.config.drives import migrates_without_copy
 from kvorum.guests.config.references import renamed, volume_references
 from kvorum.guests.fit import Guest, Node, Run, Way, judge
 from kvorum.guests.migration import network
+from kvorum.guests.processor import Processor
 from kvorum.guests.snapshots import tree
 from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.processor import Processor
 from kvorum.storage import StorageEntry
 from kvorum.storage.model import Stamp
 from kvorum.storage.space import Need, Statuses, refusals

@@ -22,12 +22,15 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, parse_drives
+from kvorum.guests.config.model import C
 from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import read
 from kvorum.guests.errors import GuestConfigError, GuestError
 from kvorum.guests.vm.config import Machine
 from kvorum.guests.vm.config.cloud import INSTANCE_KEY
 from kvorum.storage import snapshot_name
+
+_HIBERNATION = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
 
 
 class Row(TypedDict):
@@ -230,7 +233,7 @@ def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
 # The configuration after each step
 
 
-def begun(config: GuestConfig, name: str, taken_at: int, description: str) -> GuestConfig:
+def begun(config: C, name: str, taken_at: int, description: str) -> C:
     """Returns the configuration for starting a new snapshot.
 
     The guest is locked, and the snapshot gets a section with ``snapstate: prepare``.
@@ -246,7 +249,7 @@ def begun(config: GuestConfig, name: str, taken_at: int, description: str) -> Gu
     return _with_section(config, name, settings, description).edit({"lock": Step.TAKE.lock})
 
 
-def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestConfig:
+def taken(config: C, name: str, memory: Mapping[str, str]) -> C:
     """Returns the configuration with the snapshot marked as complete, and without the lock.
 
     ``memory`` contains the settings that describe the saved memory, such as ``vmstate``. It is empty for a
@@ -257,12 +260,12 @@ def taken(config: GuestConfig, name: str, memory: Mapping[str, str]) -> GuestCon
     return completed.edit({"parent": name}, _lock_keys(completed, Step.TAKE))
 
 
-def without_incomplete(config: GuestConfig, name: str) -> GuestConfig:
+def without_incomplete(config: C, name: str) -> C:
     """Returns the configuration without an incomplete snapshot, and without the lock."""
     return _with_section(config, name, {}, "").edit({}, _lock_keys(config, Step.TAKE))
 
 
-def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
+def marked(config: C, name: str, step: Step) -> C:
     """Returns the configuration with the guest locked and the snapshot's ``snapstate`` set.
 
     ``step`` is the operation that is about to begin: a deletion or a rollback.
@@ -273,7 +276,7 @@ def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
     )
 
 
-def unmarked(config: GuestConfig, name: str) -> GuestConfig:
+def unmarked(config: C, name: str) -> C:
     """Returns the configuration in which no operation on a snapshot has begun."""
     target = snapshot(config, name)
     settings = {key: value for key, value in target.settings.items() if key != "snapstate"}
@@ -282,12 +285,17 @@ def unmarked(config: GuestConfig, name: str) -> GuestConfig:
     )
 
 
-def unlocked(config: GuestConfig) -> GuestConfig:
+def unlocked(config: C) -> C:
     """Returns the configuration without the lock of a snapshot operation. ``snapstate`` is kept."""
     return config.edit({}, _lock_keys(config, *Step))
 
 
-def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
+def awake(config: C) -> C:
+    """Returns the configuration without the lock and the other settings of a hibernation."""
+    return config.edit({}, (_HIBERNATION & config.settings.keys()) | {"lock"})
+
+
+def rolled_back(config: C, name: str, generation: str) -> C:
     """Returns the configuration after a rollback, with the settings of the snapshot.
 
     Volumes that were added after the snapshot become ``unused``. The guest's notes, its unused volumes and
@@ -323,7 +331,7 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
     return _with_unused(after, [*config.disks.values(), *pending_disks])
 
 
-def deleted(config: GuestConfig, name: str) -> GuestConfig:
+def deleted(config: C, name: str) -> C:
     """Returns the configuration after the snapshot ``name`` is deleted.
 
     The snapshot's parent inherits the snapshot's children. Volumes that only this snapshot used become
@@ -344,7 +352,7 @@ def deleted(config: GuestConfig, name: str) -> GuestConfig:
     return _with_unused(after, [disk for disk in target.disks.values() if disk.file not in referenced])
 
 
-def with_volumes_renamed(config: GuestConfig, names: Mapping[str, str]) -> GuestConfig:
+def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
     """Returns the configuration with other volumes in its snapshots. ``names`` maps old ids to new ones."""
     for each in snapshots(config).values():
         settings = dict(each.settings)
@@ -359,7 +367,7 @@ def with_volumes_renamed(config: GuestConfig, names: Mapping[str, str]) -> Guest
     return config
 
 
-def described(config: GuestConfig, name: str, description: str) -> GuestConfig:
+def described(config: C, name: str, description: str) -> C:
     """Returns the configuration with new notes for a snapshot."""
     return _with_section(config, name, snapshot(config, name).settings, description)
 
@@ -373,9 +381,7 @@ def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str
     return {key: disk for key, disk in writable.items() if is_foreign(vmid, disk) == foreign}
 
 
-def _with_section(
-    config: GuestConfig, name: str, settings: Mapping[str, str], description: str
-) -> GuestConfig:
+def _with_section(config: C, name: str, settings: Mapping[str, str], description: str) -> C:
     return config.with_document(
         config.document.with_section(name, dict(sorted(settings.items())), description)
     )
@@ -395,7 +401,7 @@ def _child_of(settings: Mapping[str, str], parent: str) -> dict[str, str]:
     return {**rest, "parent": parent} if parent else rest
 
 
-def _with_unused(config: GuestConfig, drives: Iterable[Disk]) -> GuestConfig:
+def _with_unused(config: C, drives: Iterable[Disk]) -> C:
     """Returns the configuration with an ``unusedN`` entry for the volume of each of these drives.
 
     Skips a volume if the guest does not own it, or if a setting already names it.

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import re
 
-from kvorum.guests.registry import config_path, owners
+from kvorum.guests.registry import config_file, owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.store import Store
 
-_NAME = re.compile(r"^name:[ \t]*(\S+)", re.MULTILINE)
+_NAME = re.compile(r"^(?:host)?name:[ \t]*(\S+)", re.MULTILINE)
 _TAGS = re.compile(r"^tags:[ \t]*(\S.*?)\s*$", re.MULTILINE)
 
 
 def configured_labels(store: Store, node: str, vmid: int) -> tuple[str, str]:
     """Returns the name and the tags in a guest's file. Each is empty if the file has none."""
-    file = store.read(config_path(node, vmid))
+    file = config_file(store, node, vmid)
     current_section = f"\n{file.data.decode(errors='replace')}".partition("\n[")[0] if file else ""
     name, tags = _NAME.search(current_section), _TAGS.search(current_section)
     return name[1] if name else "", tags[1] if tags else ""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core.guest_types import GuestType
+from kvorum.core.guest_types import ApiName, GuestType
 from kvorum.store import VALUE_BYTES, Store
 
 KEY = "guests"
@@ -78,7 +78,7 @@ class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The memory in use as the guest reports it; 0 if it does not. Nodes of version 0.3 don't send it."""
     freemem: int = 0
     """The free memory as the guest reports it. It counts only with ``guestmem``."""
-    type: str = GuestType.VM.api
+    type: ApiName = GuestType.VM.api
     """``GuestType.api``. Nodes of version 0.3 don't send it."""
     swap: int = 0
     maxswap: int = 0

@@ -45,19 +45,20 @@ async def find(manager: GuestManager) -> list[Problem]:
         entries = {entry.id: entry for entry in starter.storages.config().entries}
     except KvorumError:
         return []  # the list has an entry for storage.cfg
-    guests = [Guest(config.applied() if config.pending else config, node, entries) for config in configs]
+    configs = [config.applied() if config.pending else config for config in configs]  # they keep the version
+    guests = [Guest(config, node, entries) for config in configs]
     volumes, errors = await _look_up(starter.storages, {each for guest in guests for each in _needed(guest)})
     for id in errors.keys() - entries.keys():
         errors[id] = f"storage '{id}' does not exist; add it with 'pvesm add TYPE {id}'"
     here = Node(node, offers.own(starter), storage_errors=errors, volumes=volumes)
-    of_files = await asyncio.to_thread(lambda: [list(_missing_files(guest)) for guest in guests])
+    of_files = await asyncio.to_thread(lambda: [list(each) for each in map(_missing_files, configs, guests)])
     problems = []
     for config, guest, reasons in zip(configs, guests, of_files, strict=True):
         await asyncio.sleep(0)  # there may be thousands of guests
-        reasons = [*_refused_settings(guest.config), *reasons, *_misfits(manager.gate, guest, here)]
-        reasons += (f"{key}: {each}" for key, each in (await starter.obstacles(guest.config)).items())
+        reasons = [*_refused_settings(config), *reasons, *_misfits(manager.gate, guest, here)]
+        reasons += (f"{key}: {each}" for key, each in (await starter.obstacles(config)).items())
         if reasons and _is_idle(manager, config.vmid) and _is_current(manager, config):
-            problems += [_problem(guest.config, reason) for reason in dict.fromkeys(reasons)]
+            problems += [_problem(config, reason) for reason in dict.fromkeys(reasons)]
     return problems
 
 
@@ -132,9 +133,8 @@ def _refused_settings(config: VmConfig) -> Iterator[str]:
             yield f"{key}: {how_to_convert(config.vmid, key, disk, disk.volume)}"
 
 
-def _missing_files(guest: Guest) -> Iterator[str]:
+def _missing_files(config: VmConfig, guest: Guest) -> Iterator[str]:
     """Yields the files of the node that a guest lacks. This call blocks."""
-    config = guest.config
     try:
         check_installed(config)
     except KvorumError as error:

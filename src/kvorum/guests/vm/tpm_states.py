@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
+from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.qemu import contents
 from kvorum.guests.registry import Registry
 from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.guests.volumes.copying import fill
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.storage import Storages, names

@@ -22,12 +22,12 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, Nic
 from kvorum.guests.config.devices import STATE_DISKS, render_size
+from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.errors import GuestError
 from kvorum.guests.vm.cloudinit import allocate_drive, hashed
 from kvorum.guests.vm.cloudinit.drive import new_drive_storage
 from kvorum.guests.vm.machine.firmware import VARIABLES_BYTES, Uefi
-from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.guests.vm.machine.secure_boot import with_new_certificates
 from kvorum.guests.vm.machine.tpm_setup import endorse
 from kvorum.guests.vm.vmware.transfer import copy_disk

@@ -12,10 +12,10 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from kvorum.core.memo import Memo, MemoEach
-from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
+from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.guests.fit.guest import needs_of
 from kvorum.guests.fit.model import ON_EVERY_NODE
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.cpu import follows_host
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
 from kvorum.replication.transfer import announcement, carried, contents
@@ -189,16 +189,10 @@ def _owner(file: File) -> str:
 
 
 def _guest(inputs: tuple[int, File, Cluster]) -> Guest:
-    """Returns the guest, as it would run after a boot on its own node.
-
-    Only its QEMU knows what a running guest needs of a processor. With the CPU type ``host``, that is at most
-    what its node offers.
-    """
+    """Returns the guest, as it would run after a boot on its own node."""
     vmid, file, cluster = inputs
-    config, offer = VmConfig.parse(vmid, file.text, file.path), cluster.offer(_owner(file))
-    accelerator = offer.accelerator if config.flag("kvm", True) else "tcg"
-    run = Run(accelerator, processor=offer.processor if follows_host(config.cpu.type) else None)
-    return Guest(config, _owner(file), cluster.storages, run)
+    config, offer = parse_config(vmid, file.text, file.path), cluster.offer(_owner(file))
+    return Guest(config, _owner(file), cluster.storages, needs_of(config).run_on(offer))
 
 
 def _answers(

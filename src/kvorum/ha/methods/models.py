@@ -12,6 +12,7 @@ from kvorum.core import ids, property_string
 from kvorum.core.errors import ParameterError, check_node
 from kvorum.core.sections import Section
 from kvorum.guests import owners
+from kvorum.guests.registry import containers
 from kvorum.interface import Parameters, Privilege, SchemaPattern, TextList, list_of, split_list
 from kvorum.store import Store
 
@@ -155,7 +156,7 @@ def check_guests(store: Store, sids: Collection[str], parameter: str) -> None:
     vmids = owners(store.guests())
     for sid in sids:
         type, _, vmid = sid.partition(":")
-        if type == "ct":
+        if type == "ct" or int(vmid) in containers(store.guests()):
             raise ParameterError({parameter: f"'{sid}' is a container; only VMs are supported"})
         if int(vmid) not in vmids:
             raise ParameterError({parameter: f"VM {vmid} does not exist in the cluster"})

@@ -29,7 +29,7 @@ class PoolFilter(Parameters):
     type: Kind | None = Field(
         None,
         description=(
-            "Include only VMs ('qemu') or storages as members; 'lxc' matches nothing. It needs 'poolid'."
+            "Include only VMs ('qemu'), containers ('lxc') or storages as members. It needs 'poolid'."
         ),
     )
 
@@ -37,7 +37,7 @@ class PoolFilter(Parameters):
 class PoolPath(Parameters):
     poolid: PoolName = Field(description="The name of the pool.")
     type: Kind | None = Field(
-        None, description="Include only VMs ('qemu') or storages as members; 'lxc' matches nothing."
+        None, description="Include only VMs ('qemu'), containers ('lxc') or storages as members."
     )
 
 

@@ -7,33 +7,29 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
-from kvorum.backup.restore_test.isolation import has_external_effects
+from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
-from kvorum.guests.clone import plan
-from kvorum.guests.clone.plan import CloneOptions
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.vm import windows_passwords
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.config.machine import boot_order
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages, convert
 from kvorum.storage.space import Need
 
-_OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
 _NOT_REVIVED = re.compile(r"boot|lock|parent|template|vmgenid|vmstate|running.*|snap(state|time)|unused\d+")
 
 
 class Original(NamedTuple):
     """The copy that a new guest is made from."""
 
-    config: VmConfig
+    config: GuestConfig
     volumes: Mapping[str, tuple[str, str]]
     """Maps each disk's key to its volume, and to the snapshot that has the data, or "" for none."""
     moment: str
@@ -44,9 +40,7 @@ async def of_point(replicas: Replicas, job: str, id: str) -> tuple[str, Original
     """Returns a restore point with its id, or the newest one for an empty id. Raises ``KvorumError``."""
     replica, point = await asyncio.to_thread(replicas.point, job, id)
     volumes = {key: (volume, point.snapshot) for key, volume in point.disks.items()}
-    return point.id, Original(
-        VmConfig.parse(replica.vmid, point.config), volumes, f"restore point {point.id}"
-    )
+    return point.id, Original(parse_config(replica.vmid, point.config), volumes, f"restore point {point.id}")
 
 
 async def clone(
@@ -111,9 +105,7 @@ async def clone_copy(
             new = new.edit(own_settings(config), frozenset({"name"}) - config.settings.keys())
         for warning in warnings:
             log.warn(warning)
-        await manager.registry.create(
-            new, who, identity, passwords=windows_passwords.read(manager.store, config.vmid)
-        )
+        await manager.registry.create(new, who, identity, passwords=manager.registry.passwords(config.vmid))
         new_disks = {}
         for key, (source, snapshot) in volumes.items():
             volume = await room.guard(
@@ -133,7 +125,7 @@ async def _need(storages: Storages, source: VolumeId, snapshot: str) -> Need:
     return await storages.volumes.need_of_copy(source, size, kind, kind.format(source), snapshot or None)
 
 
-def own_settings(config: VmConfig) -> dict[str, str]:
+def own_settings(config: GuestConfig) -> dict[str, str]:
     """Returns the settings that a guest gets back if it is created again from a copy. Does no I/O."""
     return {
         key: value
@@ -168,29 +160,3 @@ async def copy_volume(
         target = written.as_target(is_zero=True)
         await convert(reading.path, reading.format, target, snapshot=reading.snapshot, progress=log.progress)
     return volume
-
-
-def cloned(
-    config: VmConfig, newid: int, disks: Collection[str], file: str, name: str = ""
-) -> tuple[VmConfig, list[str]]:
-    """Returns the configuration for a guest cloned from a restore point, and a list of warnings. Does no I/O.
-
-    The new configuration has no disks yet. ``config`` is the original guest's configuration. ``disks`` names
-    the disks that the restore point contains, such as ``scsi0``. Each other disk of the original guest gets a
-    warning.
-    """
-    name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
-    new, warnings = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
-    omitted = {
-        key
-        for key, value in new.settings.items()
-        if _OMITTED_KEYS.fullmatch(key) or has_external_effects(key, value)
-    }
-    for key, disk in config.disks.items():
-        if key not in disks and not disk.is_cdrom:
-            warnings.append(f"{key}: '{disk.file}' is not in the restore point and is omitted")
-    boot = {}
-    if "boot" in new.settings:
-        order = [key for key in boot_order(new.settings["boot"]) if key in disks or len(key) == 1]
-        boot["boot"] = f"order={';'.join(order)}" if "order" in new.settings["boot"] else new.settings["boot"]
-    return new.edit(boot, frozenset(omitted | config.disks.keys()) & new.settings.keys()), warnings

@@ -22,7 +22,7 @@ from kvorum.guests.migration.copies import Protection
 from kvorum.guests.migration.request import Request
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
-from kvorum.guests.vm.hibernate.state import awake
+from kvorum.guests.snapshots.tree import awake
 from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried, contents

@@ -25,6 +25,7 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
+from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.configs import parse_config
@@ -33,7 +34,6 @@ from kvorum.guests.fit.model import local_disks
 from kvorum.guests.migration import history
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
-from kvorum.guests.vm.machine.peripherals import TPM_BYTES
 from kvorum.guests.volumes.copying import fill
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog

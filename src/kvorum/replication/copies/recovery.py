@@ -22,12 +22,12 @@ from kvorum.core import durable
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager, config_path
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import legacy, primary
@@ -96,10 +96,10 @@ class Recoveries:
             raise ReplicationError(f"VM {vmid} uses these disks; clone the VM instead: qm clone {vmid} NEWID")
         saved = [state.config for state in await self._last_states.of(vmid) if state.snapshot == id]
         if any(saved):
-            config = VmConfig.parse(vmid, saved[0])
+            config = parse_config(vmid, saved[0])
         if config is None:  # Kvorum 0.2 saved no configuration
             disks = "".join(f"{key}: {volume}\n" for key, (volume, _) in copy.volumes.items())
-            config = VmConfig.parse(vmid, disks)
+            config = parse_config(vmid, disks)
         return Original(config, copy.volumes, f"'{id}'")
 
     async def permit(self, vmid: int, copy: KeptCopy, *, confirmed: bool) -> Survey:
@@ -199,7 +199,7 @@ class Recoveries:
             disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
         return LocalCopy(copy.at or time.time(), disks, name=copy.id if copy.kind == "last-state" else "")
 
-    async def _named(self, local: LocalCopy, config: VmConfig, operation: VolumeOperation) -> LocalCopy:
+    async def _named(self, local: LocalCopy, config: GuestConfig, operation: VolumeOperation) -> LocalCopy:
         """Give each new volume the name of its disk, if that name is free."""
         disks, made = dict(local.disks), operation.note.volumes
         for key in disks.keys() & config.disks.keys():
@@ -226,7 +226,7 @@ class Recoveries:
         log: TaskLog,
     ) -> None:
         vmid, node = survey.vmid, self._store.node
-        before = VmConfig.parse(vmid, file.text, file.path)
+        before = parse_config(vmid, file.text, file.path)
         source = "" if survey.primary == node else survey.primary
         incoming = [job.id for job in survey.jobs if job.target == node]
         job = copy.job if local.replica is not None else next(iter(incoming), copy.job)
@@ -288,10 +288,10 @@ class Recoveries:
         for id, reason in reasons.items():
             log.warn(f"job {id} is disabled, because {reason}; to overwrite it, run: pvesr enable {id}")
 
-    async def _keep_as_unused(self, before: VmConfig, survey: Survey, who: str, log: TaskLog) -> None:
+    async def _keep_as_unused(self, before: GuestConfig, survey: Survey, who: str, log: TaskLog) -> None:
         """List the disks that the guest had on this node as unused disks."""
         registry, missing = self._manager.registry, survey.holdings[self._store.node].missing
-        after = config = registry.vm_config(before.vmid)
+        after = config = registry.config(before.vmid)
         for key in sorted(set(survey.disks) - set(missing)):
             name = before.disks[key].file
             if all(disk.file != name for disk in (*after.disks.values(), *after.unused.values())):
@@ -325,7 +325,7 @@ def _history_sentence(copy: KeptCopy, record: Failover, source: str) -> str:
     return sentence
 
 
-def _check_replaceable(config: VmConfig | None, copy: KeptCopy) -> None:
+def _check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
     """Raise ``ReplicationError`` unless a guest that has its disks may exchange them for a copy."""
     assert config is not None, "the survey refuses a guest that is gone"
     vmid = config.vmid

@@ -24,9 +24,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import GuestManager
+from kvorum.guests.configs import parse_config
 from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication.copies.clone import clone
@@ -173,7 +173,7 @@ class BootTests:
         Raises ``KvorumError`` if the job has no restore point.
         """
         replica, point = await asyncio.to_thread(self._replicas.point, job, "")
-        return memory_shortage(VmConfig.parse(replica.vmid, point.config), self._free_memory())
+        return memory_shortage(parse_config(replica.vmid, point.config), self._free_memory())
 
     async def test(self, job: str, task_log: TaskLog) -> Result:
         """Test the newest restore point of a job, and store the result.

@@ -13,6 +13,7 @@ import msgspec
 from pydantic import Field, field_validator
 
 from kvorum.access import put_in_pool
+from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, ParameterError, unknown_node
 from kvorum.core.features import COPY_RECORDS
@@ -353,7 +354,7 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     else:
         original = await ctx.service(Recoveries).original(vmid, copy.id)
     config = original.config
-    settings = clone.own_settings(config) if as_itself else clone.cloned(config, newid, (), "")[0].settings
+    settings = clone.own_settings(config) if as_itself else cloned(config, newid, (), "")[0].settings
     check_rights(ctx, replace(request, inherited=settings, storages=copy.storages))
     if owner := manager.registry.owner(newid):
         raise ParameterError({"newid": f"VM {newid} already exists on node '{owner}'"}).because(

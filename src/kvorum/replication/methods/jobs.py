@@ -14,8 +14,8 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
 from kvorum.core.ids import VolumeId
 from kvorum.guests import config_path, owners
-from kvorum.guests.registry import Registry
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.configs import parse_config
+from kvorum.guests.registry import Registry, containers
 from kvorum.interface import (
     Boolean,
     Command,
@@ -218,6 +218,8 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     source = owners(store.guests()).get(vmid)
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
+    if vmid in containers(store.guests()):
+        raise ParameterError({"id": f"guest {vmid} is a container; only VMs can be replicated"})
     if source == p.target:
         raise ParameterError({"target": f"VM {vmid} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
@@ -344,8 +346,8 @@ def _warn_about_trims(ctx: Context, p: CreateParameters | UpdateParameters) -> N
     job = jobs(ctx.store).get(p.id)
     if job is None or not (p.mode or p.trim) or (file := Registry(ctx.store).find_file(job.vmid)) is None:
         return
-    config = VmConfig.parse(job.vmid, file.text)
-    if warning := trims.warning(job, replicated(config, ctx.service(Storages)), config.agent.enabled):
+    config = parse_config(job.vmid, file.text)
+    if warning := trims.warning(job, replicated(config, ctx.service(Storages)), config.has_agent):
         ctx.warnings.append(warning)
 
 
@@ -427,7 +429,7 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> dict[Volu
     Returns the size of each volume. Raises ``KvorumError``.
     """
     file, storages = ctx.store.read(config_path(source, vmid)), ctx.service(Storages)
-    disks = replicated(VmConfig.parse(vmid, file.text if file else ""), storages)
+    disks = replicated(parse_config(vmid, file.text if file else ""), storages)
     if not disks:
         raise KvorumError(
             f"VM {vmid} has no disk to replicate: all disks are on shared storages, have replicate=0, or "

@@ -16,6 +16,7 @@ from kvorum.core.ids import VolumeId
 BUSES = {"ide": 4, "sata": 6, "scsi": 31, "virtio": 16}
 STATE_DISKS = ("efidisk0", "tpmstate0")
 """The keys of the two volumes that are not on a bus. They hold the UEFI variables and the TPM's state."""
+TPM_BYTES = 4 << 20
 
 _DISK_KEYS = frozenset(
     [

@@ -87,6 +87,10 @@ class VmConfig(GuestConfig):
         return Agent.parse(self.settings.get("agent", "0"))
 
     @property
+    def has_agent(self) -> bool:
+        return self.agent.enabled
+
+    @property
     def bus_disks(self) -> dict[str, Disk]:
         """The drives on an IDE, SATA, SCSI or VirtIO bus: all except ``efidisk0`` and ``tpmstate0``."""
         return {key: disk for key, disk in self.disks.items() if key not in STATE_DISKS}

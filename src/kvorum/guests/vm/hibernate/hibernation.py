@@ -28,6 +28,7 @@ from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.memory_file import for_loading
 from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused, thaw
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
+from kvorum.guests.snapshots.tree import awake
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.hibernate import state
 from kvorum.guests.vm.hibernate.state import CleanupAction
@@ -167,7 +168,7 @@ class Hibernator:
             guest = await start_incoming_qemu(
                 self._manager, config, config.text("runningmachine"), config.text("runningcpu")
             )
-            after = state.awake(config)
+            after = awake(config)
             try:
                 async with saved.given_to(guest) as path:
                     await memory.load(guest.monitor, path, config.memory_mib, log_line)
@@ -193,7 +194,7 @@ class Hibernator:
         volume = state.memory(config)
         volumes = [] if volume is None else [volume]
         async with self._unfinished.operation(vmid, "unlock", volumes=volumes):
-            await self._registry.replace(config, state.awake(config), who=who)
+            await self._registry.replace(config, awake(config), who=who)
 
     # Clean-up
 

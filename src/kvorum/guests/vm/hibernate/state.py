@@ -19,7 +19,6 @@ from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.vm.config import VmConfig
 
 SUSPENDING = "suspending"
-_MEMORY_KEYS = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
 _SAVED = "postmigrate"
 """QEMU's status after it has saved the whole memory. The guest is paused."""
 
@@ -84,11 +83,6 @@ def suspended(config: VmConfig, memory_settings: Mapping[str, str]) -> VmConfig:
 def unlocked(config: VmConfig) -> VmConfig:
     """Returns the configuration without its lock, for use after a failed hibernation."""
     return config.edit({}, frozenset({"lock"}))
-
-
-def awake(config: VmConfig) -> VmConfig:
-    """Returns the configuration without the lock and the other settings of a hibernation."""
-    return config.edit({}, (_MEMORY_KEYS & config.settings.keys()) | {"lock"})
 
 
 def memory(config: VmConfig) -> VolumeId | None:

@@ -20,9 +20,9 @@ import msgspec
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.guests.errors import StartFailed
+from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 from kvorum.guests.qemu import kvm_host
 from kvorum.guests.qemu.inquiry import ask
-from kvorum.guests.vm.machine.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 
 DEADLINE_S = 3.0
 REPEAT_DEADLINE_S = 0.5

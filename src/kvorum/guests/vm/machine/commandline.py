@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 
 from kvorum.guests.errors import GuestConfigError
 from kvorum.guests.obstacles import Obstacle
+from kvorum.guests.processor import Processor
 from kvorum.guests.qemu import descriptors
 from kvorum.guests.qemu.disks import Drive, blockdev
 from kvorum.guests.qemu.host_resources import Link
@@ -28,7 +29,6 @@ from kvorum.guests.vm.machine.firmware import compact, machine_options, platform
 from kvorum.guests.vm.machine.machine_versions import version_of, with_type
 from kvorum.guests.vm.machine.memory import memory
 from kvorum.guests.vm.machine.peripherals import iommu, peripherals
-from kvorum.guests.vm.machine.processor import Processor
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 VNC_OPTIONS = "none,share=force-shared"

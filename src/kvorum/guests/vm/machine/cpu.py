@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kvorum.guests.processor import DEFAULT_ADDRESS_BITS, Processor
 from kvorum.guests.vm.config import Cpu, VmConfig
-from kvorum.guests.vm.machine.processor import DEFAULT_ADDRESS_BITS, Processor
 
 _V2 = ("+cx16", "+lahf-lm", "+popcnt", "+pni", "+sse4.1", "+sse4.2", "+ssse3")
 _V3 = ("+aes", "+avx", "+avx2", "+bmi1", "+bmi2", "+f16c", "+fma", "+abm", "+movbe", "+xsave")

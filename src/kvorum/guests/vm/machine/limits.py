@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
+from kvorum.guests.processor import Processor
 from kvorum.guests.vm.config import VmConfig, cpu_models
 from kvorum.guests.vm.machine.cpu import best_level
-from kvorum.guests.vm.machine.processor import Processor
 
 _MISSING_FEATURE = re.compile(r"host doesn't support requested feature: \S*?(?:E[A-D]X|\))\.(\S+) \[bit")
 _UNKNOWN_CPU = re.compile(

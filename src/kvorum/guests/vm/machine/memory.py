@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from itertools import accumulate
 
 from kvorum.guests.errors import GuestConfigError
+from kvorum.guests.processor import DEFAULT_ADDRESS_BITS
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.hardware import NumaNode
 from kvorum.guests.vm.machine.cpu import address_bits
-from kvorum.guests.vm.machine.processor import DEFAULT_ADDRESS_BITS
 
 STATIC_MIB = 1024
 _FIRST_MIB, _DIMMS_PER_SIZE, _SIZE_COUNT = 512, 32, 5

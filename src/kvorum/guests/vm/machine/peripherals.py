@@ -9,7 +9,6 @@ from kvorum.guests.vm.machine import layout, spice
 
 TPM = "tpm"
 """The id of the character device that connects QEMU to the guest's swtpm."""
-TPM_BYTES = 4 << 20
 
 
 def iommu(config: VmConfig, accelerator: str) -> list[str]:

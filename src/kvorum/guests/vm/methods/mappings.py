@@ -15,13 +15,14 @@ from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.features import PASSTHROUGH
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.fit import offers
+from kvorum.guests.obstacles import Mapped
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.hardware import MAPPING_NAME, mapping_name
 from kvorum.guests.vm.machine.devices import device_for
 from kvorum.guests.vm.passthrough import mappings, removed
 from kvorum.guests.vm.passthrough.host_devices import HostDevices
 from kvorum.guests.vm.passthrough.mappings import Entry, Kind, ResourceMapping
-from kvorum.guests.vm.passthrough.model import Mapped, no_entry
+from kvorum.guests.vm.passthrough.model import no_entry
 from kvorum.interface import Boolean, Context, LoggedIn, NodeName, Parameters, Privilege, TextList, method
 from kvorum.interface.result_schema import Marked
 from kvorum.store import Edit, Store, edit_files

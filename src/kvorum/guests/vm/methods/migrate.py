@@ -13,7 +13,7 @@ from pydantic import Field
 
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.fit import Code, Finding
-from kvorum.guests.fit.model import Needs, Verdict
+from kvorum.guests.fit.model import Verdict
 from kvorum.guests.gate import Kind, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.fit import verdicts
@@ -21,6 +21,7 @@ from kvorum.guests.migration.left_behind import left_behind
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.parameters import VmPath, storage_map
 from kvorum.guests.rights import Request, check_rights
+from kvorum.guests.vm.needs import VmNeeds
 from kvorum.interface import (
     Boolean,
     Command,
@@ -174,7 +175,7 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> Precondition
     by_node = {node: _with_findings(verdict, behind) for node, verdict in by_node.items()}
     refused = {node: _refusal(verdict.obstacles) for node, verdict in by_node.items() if verdict.obstacles}
     allowed = [node for node in others if node not in refused]
-    devices = Needs.of(config).devices
+    devices = VmNeeds(config).devices
     mapped = {
         key: MappedResource(name=needs.mapping.partition("/")[2])
         for key, needs in devices.items()

@@ -15,7 +15,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.core.paths import Paths
 from kvorum.guests.errors import GuestError
-from kvorum.guests.obstacles import Unavailable
+from kvorum.guests.obstacles import Mapped, Unavailable
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.hardware import Usb
 from kvorum.guests.vm.config.passthrough import HostPci
@@ -23,7 +23,7 @@ from kvorum.guests.vm.passthrough import mappings, usb
 from kvorum.guests.vm.passthrough.claims import Binding, Claim, Claims
 from kvorum.guests.vm.passthrough.host_use import HostUse, obtainable_mib
 from kvorum.guests.vm.passthrough.mappings import Entry, Kind, ResourceMapping
-from kvorum.guests.vm.passthrough.model import Directory, Mapped, no_entry
+from kvorum.guests.vm.passthrough.model import Directory, no_entry
 from kvorum.guests.vm.passthrough.pci import PciView
 from kvorum.guests.vm.passthrough.reservations import Reservations
 from kvorum.guests.vm.passthrough.sysfs import VFIO, Function, Sysfs

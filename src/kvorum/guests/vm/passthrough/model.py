@@ -5,26 +5,11 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
-import msgspec
-
 from kvorum.guests.obstacles import Obstacle, Unavailable
 
 
 class Absent(Unavailable):
     """A USB device is not connected. A guest starts without it."""
-
-
-class Mapped(msgspec.Struct, frozen=True):
-    """The state of one mapping on one node. Nodes publish it, so fields may only be added."""
-
-    obstacles: tuple[Obstacle, ...] = ()
-    """Why each entry that does not work can't be used."""
-    works: bool = True
-    """Whether at least one entry works, even if a guest has its device at the moment."""
-    free: int | None = None
-    """The number of devices that no guest has. ``None`` if any number of guests can use the mapping."""
-    users: tuple[int, ...] = ()
-    """The guest of each device that is taken."""
 
 
 class Directory(NamedTuple):

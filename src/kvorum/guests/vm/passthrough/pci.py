@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
-from kvorum.guests.obstacles import Obstacle, Unavailable
+from kvorum.guests.obstacles import Mapped, Obstacle, Unavailable
 from kvorum.guests.vm.config.passthrough import MAX_FUNCTIONS, HostPci
 from kvorum.guests.vm.passthrough.claims import Binding, Claim
 from kvorum.guests.vm.passthrough.host_use import HostUse
 from kvorum.guests.vm.passthrough.mappings import Entry, ResourceMapping
-from kvorum.guests.vm.passthrough.model import Mapped
 from kvorum.guests.vm.passthrough.sysfs import VFIO, Function, Sysfs
 
 

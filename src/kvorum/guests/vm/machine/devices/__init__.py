@@ -13,8 +13,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kvorum.guests.errors import GuestError
+from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, DeviceNeeds, Extras, Launch
+from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, Extras, Launch
 from kvorum.guests.vm.machine.devices.disk import DiskDevice, TpmDevice
 from kvorum.guests.vm.machine.devices.nic import NicDevice
 from kvorum.guests.vm.machine.devices.pci import PciDevice

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import TYPE_CHECKING, ClassVar
 
-from kvorum.guests.obstacles import Obstacle
+from kvorum.guests.obstacles import DeviceNeeds, Obstacle
 from kvorum.guests.qemu.disks import Drive
 from kvorum.guests.qemu.host_resources import Link
 from kvorum.guests.qemu.process import Process
@@ -31,27 +31,6 @@ class ApplyMode(Enum):
     """At once; the running QEMU is changed."""
     NEXT_START = auto()
     """At the guest's next start."""
-
-
-@dataclass(frozen=True, slots=True)
-class DeviceNeeds:
-    """What a device needs of users and nodes. Rights, migration and HA know nothing else about a device."""
-
-    root_only: bool = False
-    """Whether only root may set or remove the device."""
-    bridge: str = ""
-    path: str = ""
-    """A file or a block device of the node, outside of any storage."""
-    of_node: bool = False
-    """Whether the device is part of the node. A guest with such a device can't migrate while it runs."""
-    mapping: str = ""
-    """The mapping that the device comes from, such as ``pci/gpu``. Users need ``Mapping.Use`` on it."""
-    exclusive: bool = False
-    """Whether the guest takes one of the mapping's devices for itself."""
-    has_outside_state: bool = False
-    """Whether a part of the guest's state is outside of QEMU, so that saved memory could not be resumed."""
-    pins_memory: bool = False
-    """Whether all of the guest's memory must stay in the node's RAM."""
 
 
 def missing_path(vmid: int, key: str, path: str) -> str:

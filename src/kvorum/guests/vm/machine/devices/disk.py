@@ -11,13 +11,14 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import STATE_DISKS, THROTTLES
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, QmpError
+from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.qemu import block_nodes, contents, descriptors, locks
 from kvorum.guests.qemu.descriptors import remove_fd_set
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.throttle import limited
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine import tpm
-from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, DeviceNeeds, Launch
+from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, Launch
 from kvorum.guests.vm.machine.devices.plugging import Plugging, properties, restore_on_error
 from kvorum.guests.vm.machine.drives import controllers, disk_device
 from kvorum.guests.vm.machine.iothreads import thread_name, thread_of

@@ -6,10 +6,11 @@ import contextlib
 
 from kvorum.guests.config import Nic
 from kvorum.guests.errors import QmpError
+from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.qemu.host_resources import close_links
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.cards import nic_device
-from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, DeviceNeeds, Launch
+from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, Launch
 from kvorum.guests.vm.machine.devices.plugging import Plugging, properties, restore_on_error
 from kvorum.guests.vm.machine.layout import board
 from kvorum.guests.vm.machine.plug import remove

@@ -14,12 +14,12 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.obstacles import Unavailable
+from kvorum.guests.obstacles import DeviceNeeds, Unavailable
 from kvorum.guests.qemu.descriptors import permission_hint
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.passthrough import HostPci
 from kvorum.guests.vm.machine import layout
-from kvorum.guests.vm.machine.devices.base import Device, DeviceNeeds, Extras, Launch
+from kvorum.guests.vm.machine.devices.base import Device, Extras, Launch
 from kvorum.guests.vm.passthrough.host_devices import HostDevices
 from kvorum.guests.vm.passthrough.mappings import Kind
 

@@ -6,7 +6,8 @@ import asyncio
 import os
 
 from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.machine.devices.base import Device, DeviceNeeds, Launch, missing_path
+from kvorum.guests.obstacles import DeviceNeeds
+from kvorum.guests.vm.machine.devices.base import Device, Launch, missing_path
 
 
 class SerialDevice(Device):

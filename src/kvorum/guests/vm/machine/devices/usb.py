@@ -9,13 +9,13 @@ from enum import Enum, auto
 from pathlib import Path
 
 from kvorum.guests.errors import QmpError
-from kvorum.guests.obstacles import Unavailable
+from kvorum.guests.obstacles import DeviceNeeds, Unavailable
 from kvorum.guests.qemu import descriptors
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.hardware import Usb
 from kvorum.guests.vm.machine import usb
-from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, DeviceNeeds, Launch
+from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, Launch
 from kvorum.guests.vm.machine.devices.plugging import Plugging, device_ids, properties, restore_on_error
 from kvorum.guests.vm.passthrough.host_devices import HostDevices
 from kvorum.guests.vm.passthrough.mappings import Kind

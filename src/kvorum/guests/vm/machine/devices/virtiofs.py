@@ -14,10 +14,11 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.guests.errors import GuestConfigError, StartFailed
+from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.passthrough import Virtiofs
-from kvorum.guests.vm.machine.devices.base import Device, DeviceNeeds, Extras, Launch
+from kvorum.guests.vm.machine.devices.base import Device, Extras, Launch
 from kvorum.guests.vm.passthrough.host_devices import HostDevices
 from kvorum.guests.vm.passthrough.mappings import Kind
 from kvorum.guests.vm.passthrough.model import Directory
