@@ -34,7 +34,7 @@ HERE = REPOSITORY / "packaging"
 HOME = Path("usr/lib/kvorum")
 """The path of the virtual environment, in the package and in the build root."""
 CA_BUNDLES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
-BARE = ("pct", "pvereport", "pveversion")
+BARE = ("pvereport", "pveversion")
 """Programs without subcommands. They get no shell completion."""
 ALWAYS = ("pvecm", "pvesh", "qm", *BARE)
 """Commands to install in addition to those in ``cli/commands.json``."""

@@ -90,7 +90,7 @@ def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
     assert (content / "usr/share/kvorum/before_move.py").read_text().startswith("#!/usr/bin/env python3")
     completions = content / "usr/share/bash-completion/completions"
     commands = {path.name for path in (content / "usr/sbin").iterdir()}
-    assert commands - {path.name for path in completions.iterdir()} == {"pct", "pvereport", "pveversion"}
+    assert commands - {path.name for path in completions.iterdir()} == {"pvereport", "pveversion"}
     for path in completions.iterdir():
         assert f" {path.name}" in path.read_text().splitlines()[-1]
 

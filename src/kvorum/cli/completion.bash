@@ -82,6 +82,9 @@ declare -gA _kvorum_next=(
     ['ha-manager status']=''
     ['ha-manager watchdog-list']=''
     ['ha-manager watchdog-test']=''
+    ['pct']='config pending'
+    ['pct config']=''
+    ['pct pending']=''
     ['pvecm']='add adopt apiver config create delnode expected keys leave link nodes notifications qdevice rename revoke shutdown status takecert token tokens updatecerts upgrade votes'
     ['pvecm add']=''
     ['pvecm adopt']=''
@@ -377,6 +380,8 @@ declare -gA _kvorum_options=(
     ['ha-manager status']='--verbose --help --output-format'
     ['ha-manager watchdog-list']='--help --output-format'
     ['ha-manager watchdog-test']='--device --force --help --output-format'
+    ['pct config']='--current --snapshot --help --output-format'
+    ['pct pending']='--help --output-format'
     ['pvecm add']='--fingerprint --force --keep-guests --link0 --nodeid --password --renumber --token --use_ssh --votes --help --output-format'
     ['pvecm adopt']='--yes --help --output-format'
     ['pvecm apiver']='--help --output-format'
@@ -632,6 +637,8 @@ declare -gA _kvorum_arguments=(
     ['ha-manager status']=''
     ['ha-manager watchdog-list']=''
     ['ha-manager watchdog-test']=''
+    ['pct config']='vmid'
+    ['pct pending']='vmid'
     ['pvecm add']='hostname'
     ['pvecm adopt']=''
     ['pvecm apiver']=''
@@ -910,4 +917,4 @@ declare -gA _kvorum_values=(
     ['vzdump --notification-mode']='auto legacy-sendmail notification-system none'
     ['vzdump --pbs-change-detection-mode']='legacy data metadata'
 )
-complete -F _kvorum ha-manager pvecm pvenode pvesh pvesm pvesr pvesubscription pveum pveupdate pveupgrade qm qmrestore vzdump
+complete -F _kvorum ha-manager pct pvecm pvenode pvesh pvesm pvesr pvesubscription pveum pveupdate pveupgrade qm qmrestore vzdump

@@ -40,10 +40,14 @@ PROGRAMS: Mapping[str, Program] = {
         ("qm", "pvecm"),
     ),
     "pct": Program(
-        "list containers, of which Kvorum has none",
-        "Exists for scripts that call pct list beside qm list.",
-        "reference/compatibility.md",
-        related=("qm",),
+        "manage containers",
+        "Creates, changes, starts and stops the LXC containers of this node, and runs commands in them.",
+        "containers.md",
+        {
+            "/etc/pve/lxc/VMID.conf": "the configuration of a container on this node",
+            "/var/lib/lxc/VMID": "the configuration for LXC, which Kvorum writes at each start",
+        },
+        ("qm", "pvesm"),
     ),
     "pvecm": Program(
         "manage the cluster and its nodes",

@@ -1,7 +1,6 @@
-"""Implements ``pveversion``, ``pvereport`` and ``pct``, which are not defined in ``commands.json``.
+"""Implements ``pveversion`` and ``pvereport``, which are not defined in ``commands.json``.
 
 Existing scripts need these programs. Such scripts often begin by calling ``pveversion`` or ``pvereport``.
-Many also call ``pct list`` along with ``qm list``.
 """
 
 from __future__ import annotations
@@ -9,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from kvorum.cli.client import Client, quote
-from kvorum.cli.failures import CommandFailure, UsageFailure
+from kvorum.cli.failures import UsageFailure
 
 
 def _version(words: Sequence[str], client: Client, node: str) -> str:
@@ -37,23 +36,11 @@ def _report(words: Sequence[str], client: Client, node: str) -> str:
     return f"{client.call('GET', f'/nodes/{quote(node)}/report')}\n"
 
 
-def _containers(words: Sequence[str], client: Client, node: str) -> str:
-    """Returns the output of ``pct list``, which is empty because Kvorum has no containers.
-
-    Raises ``CommandFailure`` for any other ``pct`` command.
-    """
-    if words == ["list"]:
-        return ""
-    raise CommandFailure("Kvorum has no containers, only virtual machines: see 'qm help'.")
-
-
 PROGRAMS: Mapping[str, Callable[[Sequence[str], Client, str], str]] = {
-    "pct": _containers,
     "pvereport": _report,
     "pveversion": _version,
 }
 USAGE = {
-    "pct": "USAGE: pct list\n",
     "pvereport": "USAGE: pvereport\n",
     "pveversion": "USAGE: pveversion [--verbose]\n",
 }

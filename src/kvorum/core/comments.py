@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 
 PROSE = frozenset({
-    "args", "author", "body", "cipassword", "client-key", "comment", "consent-text", "description", "header",
-    "notes-template", "password", "secret", "token",
+    "args", "author", "body", "cipassword", "client-key", "comment", "consent-text", "description",
+    "entrypoint", "env", "header", "notes-template", "password", "secret", "token",
 })  # fmt: skip
 """The options that hold any text."""
 NAMES = frozenset({

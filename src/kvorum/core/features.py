@@ -81,6 +81,7 @@ INSTANCE_IDS = Feature("instance-ids", "A stored instance id for cloud-init", "0
 MOVING_IN = Feature("moving-in", "A move from Proxmox VE", "0.4")
 SYNC_REPLICATION = Feature("sync-replication", "Synchronous replication", "0.4")
 ENCRYPTED_BACKUPS = Feature("encrypted-backups", "Encryption on a Proxmox Backup Server", "0.4")
+CONTAINERS = Feature("containers", "A container", "0.4")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -117,6 +118,7 @@ FEATURES: tuple[Feature, ...] = (
     MOVING_IN,
     SYNC_REPLICATION,
     ENCRYPTED_BACKUPS,
+    CONTAINERS,
 )
 """The features that were added after 0.1.0.
 

@@ -5,12 +5,14 @@ from functools import partial
 from kvorum.core.entry_checks import Named
 from kvorum.guests import firewall
 from kvorum.guests.config import checks
+from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.vm.config import VmConfig, cpu_models
 from kvorum.guests.vm.passthrough import mappings, removed
 from kvorum.store.cluster_files import ClusterFile, Listed
 
 FILES = (
     ClusterFile("nodes/{node}/qemu-server/{vmid}.conf", check=partial(checks.problems, VmConfig)),
+    ClusterFile("nodes/{node}/lxc/{vmid}.conf", check=partial(checks.problems, ContainerConfig)),
     # The text is the name of the fenced node, for the start's log. It is empty if that node is unknown.
     ClusterFile(
         "nodes/{node}/fenced-guests/{vmid}",

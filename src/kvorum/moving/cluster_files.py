@@ -11,5 +11,4 @@ FILES = (
     ),
     ClusterFile(hold.ORIGINS),
     ClusterFile(provenance.FILE),
-    ClusterFile("nodes/{node}/lxc/{name}.conf"),
 )

@@ -8,8 +8,8 @@ import pkgutil
 from kvorum.interface import Method, declared
 
 METHODS = (
-    "access", "tasks", "storage", "guests", "guests.vm", "notifications", "replication", "backup", "cluster",
-    "ha", "node", "rolling", "problems", "metrics", "moving", "server",
+    "access", "tasks", "storage", "guests", "guests.vm", "guests.container", "notifications", "replication",
+    "backup", "cluster", "ha", "node", "rolling", "problems", "metrics", "moving", "server",
 )  # fmt: skip
 """The packages that declare methods."""
 

@@ -153,13 +153,6 @@ def test_scripts_learn_the_version_first(capsys) -> None:
     assert "USAGE: pveversion [--verbose]" in capsys.readouterr().err
 
 
-def test_scripts_that_list_containers_find_none(capsys) -> None:
-    assert main("pct", ["list"]) == 0
-    assert capsys.readouterr() == ("", "")
-    assert main("pct", ["start", "100"]) == 255
-    assert capsys.readouterr().err.startswith("Kvorum has no containers")
-
-
 def test_the_report_is_printed_as_it_is(api, capsys) -> None:
     api.answer(f"GET /nodes/{local_node()}/report", "==== time ====\nnow")
     assert main("pvereport", []) == 0

@@ -26,7 +26,7 @@ def plain(program: str) -> str:
 
 
 def test_every_program_has_a_page() -> None:
-    assert {*TABLE.programs, "kvorum", "pct", "pvereport", "pvesh", "pveversion"} == PAGES.keys()
+    assert {*TABLE.programs, "kvorum", "pvereport", "pvesh", "pveversion"} == PAGES.keys()
 
 
 @pytest.mark.parametrize("program", TABLE.programs)

@@ -30,6 +30,7 @@ from kvorum.core.sections import SectionFile
 from kvorum.guests import firewall
 from kvorum.guests.config import reading
 from kvorum.guests.config.document import Document
+from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.vm.config import VmConfig, cpu_models
 from kvorum.guests.vm.passthrough import mappings
 from kvorum.ha import config as ha
@@ -50,6 +51,7 @@ from kvorum.tasks.scheduler import jobs_of_type
 
 SEED = int(os.environ.get("KVORUM_SEED", "37"))
 GUEST = "nodes/{node}/qemu-server/{vmid}.conf"
+CONTAINER = "nodes/{node}/lxc/{vmid}.conf"
 SAMPLES = {
     "mapping/pci.cfg": "gpu\n\tmap id=10de:2786,iommugroup=14,path=0000:01:00,node=alpha\n\tmdev 1\n"
     "\tdescription rack #2\n\nhba\n\tmap id=1000:0072,path=0000:02:00.0,node=bravo\n",
@@ -77,6 +79,8 @@ SAMPLES = {
     "\tuser_attr uid\n\tmode ldaps\n\tverify 1\n\tcase-sensitive 0\n\tport 636\n",
     GUEST: "memory: 2048\nonboot: 0\nprotection: 1\nscsi0: local:100/vm-100-disk-0.qcow2,backup=0\n"
     "net0: virtio=BC:24:11:00:00:01,link_down=1\nostype: win11\n",
+    CONTAINER: "memory: 2048\nonboot: 0\nprotection: 1\nrootfs: local:100/vm-100-disk-0.raw,replicate=0\n"
+    "net0: name=eth0,hwaddr=BC:24:11:00:00:01,link_down=1\nunprivileged: 1\n",
     "firewall/cluster.fw": "[OPTIONS]\nenable: 1\n",
     "firewall/{vmid}.fw": "[OPTIONS]\nenable: 1\n",
     "nodes/{node}/host.fw": "[OPTIONS]\nenable: 1\n",
@@ -191,6 +195,7 @@ MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
     "user.cfg": _users,
     "domains.cfg": _realms,
     GUEST: lambda store, text: VmConfig.parse(100, text).settings,
+    CONTAINER: lambda store, text: ContainerConfig.parse(100, text).settings,
     "ha/resources.cfg": partial(_ha, ha.resources, ha.RESOURCES),
     "ha/rules.cfg": partial(_ha, ha.rules, ha.RULES),
     "ha/groups.cfg": partial(_ha, ha.groups, ha.GROUPS),

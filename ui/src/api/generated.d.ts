@@ -1787,6 +1787,25 @@ export interface Answers {
   };
   "POST /nodes/{}/hosts": { data: null };
   "GET /nodes/{}/journal": { data: Array<string> };
+  "GET /nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/lxc/{}/config": {
+    data: {
+      digest: string;
+      description?: string;
+      "kvorum-trouble"?: string;
+      lxc?: Array<Array<string>>;
+      [key: string]: string | number;
+    };
+  };
+  "GET /nodes/{}/lxc/{}/pending": {
+    data: Array<{
+      key: string;
+      value?: string | number;
+      pending?: string | number;
+      delete?: 1 | 2;
+    }>;
+  };
   "POST /nodes/{}/migrateall": { data: string };
   "DELETE /nodes/{}/network": { data: null };
   "GET /nodes/{}/network": {

@@ -12,6 +12,9 @@ Parsing never fails. The text is split into lines at each newline. A file withou
 carriage returns instead. Invisible characters around keys and values are ignored. A key with an empty value
 counts as not set. If a key occurs several times, the last value is used. A line may end with a comment
 (see ``core/comments.py``), which is not part of the notes.
+
+A container's file may also have raw lines for LXC, such as ``lxc.cap.drop:``. They are no settings: they may
+repeat or be empty, their order counts, and no edit changes them.
 """
 
 from __future__ import annotations
@@ -29,6 +32,9 @@ _LINE = re.compile(r"[^\n]*\n|[^\n]+")
 _CR_LINE = re.compile(r"[^\r]*\r|[^\r]+")
 _KEY = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]*|machine\.layout")
 _DRIVE = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused|mp)\d+|cdrom|rootfs|vmstate")
+_RAW = re.compile(r"(lxc\.[\w.-]+)\s*[:=]\s*(.*)", re.ASCII | re.DOTALL)
+_RAW_PROSE = ("lxc.environment", "lxc.execute.", "lxc.hook.", "lxc.init.")
+"""The raw keys whose values are commands or variables, in which a ``#`` begins no comment."""
 _TITLE = re.compile(r"\[([^\[\]]*)\]?")
 _WHOLE_TITLE = re.compile(r"\[[^\[\]]+\]")
 _BREAKS = "\x7f\x85\u2028\u2029"
@@ -41,6 +47,22 @@ class Setting:
 
     value: str
     line: int
+
+
+@dataclass(frozen=True, slots=True)
+class RawLine:
+    """A line for LXC, written as ``lxc.KEY: VALUE`` or ``lxc.KEY = VALUE``."""
+
+    line: int
+    """The line's number in the file, counted from 1."""
+    key: str
+    value: str
+
+    @property
+    def unquoted(self) -> str:
+        """The value as LXC reads it: without a pair of quotes around it."""
+        quoted = len(self.value) > 1 and self.value[0] == self.value[-1] and self.value[0] in "\"'"
+        return self.value[1:-1] if quoted else self.value
 
 
 @dataclass(frozen=True)
@@ -66,6 +88,17 @@ class Part:
     def settings(self) -> Mapping[str, Setting]:
         """The settings that are in effect, in the file's order."""
         return {key: Setting(value, number) for number, key, value in self.entries if value}
+
+    @cached_property
+    def raw_lines(self) -> tuple[RawLine, ...]:
+        """The ``lxc.*`` lines. ``unparsed_lines`` has them too."""
+        found = []
+        for number, line in enumerate(self.lines, start=self.first_line + 1):
+            if "lxc." in line and (match := _RAW.fullmatch(plain_text.readable(plain_text.stripped(line)))):
+                key, value = match.groups()
+                value = value if key.startswith(_RAW_PROSE) else comments.split(key, value)[0]
+                found.append(RawLine(number, key, value))
+        return tuple(found)
 
     @cached_property
     def notes(self) -> str:
@@ -124,6 +157,20 @@ class Document:
     def settings(self, section: str = "") -> dict[str, Setting]:
         """Returns the settings of the main part, or of a section, in the file's order."""
         return {key: setting for part in self._parts_named(section) for key, setting in part.settings.items()}
+
+    def raw_lines(self, section: str = "") -> tuple[RawLine, ...]:
+        """Returns the ``lxc.*`` lines of the main part, or of a section, in the file's order."""
+        return tuple(line for part in self._parts_named(section) for line in part.raw_lines)
+
+    def with_raw_lines_of(self, section: str) -> Document:
+        """Move the ``lxc.*`` lines of a section to the end of the main part."""
+        moved = [raw.line - 1 for raw in self.raw_lines(section)]
+        if not moved:
+            return self
+        lines = [line for index, line in enumerate(self.lines) if index not in moved]
+        for position, index in enumerate(moved, start=_last_text(self.parts[0].lines)):
+            self._insert(lines, position, self.lines[index].rstrip("\r\n"))
+        return replace(self, lines=tuple(lines))
 
     @property
     def sections(self) -> tuple[str, ...]:

@@ -118,7 +118,10 @@ def _line_faults(schema: Schema, document: Document, section: str) -> Iterator[F
     for part in parts:
         if part.name != section:
             continue
+        raw = {line.line for line in part.raw_lines} if schema.has_raw_lines else set()
         for number, line in part.unparsed_lines():
+            if number in raw:
+                continue
             word = _WORD.match(line)
             cause = f"'{plain_text.visible(line)}' is not a setting; write 'key: value' or '[section]'"
             yield Fault(

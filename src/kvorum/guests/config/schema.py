@@ -48,6 +48,8 @@ class Schema:
     """The settings that only Kvorum writes."""
     examples: str
     """Common settings, for the message about an unknown one."""
+    has_raw_lines: bool = False
+    """Whether the file may have ``lxc.*`` lines."""
 
     def option(self, key: str) -> Option:
         """Returns the definition of a setting. Raises ``ValueError`` if there is no such setting."""
@@ -224,6 +226,8 @@ _FLAGS = frozenset({
     "expose-xattr", "firewall", "foldersharing", "freeze-fs", "freeze-fs-on-backup", "fstrim_cloned_disks",
     "guest-fsfreeze", "hidden", "iothread", "legacy-igd", "link_down", "pcie", "pre-enrolled-keys",
     "replicate", "ro", "rombar", "scsiblock", "shared", "snapshot", "ssd", "usb3", "x-vga",
+    "acl", "deny-write", "force_rw_sys", "fuse", "host-managed", "keepattrs", "keyctl", "mknod", "nesting",
+    "quota",
 })  # fmt: skip
 """In a property string, these keys take a boolean value."""
 

@@ -1,4 +1,4 @@
-"""API methods for features that Kvorum does not have (containers, Ceph, SDN, a firewall, …).
+"""API methods for features that Kvorum does not have (Ceph, SDN, a firewall, …).
 
 Existing clients call these methods routinely and would fail on an error, so the methods return empty answers.
 Each row of ``_EMPTY`` declares one method with its path, permission and answer.
@@ -77,7 +77,6 @@ _OFF: Row = {"enable": 0}
 _NO_DAEMONS: Row = {"mds": {}, "mgr": {}, "mon": {}, "node": {}, "osd": []}
 
 _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], ...] = (
-    ("/nodes/{node}/lxc", NodePath, _ANY, [], "Get an empty list of containers. Kvorum runs only VMs."),
     (
         "/cluster/ceph/status",
         NoParameters,

@@ -57,7 +57,14 @@ class Nic:
             raise ValueError("the model of the network card is missing; write virtio,bridge=BRIDGE")
         if model not in NIC_MODELS:
             raise ValueError(f"'{model}' is not a model of a network card; known: {', '.join(NIC_MODELS)}")
-        mac = mac.upper()
+        return cls.checked(model, mac, parts)
+
+    @classmethod
+    def checked(
+        cls, model: str, mac: str, options: Mapping[str, str], mtus: tuple[int, int] = (1, 65520)
+    ) -> Nic:
+        """Returns a card with these options, which may include ``bridge``. Raises ``ValueError``."""
+        mac, parts = mac.upper(), dict(options)
         if _MAC_OTHER_NOTATIONS.fullmatch(mac):
             mac = ":".join(re.findall(r"[0-9A-F]{2}", re.sub(r"[.-]", "", mac)))
         if mac and (not _MAC.fullmatch(mac) or int(mac[:2], 16) & 1):
@@ -67,7 +74,7 @@ class Nic:
         bridge = parts.pop("bridge", None)
         if bridge is not None and not _BRIDGE.fullmatch(bridge):
             raise ValueError(f"'{bridge}' is not a bridge name; use up to 15 letters, digits, '-', '_', '.'")
-        for key, low, high in (("mtu", 1, 65520), ("queues", 0, 64), ("tag", 1, 4094)):
+        for key, low, high in (("mtu", *mtus), ("queues", 0, 64), ("tag", 1, 4094)):
             if key in parts and not (parts[key].isdigit() and low <= int(parts[key]) <= high):
                 raise ValueError(f"{key}={parts[key]} is not a whole number from {low} to {high}")
         for key in ("link_down", "firewall"):

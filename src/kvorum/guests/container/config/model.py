@@ -2,18 +2,61 @@
 
 from __future__ import annotations
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.container.config import options
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Self, TypeVar
+
+from kvorum.core.entry_checks import is_near_miss
+from kvorum.core.errors import Failure
+from kvorum.guests.config import Document, GuestConfig, values
+from kvorum.guests.config.document import RawLine
+from kvorum.guests.config.model import sort_key
+from kvorum.guests.config.pending import SECTION, Pending
+from kvorum.guests.config.reading import Fault
+from kvorum.guests.container.config import environment, options
+from kvorum.guests.container.config.cards import Card
+from kvorum.guests.container.config.host_access import Device, Features
+from kvorum.guests.container.config.id_maps import DEFAULT_ID_MAP, IdMap, IdRange
+from kvorum.guests.container.config.mounts import ROOT, Mount
+from kvorum.guests.errors import GuestConfigError
+
+T = TypeVar("T")
 
 
 class ContainerConfig(GuestConfig):
-    """One container's configuration."""
+    """One container's configuration. No property raises: call ``check_complete`` before a start."""
 
     __slots__ = ()
     schema = options.SCHEMA
 
+    @classmethod
+    def _of(cls, vmid: int, document: Document, version: int | None) -> Self:
+        config = super()._of(vmid, document, version)
+        return replace(config, faults=(*config.faults, *config._raw_id_map()[1]))
+
+    def check_complete(self) -> None:
+        super().check_complete()
+        if ROOT not in self.settings:
+            raise GuestConfigError(
+                f"{self.label} can't start: it has no root volume; set one with 'pct set {self.vmid} "
+                "--rootfs STORAGE:VOLUME'"
+            ).meaning(Failure.NEVER)
+
+    def _prevents_start(self, fault: Fault) -> bool:
+        # Ignoring a mistyped 'unprivileged' would run the container as the node's root.
+        return fault.essential or (
+            "unprivileged" not in self.settings and is_near_miss(fault.key, "unprivileged")
+        )
+
+    def with_pending(self, pending: Pending) -> Self:
+        return self.with_document(pending.put(self.document.with_raw_lines_of(SECTION)))
+
     @property
     def name(self) -> str:
+        return self.hostname
+
+    @property
+    def hostname(self) -> str:
         """The container's host name; by default ``CT`` and its id, such as ``CT100``."""
         return self.text("hostname", f"CT{self.vmid}")
 
@@ -33,11 +76,126 @@ class ContainerConfig(GuestConfig):
         return self.number("cores", 0)
 
     @property
+    def cpu_limit(self) -> float:
+        """The limit of processor time, in cores; 0 for no limit."""
+        return float(self.text("cpulimit", "0"))
+
+    @property
+    def cpu_weight(self) -> int:
+        """``cpuunits`` within the range of cgroup v2's ``cpu.weight``; by default 100."""
+        return min(self.number("cpuunits", 0) or 100, 10_000)
+
+    @property
+    def arch(self) -> str:
+        """The architecture of the container's programs, in Debian's words."""
+        return self.text("arch", "amd64")
+
+    @property
+    def ostype(self) -> str:
+        """The distribution, or "" if it is unknown. With ``unmanaged``, Kvorum changes no file inside."""
+        return self.text("ostype")
+
+    @property
+    def cmode(self) -> str:
+        """What a console connects to: ``tty``, ``console`` or ``shell``."""
+        return self.text("cmode", "tty")
+
+    @property
+    def ttys(self) -> int:
+        """The number of terminals with a login."""
+        return self.number("tty", 2)
+
+    @property
+    def has_console(self) -> bool:
+        """Whether the container has a /dev/console."""
+        return self.flag("console", True)
+
+    @property
+    def nameservers(self) -> list[str]:
+        """The addresses of the name servers; empty if the setting is missing."""
+        return values.words(self.text("nameserver"))
+
+    @property
+    def search_domains(self) -> list[str]:
+        """The search domains; empty if the setting is missing."""
+        return values.words(self.text("searchdomain"))
+
+    @property
+    def timezone(self) -> str:
+        """A zone, ``host`` for the node's, or "" to leave the container's zone as it is."""
+        return self.text("timezone")
+
+    @property
+    def entrypoint(self) -> str:
+        """The command line of the first process."""
+        return self.text("entrypoint", "/sbin/init")
+
+    @property
+    def env(self) -> dict[str, str]:
+        """The variables of the first process."""
+        return environment.parse(self.text("env"))
+
+    @property
+    def unprivileged(self) -> bool:
+        """Whether the container's root is an ordinary user on the node. A file without the key says no."""
+        return self.flag("unprivileged")
+
+    @property
+    def features(self) -> Features:
+        """The abilities beyond the default, such as ``nesting``."""
+        return Features.parse(self.text("features"))
+
+    @property
+    def mounts(self) -> dict[str, Mount]:
+        """The root volume, then the mount points by their numbers."""
+        disks = sorted(self.disks.items(), key=lambda item: item[0] != ROOT)
+        return {key: Mount(key, disk) for key, disk in disks}
+
+    @property
+    def cards(self) -> dict[str, Card]:
+        """The network cards by key, sorted by their numbers."""
+        return self._family("net", Card.parse)
+
+    @property
+    def devices(self) -> dict[str, Device]:
+        """The node's devices that the container gets, by key."""
+        return self._family("dev", Device.parse)
+
+    @property
     def bridges(self) -> dict[str, str]:
-        return {}
+        return {key: card.bridge for key, card in self.cards.items() if card.bridge}
 
     @property
     def boot_disk_bytes(self) -> int:
         """The size of the root volume."""
-        root = self.disks.get("rootfs")
+        root = self.disks.get(ROOT)
         return (root.size_bytes or 0) if root else 0
+
+    @property
+    def raw(self) -> tuple[RawLine, ...]:
+        """The ``lxc.*`` lines, in the file's order.
+
+        Those below ``[PENDING]`` count too, because that is where ``>>`` puts them while a change is pending.
+        """
+        return (*self.document.raw_lines(), *self.document.raw_lines(SECTION))
+
+    @property
+    def id_map(self) -> IdMap:
+        """The ids of the container's users on the node. Empty if they are the node's own."""
+        return self._raw_id_map()[0] or (DEFAULT_ID_MAP if self.unprivileged else IdMap())
+
+    def _raw_id_map(self) -> tuple[IdMap, list[Fault]]:
+        """Returns the valid ranges of the ``lxc.idmap`` lines, and a fault for each invalid one."""
+        id_map, faults = IdMap(), []
+        for line in self.raw:
+            if line.key == "lxc.idmap":
+                try:  # as in LXC, an empty value takes back the lines before it
+                    id_map = id_map.with_range(IdRange.parse(line.unquoted, " ")) if line.value else IdMap()
+                except ValueError as error:
+                    location = self.document.location(line.line)
+                    faults.append(Fault("", location, f"lxc.idmap: {error}", essential=True))
+        return id_map, faults
+
+    def _family(self, family: str, parse: Callable[[str], T]) -> dict[str, T]:
+        keys = sorted((key for key in self.settings if sort_key(key)[0] == family), key=sort_key)
+        return {key: parse(self.settings[key]) for key in keys}

@@ -1,0 +1,1 @@
+"""The API methods for containers, and with them the commands of ``pct``."""
