@@ -10,7 +10,9 @@ import asyncio
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -24,6 +26,20 @@ from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 NAME = sys.argv[1]
 SIZE = 1 / 1024
 """1 MiB, in GiB. LVM rounds that up."""
+
+
+def say(*words):
+    """Also writes to the file ``console`` in the test's folder, where it can be read while the test runs."""
+    with Path("/dev/console").open("w") as console:
+        for file in (console, sys.stdout):
+            print(f"{time.monotonic():.0f} s:", *words, file=file, flush=True)
+
+
+async def telling(run, verb, path, *arguments):
+    say(verb, path)
+    task = await run(verb, path, *arguments)
+    say(task.log)
+    return task
 
 
 def sh(script):
@@ -139,31 +155,31 @@ async def moves(cluster: ThreeNodes):
 
 
 async def thinness(cluster: ThreeNodes):
-    """A disk of 1 GiB with little data is copied while its VM runs, to pools of 304 MiB."""
+    """A disk of 128 MiB with little data is copied while its VM runs, to pools of 100 MiB."""
 
     async def used(node):
         return (await cluster.call("GET", f"/nodes/{node}/storage/fast/status"))["used"]
 
     for node in ("n1", "n2"):
-        sh(f"lvcreate -y --type thin-pool -L 304M -n fast {NAME}-{node}")
+        sh(f"lvcreate -y --type thin-pool -L 100M -n fast {NAME}-{node}")
     fast = {"type": "lvmthin", "storage": "fast", "vgname": "own", "thinpool": "fast", "nodes": "n1,n2"}
     await cluster.call("POST", "/storage", fast)
-    await cluster.create(100, scsi0="local:1", freeze=1, start=1)
+    await cluster.create(100, scsi0=f"local:{128 * SIZE}", freeze=1, start=1)
     await cluster.write(100, 7)
     vm = cluster.vm(100)
     await cluster.run("POST", f"{vm}/move_disk", {"disk": "scsi0", "storage": "fast", "delete": 1})
     await cluster.run("POST", f"{vm}/clone", {"newid": 101})
     await cluster.write(100, 8)
-    print("n1 uses", on_source := await used("n1"), flush=True)
+    say("n1 uses", on_source := await used("n1"))
     await cluster.run("POST", f"{vm}/migrate", {"target": "n2", "online": 1, "with-local-disks": 1})
     await cluster.run("POST", f"{cluster.vm(101)}/migrate", {"target": "n2"})
-    print("n2 uses", on_target := await used("n2"), flush=True)
+    say("n2 uses", on_target := await used("n2"))
     assert 0 < on_source < 1 << 20 and 0 < on_target < 1 << 20
     assert (await read(cluster, 100), await read(cluster, 101)) == (8, 7)
 
     volume = cluster.config(101).disks["scsi0"].volume
     async with cluster["n2"].service(Storages).volumes.open(volume, "a test") as disk:
-        sh(f"qemu-io -f raw -t none -c 'write -P 9 1M 160M' {disk.path}")
+        sh(f"qemu-io -f raw -t none -c 'write -P 9 1M 56M' {disk.path}")
     try:
         await cluster.run("POST", f"{cluster.vm(101)}/clone", {"newid": 102})
     except three_nodes.TaskFailed as error:
@@ -196,6 +212,7 @@ async def main():
         sh(f"truncate -s 1G /tmp/{group}; vgcreate {group} $(losetup --find --show /tmp/{group})")
         sh(f"lvcreate -y --type thin-pool -L 600M -n data {group}")
     async with running_cluster(Path(tempfile.mkdtemp(dir="/var/tmp"))) as cluster:
+        cluster.run = partial(telling, cluster.run)
         for settings in (
             {"type": "lvmthin", "storage": "thin", "vgname": "own", "thinpool": "data"},
             {"type": "lvm", "storage": "thick", "vgname": f"{NAME}-n1", "nodes": "n1"},
@@ -206,7 +223,7 @@ async def main():
         for check in sys.argv[1:]:
             await clear(cluster)
             await globals()[check](cluster)
-            print(check, flush=True)
+            say(check)
     print("done")
 
 
