@@ -57,7 +57,7 @@ class Target(Peers):
 
     async def call(self, node: str, verb: str, path: str, parameters: object = None, **_: object) -> object:
         answer = Answer(address="127.0.0.1", memory_port=1, disk_port=2)
-        return msgspec.to_builtins(answer) if path.endswith("prepare") else None
+        return {"prepare": msgspec.to_builtins(answer), "space": {}}.get(path.rpartition("/")[2])
 
 
 class World:

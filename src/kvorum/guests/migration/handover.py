@@ -75,7 +75,7 @@ class TargetNode:
 
         async def look() -> Statuses:
             answer = await self._call("space", {"token": self._token}, STATUS_DEADLINE_S)
-            return msgspec.convert(answer or {}, dict[str, StorageStatus])
+            return msgspec.convert(answer, dict[str, StorageStatus])
 
         await guarded(work, look, stopped, node=self._node, before={})
 
