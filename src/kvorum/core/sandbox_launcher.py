@@ -16,50 +16,58 @@ import resource
 import signal
 import stat
 import sys
+from collections.abc import Callable, Collection
 
 NOBODY = 65534
 FAILED = 125
-_SYSTEM = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/null", "/dev/urandom")
+SYSTEM = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/null", "/dev/urandom")
 _NEW_MOUNTS, _NEW_IPC, _NEW_PIDS, _NEW_NETWORK = 0x20000, 0x8000000, 0x20000000, 0x40000000
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
-_AT_FDCWD, _AT_EMPTY_PATH, _AT_RECURSIVE, _OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH = (
-    -100,
-    0x1000,
-    0x8000,
-    1,
-    4,
-)
+_AT_FDCWD, _AT_EMPTY_PATH, _AT_RECURSIVE = -100, 0x1000, 0x8000
+_OPEN_TREE_CLONE, _MOVE_MOUNT_EMPTY_PATHS, _MOUNT_ATTR_IDMAP = 1, 0x44, 0x100000
 _MS_RDONLY, _MS_NOSUID, _MS_REMOUNT, _MS_REC, _MS_PRIVATE, _MS_SLAVE = 1, 2, 32, 1 << 14, 1 << 18, 1 << 19
 _PR_SET_PDEATHSIG, _PR_CAPBSET_READ, _PR_CAPBSET_DROP, _PR_SET_NO_NEW_PRIVS = 1, 23, 24, 38
 _CAP_DAC_OVERRIDE, _CAP_SYS_ADMIN = 1, 21
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def _call(function: str, *arguments: object, about: str = "") -> int:
+def call(function: str, *arguments: object, about: str = "") -> int:
     words = [ctypes.c_long(each) if isinstance(each, int) else each for each in arguments]
     if (result := int(getattr(_libc, function)(*words))) < 0:
         raise OSError(number := ctypes.get_errno(), os.strerror(number), about or function)
     return result
 
 
-def _detached(path: str, is_writable: bool) -> int:
-    """Returns a mount of a file or folder that is not attached anywhere. It follows links."""
-    flags = _OPEN_TREE_CLONE | _AT_RECURSIVE | os.O_CLOEXEC
-    tree = _call("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), flags, about=path)
-    attributes = (ctypes.c_uint64 * 4)(_MS_NOSUID | (0 if is_writable else _MS_RDONLY), 0, _MS_PRIVATE, 0)
-    _call("syscall", _MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH | _AT_RECURSIVE, attributes, 32, about=path)
+def detached(path: str, flags: int, *, is_recursive: bool = True, id_map: int = 0) -> int:
+    """Returns a mount of a file or folder that is not attached anywhere. It follows links.
+
+    ``flags`` are further attributes of mount_setattr(2). ``id_map`` is the descriptor of a user namespace.
+    """
+    depth = _AT_RECURSIVE if is_recursive else 0
+    how = _OPEN_TREE_CLONE | depth | os.O_CLOEXEC
+    tree = call("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), how, about=path)
+    flags |= _MS_NOSUID | (_MOUNT_ATTR_IDMAP if id_map else 0)
+    attributes = (ctypes.c_uint64 * 4)(flags, 0, _MS_PRIVATE, id_map)
+    call("syscall", _MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH | depth, attributes, 32, about=path)
     return tree
 
 
-def _enter_empty_root(paths: dict[str, bool]) -> None:
-    """Change to a root that has only ``paths``. Each maps to whether it may be written."""
-    trees = {path: _detached(path, is_writable) for path, is_writable in paths.items()}
-    _call("unshare", _NEW_MOUNTS | _NEW_IPC | _NEW_NETWORK)
-    _call("mount", None, b"/", None, _MS_REC | _MS_SLAVE, None)
-    _call("mount", b"sandbox", b"/dev", b"tmpfs", _MS_NOSUID, b"mode=755")  # any folder would do
+def attach(tree: int, place: int) -> None:
+    """Attach a ``detached`` mount to an open file or folder."""
+    call("syscall", _MOVE_MOUNT, tree, b"", place, b"", _MOVE_MOUNT_EMPTY_PATHS)
+
+
+def enter_empty_root(paths: dict[str, bool], folders: Collection[str] = ()) -> None:
+    """Change to a root that has only ``paths`` and empty ``folders``. True marks a writable path."""
+    trees = {path: detached(path, 0 if is_writable else _MS_RDONLY) for path, is_writable in paths.items()}
+    call("unshare", _NEW_MOUNTS | _NEW_IPC | _NEW_NETWORK)
+    call("mount", None, b"/", None, _MS_REC | _MS_SLAVE, None)
+    call("mount", b"sandbox", b"/dev", b"tmpfs", _MS_NOSUID, b"mode=755")  # any folder would do
     os.chroot("/dev")
     os.chdir("/")
     umask = os.umask(0o022)
+    for folder in folders:
+        os.makedirs(folder)
     for path, tree in sorted(trees.items()):  # a folder comes before its files
         if stat.S_ISDIR(os.fstat(tree).st_mode):
             os.makedirs(path, exist_ok=True)
@@ -68,40 +76,49 @@ def _enter_empty_root(paths: dict[str, bool]) -> None:
             os.mknod(path)
         elif not paths[path]:
             continue  # its folder shows it
-        _call("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _MOVE_MOUNT_F_EMPTY_PATH)
+        attach(tree, os.open(path, os.O_PATH))
     os.umask(umask)
-    _call("mount", None, b"/", None, _MS_REMOUNT | _MS_RDONLY | _MS_NOSUID, None)
+    call("mount", None, b"/", None, _MS_REMOUNT | _MS_RDONLY | _MS_NOSUID, None)
 
 
-def _drop_privileges(user: int) -> None:
-    """The user 0 keeps one capability, with which it opens the named files whoever owns them."""
+def limit_capabilities(kept: Collection[int]) -> None:
+    """Take all other capabilities from the programs that this process starts."""
     for capability in range(64):
-        if user or capability != _CAP_DAC_OVERRIDE:
+        if capability not in kept:
             try:
-                _call("prctl", _PR_CAPBSET_DROP, capability, 0, 0, 0)
+                call("prctl", _PR_CAPBSET_DROP, capability, 0, 0, 0)
             except PermissionError:
                 raise
             except OSError:
                 break  # the kernel has no more
+    call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+
+
+def _drop_privileges(user: int) -> None:
+    """The user 0 keeps one capability, with which it opens the named files whoever owns them."""
+    limit_capabilities(() if user else (_CAP_DAC_OVERRIDE,))
     if user:
         os.setgroups([])
         os.setresgid(user, user, user)
         os.setresuid(user, user, user)
-    _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 
 
-def _continue_in_child(user: int) -> None:
-    """Returns without privileges in a child that sees no other process. The parent ends like the child."""
-    _call("unshare", _NEW_PIDS)
+def continue_in_child(drop_privileges: Callable[[], None]) -> None:
+    """Returns without privileges in a child that sees no other process. The parent ends like the child.
+
+    After SIGTERM, the parent kills the child and waits, so that the child's mounts are gone when it ends.
+    """
+    call("unshare", _NEW_PIDS)
     parent_is_alive, kept_open = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     if child := os.fork():
+        signal.signal(signal.SIGTERM, lambda *_: os.kill(child, signal.SIGKILL))
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         if status < 0:
             os.kill(os.getpid(), -status)
         os._exit(status if status >= 0 else 128 - status)
     os.close(kept_open)
-    _drop_privileges(user)
-    _call("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)  # a change of the user would clear it
+    drop_privileges()
+    call("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)  # a change of the user would clear it
     try:
         os.read(parent_is_alive, 1)
     except BlockingIOError:
@@ -116,10 +133,10 @@ def main(arguments: list[str]) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python has changed these
         signal.signal(number, signal.SIG_DFL)
-    if os.geteuid() == 0 and _call("prctl", _PR_CAPBSET_READ, _CAP_SYS_ADMIN, 0, 0, 0):
-        paths = dict.fromkeys(filter(os.path.exists, _SYSTEM), False)
-        _enter_empty_root(paths | {each[1:]: each[0] == "w" for each in arguments[3:end]})
-        _continue_in_child(user)
+    if os.geteuid() == 0 and call("prctl", _PR_CAPBSET_READ, _CAP_SYS_ADMIN, 0, 0, 0):
+        paths = dict.fromkeys(filter(os.path.exists, SYSTEM), False)
+        enter_empty_root(paths | {each[1:]: each[0] == "w" for each in arguments[3:end]})
+        continue_in_child(lambda: _drop_privileges(user))
     resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
     if processor_s:
         resource.setrlimit(resource.RLIMIT_CPU, (processor_s, processor_s))

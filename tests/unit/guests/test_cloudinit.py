@@ -19,15 +19,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.core.resolver import Resolver
+from kvorum.guests import node_dns
 from kvorum.guests.config.references import own_volumes
+from kvorum.guests.credentials import is_hash
 from kvorum.guests.errors import GuestError
 from kvorum.guests.vm.change import Changes, ConfigChange
-from kvorum.guests.vm.cloudinit import Cloud, CloudInit, hashed, node_dns, notices
+from kvorum.guests.vm.cloudinit import Cloud, CloudInit, hashed, notices
 from kvorum.guests.vm.cloudinit.disc import Disc, disc, read_disc
 from kvorum.guests.vm.cloudinit.documents import delivered, files, generated, meta_data
 from kvorum.guests.vm.cloudinit.drive import pending_rows
 from kvorum.guests.vm.cloudinit.instance import foreign_id, instance_id
-from kvorum.guests.vm.cloudinit.password import is_hash, without_plain_passwords
+from kvorum.guests.vm.cloudinit.password import without_plain_passwords
 from kvorum.guests.vm.cloudinit.settings import written_settings
 from kvorum.guests.vm.config import VmConfig
 

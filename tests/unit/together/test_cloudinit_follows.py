@@ -13,7 +13,8 @@ import pytest
 from sample_archives import write_archive
 from three_nodes import ThreeNodes
 
-from kvorum.guests.vm.cloudinit import node_dns, secured
+from kvorum.guests import node_dns
+from kvorum.guests.vm.cloudinit import secured
 from kvorum.guests.vm.cloudinit.disc import read_disc
 from kvorum.guests.vm.cloudinit.documents import PATHS
 from kvorum.guests.vm.cloudinit.drive import drive_of

@@ -19,12 +19,13 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.pending import Row
+from kvorum.guests.credentials import is_hash
 from kvorum.guests.errors import GuestError
+from kvorum.guests.node_dns import node_dns
 from kvorum.guests.vm import windows_passwords
 from kvorum.guests.vm.cloudinit import documents, instance, notices
 from kvorum.guests.vm.cloudinit.disc import VOLUME_BYTES, Disc, disc, read_disc
-from kvorum.guests.vm.cloudinit.node_dns import node_dns
-from kvorum.guests.vm.cloudinit.password import is_hash, without_plain_passwords
+from kvorum.guests.vm.cloudinit.password import without_plain_passwords
 from kvorum.guests.vm.cloudinit.settings import (
     MASK,
     SECTION,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvorum.core.resolver import Resolver
-from kvorum.guests.vm.cloudinit.password import is_hash
+from kvorum.guests.credentials import is_hash
 from kvorum.guests.vm.cloudinit.settings import Cloud
 
 

@@ -5,26 +5,17 @@ For the plain text that Windows needs, see ``guests/vm/windows_passwords.py``.
 
 from __future__ import annotations
 
-import ctypes
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests.credentials import is_hash, password_hash
 from kvorum.guests.vm import windows_passwords
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.windows_passwords import KEY, Passwords
 from kvorum.store import Delete, Store, Write
 
-_PREFIX = b"$6$"
-_HASH = re.compile(r"\$(?:1|2[aby]|5|6|y|gy|7)\$[./A-Za-z0-9$=,]+")
-_MAX_BYTES = 255
 _LINE_ENDS = "\r\n"
-
-
-def is_hash(text: str) -> bool:
-    """Returns whether a text is a crypt(5) hash rather than a plain password."""
-    return _HASH.fullmatch(text) is not None
 
 
 def given_passwords(given: Mapping[str, str], hashed_settings: Mapping[str, str]) -> Passwords:
@@ -47,7 +38,7 @@ def without_plain_passwords(config: VmConfig) -> tuple[VmConfig, Passwords]:
         if key == KEY and value in hashes:
             line = lines[number - 1]
             lines[number - 1] = f"{KEY}: {hashes[value]}{line[len(line.rstrip(_LINE_ENDS)) :]}"
-    passwords = {password_hash: text for text, password_hash in hashes.items()}
+    passwords = {its_hash: text for text, its_hash in hashes.items()}
     return config.with_document(replace(document, lines=tuple(lines))), passwords
 
 
@@ -66,21 +57,7 @@ def hashed(password: str) -> str:
 
     If ``password`` is already a hash, it is returned unchanged.
     """
-    if is_hash(password):
-        return password
-    phrase = password.encode()
-    if not 0 < len(phrase) <= _MAX_BYTES or b"\0" in phrase:
-        raise KvorumError(f"cipassword: the password must have 1 to {_MAX_BYTES} bytes")
     try:
-        library = ctypes.CDLL("libcrypt.so.1")
-    except OSError as error:
-        raise KvorumError(
-            "cipassword: libcrypt.so.1 is missing; install Debian's package libcrypt1"
-        ) from error
-    library.crypt_gensalt.restype = library.crypt.restype = ctypes.c_char_p
-    library.crypt_gensalt.argtypes = [ctypes.c_char_p, ctypes.c_ulong, ctypes.c_char_p, ctypes.c_int]
-    library.crypt.argtypes = [ctypes.c_char_p, ctypes.c_char_p]
-    result = library.crypt(phrase, library.crypt_gensalt(_PREFIX, 0, None, 0))
-    if not result or result.startswith(b"*"):
-        raise KvorumError("cipassword: the password can't be hashed")
-    return bytes(result).decode()
+        return password_hash(password)
+    except ValueError as error:
+        raise KvorumError(f"{KEY}: {error}") from error

@@ -9,15 +9,11 @@ from urllib.parse import unquote
 from kvorum.core import property_string
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.values import check_address, check_interface, check_known_keys
+from kvorum.guests.credentials import public_keys
 from kvorum.storage.names import content
 
 INSTANCE_KEY = "kvorum-instance-id"
 CUSTOM = ("meta", "network", "user", "vendor")
-_KEY = re.compile(
-    r"(?:(?:[^\s\"#]|\"(?:[^\"\\]|\\.)*\")+ +)?"  # options, whose quoted values may contain spaces
-    r"(?:ssh-(?:rsa|dss|ed25519)|ecdsa-sha2-nistp(?:256|384|521)|"
-    r"sk-(?:ssh-ed25519|ecdsa-sha2-nistp256)@openssh\.com) [A-Za-z0-9+/]+={0,3}(?: .*)?"
-)
 _INSTANCE = re.compile(r"([A-Za-z0-9][A-Za-z0-9._:-]{0,127})(?:,settings=([0-9a-f]{16}))?")
 
 
@@ -73,14 +69,7 @@ def ssh_keys(text: str) -> tuple[str, ...]:
     """
     if "\n" in text.strip():
         raise ValueError("it contains a line break; write %0A instead, and percent-encode the rest too")
-    lines = tuple(line.strip() for line in unquote(text).splitlines() if line.strip())
-    for line in lines:
-        if not line.startswith("#") and not _KEY.fullmatch(line):
-            excerpt = line if len(line) <= 40 else line[:37] + "..."
-            raise ValueError(
-                f"'{excerpt}' is not a public SSH key; write one key per line, such as ssh-ed25519 AAAA..."
-            )
-    return tuple(line for line in lines if not line.startswith("#"))
+    return public_keys(unquote(text))
 
 
 def custom(text: str) -> dict[str, VolumeId]:

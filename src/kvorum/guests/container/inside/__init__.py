@@ -1,0 +1,19 @@
+"""Reads and writes a container's files, which are untrusted. No other code opens a path inside a container.
+
+    tree = inside.Tree(inside.Volume(root))
+    await inside.unpack(tree, template, log)
+    found = await inside.personalise(tree, log, password=password, ssh_keys=keys)
+    await inside.set_up(tree, config, log)  # before each start
+
+A process in a jail does the work (``jail``). The modules ``system``, ``identity`` and ``network`` do no I/O:
+they get what the jail has found, and return the changes.
+"""
+
+from kvorum.guests.container.inside.archives import copy, unpack
+from kvorum.guests.container.inside.jail import SHIFTED, UNSHIFTED, Owners, Tree, Volume
+from kvorum.guests.container.inside.setup import Found, check_credentials, personalise, set_up
+
+__all__ = [
+    "SHIFTED", "UNSHIFTED", "Found", "Owners", "Tree", "Volume", "check_credentials", "copy", "personalise",
+    "set_up", "unpack",
+]  # fmt: skip

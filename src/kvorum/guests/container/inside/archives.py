@@ -1,0 +1,205 @@
+"""Unpacks templates and backups into a container's volumes, and copies one tree into another.
+
+The host's GNU tar does the work in the jail. The decompressor runs beside it in a sandbox without files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import shutil
+from collections.abc import AsyncIterator, Callable, Sequence
+from pathlib import Path
+from subprocess import DEVNULL
+
+from kvorum.core.errors import Failure
+from kvorum.core.recovery import Log
+from kvorum.core.sandbox import Sandbox
+from kvorum.guests.container.inside import jail
+from kvorum.guests.container.inside.jail import Tree
+from kvorum.guests.container.inside.tar_messages import Messages
+from kvorum.guests.errors import GuestError
+
+_ZSTD, _XZ = ("zstd", "zstd", "-dcq", "--long=30"), ("xz-utils", "xz", "-dc", "-T0")
+_DECOMPRESSORS = {
+    b"\x28\xb5\x2f\xfd": _ZSTD,
+    b"\x50\x2a\x4d\x18": _ZSTD,  # pzstd begins with a skippable frame
+    b"\xfd7zXZ\0": _XZ,
+    b"\x1f\x8b": ("gzip", "gzip", "-dc"),
+    b"\x89LZO\0": ("lzop", "lzop", "-dc"),
+    b"BZh": ("bzip2", "bzip2", "-dc"),
+}
+"""Debian's package and the command, by a file's first bytes."""
+_DECOMPRESSOR_BYTES = 2 << 30
+_ATTRIBUTES = (
+    "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=user.*",
+    "--xattrs-include=security.capability",
+)  # fmt: skip
+# With --ignore-zeros, tar reads to the end. So the decompressor gets to compare its checksum.
+_EXTRACT = (
+    "-xf", "-", *_ATTRIBUTES, "--same-owner", "--same-permissions", "--ignore-zeros",
+    "--warning=no-timestamp", "--blocking-factor=512", "--read-full-records",
+)  # fmt: skip
+_CREATE = (
+    "-cf",
+    "-",
+    *_ATTRIBUTES,
+    "--format=posix",
+    "--sparse",
+    "--blocking-factor=512",
+    "--warning=no-file-ignored",
+)
+_REPORT_S = 0.5
+
+
+def _tar(*arguments: str) -> list[str]:
+    return [shutil.which("tar", path="/usr/bin:/bin") or "/usr/bin/tar", *arguments]
+
+
+async def unpack(
+    tree: Tree, archive: Path, log: Log, *, ignore_errors: bool = False, without: Sequence[str] = ()
+) -> None:
+    """Unpack a tar archive into a tree. Device nodes are skipped. Raises ``GuestError``.
+
+    ``without`` lists folders to leave out, such as ``/etc/vzdump``. With ``ignore_errors``, a damaged archive
+    gives warnings. A full volume is always an error.
+    """
+    what = f"'{archive.name}' can't be unpacked"
+    excluded = [f"--exclude={start}{path.strip('/')}" for path in without for start in ("./", "")]
+    async with _opened(archive, what) as (descriptor, size_bytes, decompressor):
+        # A small archive can unpack to the same file again and again, and never fill the volume.
+        processor_s = 3600 + size_bytes // (256 << 10)
+        reader = _sandboxed(decompressor, processor_s, what)
+        program = _tar(*_EXTRACT, "--anchored", "--no-wildcards", *excluded)
+        writer = jail.command(tree, program, processor_s=processor_s)
+        messages, failure = await _run(
+            descriptor, reader, writer, lambda: log.progress(_position(descriptor) / max(size_bytes, 1))
+        )
+    _conclude(messages, failure, what, log, ignore_errors)
+
+
+async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0) -> None:
+    """Copy all files with their owners, ACLs and attributes. The source is only read. Raises ``GuestError``.
+
+    ``size_bytes`` is the expected size, for the progress.
+    """
+    reader = jail.command(source, _tar(*_CREATE, "."), read_only=True)
+    before = await asyncio.to_thread(shutil.disk_usage, target.root.path)
+
+    def report() -> None:
+        if size_bytes:
+            log.progress(min((shutil.disk_usage(target.root.path).used - before.used) / size_bytes, 1.0))
+
+    messages, failure = await _run(DEVNULL, reader, jail.command(target, _tar(*_EXTRACT)), report)
+    _conclude(messages, failure, "the files can't be copied", log, ignore_errors=False)
+
+
+@contextlib.asynccontextmanager
+async def decompressed(archive: Path) -> AsyncIterator[asyncio.StreamReader]:
+    """Yield the start of an archive's tar stream. The stream ends early if the archive is damaged."""
+    what = f"'{archive.name}' can't be read"
+    async with _opened(archive, what) as (descriptor, _, decompressor):
+        command = _sandboxed(decompressor or ("coreutils", "cat"), 60, what)
+        async with jail.started(command, descriptor, asyncio.subprocess.PIPE) as process:
+            assert process.stdout
+            yield process.stdout
+
+
+def _sandboxed(decompressor: Sequence[str], processor_s: int, what: str) -> list[str]:
+    if not decompressor:
+        return []
+    package, *command = decompressor
+    try:
+        return Sandbox(memory_bytes=_DECOMPRESSOR_BYTES, processor_s=processor_s).command(command)
+    except FileNotFoundError:
+        raise GuestError(
+            f"{what}: the program {command[0]} is missing; install the package {package}"
+        ) from None
+
+
+@contextlib.asynccontextmanager
+async def _opened(archive: Path, what: str) -> AsyncIterator[tuple[int, int, Sequence[str]]]:
+    """Yield an archive's descriptor, its size, and its entry of ``_DECOMPRESSORS`` if it is compressed."""
+
+    def inspect() -> tuple[int, int, bytes]:
+        with os.fdopen(os.open(archive, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as file:
+            start = os.pread(file.fileno(), 8, 0)
+            return os.dup(file.fileno()), os.fstat(file.fileno()).st_size, start
+
+    try:
+        descriptor, size_bytes, start = await asyncio.to_thread(inspect)
+    except OSError as error:
+        raise GuestError(f"{what}: {error.strerror}") from None
+    try:
+        yield descriptor, size_bytes, next((v for k, v in _DECOMPRESSORS.items() if start.startswith(k)), ())
+    finally:
+        os.close(descriptor)
+
+
+def _position(descriptor: int) -> int:
+    """Returns how far a child has read. lseek(2) would wait for a read that hangs on a file server."""
+    return int(Path(f"/proc/self/fdinfo/{descriptor}").read_text().split()[1])
+
+
+async def _run(
+    source: int, reader: Sequence[str], writer: Sequence[str], report: Callable[[], None]
+) -> tuple[Messages, str]:
+    """Run ``reader < source | writer``, or only the writer. Returns its messages, and why either failed."""
+    async with contextlib.AsyncExitStack() as stack:
+        processes = []
+        with contextlib.ExitStack() as pipe:
+            if reader:
+                output, into = os.pipe()
+                pipe.callback(os.close, output)
+                pipe.callback(os.close, into)
+                with contextlib.suppress(OSError):
+                    fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, 1 << 20)
+                processes.append(await stack.enter_async_context(jail.started(reader, source, into)))
+                source = output
+            processes.append(await stack.enter_async_context(jail.started(writer, source, DEVNULL)))
+        said = [Messages() for _ in processes]
+        listeners = [asyncio.create_task(_listen(*each)) for each in zip(processes, said, strict=True)]
+        try:
+            while (await asyncio.wait(listeners, timeout=_REPORT_S))[1]:
+                report()
+        finally:
+            for listener in listeners:
+                listener.cancel()
+            await asyncio.wait(listeners)
+    failures = [each.failure(listener.result()) for each, listener in zip(said, listeners, strict=True)]
+    # A reader that only lost its pipe has nothing to say. Otherwise it knows the cause.
+    return said[-1], failures[0] if said[0].count and failures[0] else failures[-1] or failures[0]
+
+
+async def _listen(process: asyncio.subprocess.Process, messages: Messages) -> int:
+    """Collect a program's messages, and return its exit status. A full volume ends the program."""
+    assert process.stderr
+    while True:
+        try:
+            line = await process.stderr.readline()
+        except ValueError:
+            line = b"a file's name is too long"
+        if not line:
+            return await process.wait()
+        messages.add(line.decode(errors="replace"))
+        if messages.is_full:
+            with contextlib.suppress(ProcessLookupError):
+                process.terminate()
+
+
+def _conclude(messages: Messages, failure: str, what: str, log: Log, ignore_errors: bool) -> None:
+    if messages.is_full:
+        raise GuestError(f"{what}: No space left on device; give the container a larger volume")
+    if messages.devices:
+        log.line(
+            f"Skipped {len(messages.devices)} device nodes. A container gets its devices when it starts."
+        )
+    for text in messages.shown:
+        (log.line if failure and not ignore_errors else log.warn)(text)
+    if failure and not ignore_errors:
+        raise GuestError(f"{what}: {failure}").meaning(Failure.NEVER)
+    if failure:
+        log.warn(f"Files may be missing or damaged: {failure}")
+    log.progress(1.0)
