@@ -84,6 +84,11 @@ class Paths(NamedTuple):
         return self.run / "pvedaemon.sock"
 
     @property
+    def container_volumes(self) -> Path:
+        """Where containers' volumes are mounted. It is outside of ``run``, which the package removes."""
+        return self.guests_run.with_name("kvorum-volumes")
+
+    @property
     def audit_log(self) -> Path:
         """The log of changes and who made them, with one JSON object per line (root, 0640)."""
         return self.log / "audit.log"

@@ -69,6 +69,7 @@ from kvorum.guests import service as guests_service
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
+from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.gate import Participant
@@ -161,7 +162,7 @@ from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.borrowers import Borrowers
-from kvorum.replication.jobs.config import sync_job
+from kvorum.replication.jobs.config import jobs_of, sync_job
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
@@ -354,6 +355,7 @@ def build(
     parts = {
         "tasks": tasks_part,
         "storage": storage_service.running(storages, store),
+        "container volumes": services.get(ContainerVolumes).running(),
         "attach": guests.part,
         # A task can undo its work in a QEMU only while the daemon is attached to it.
         "end of tasks": tasks_service.ended_on_exit(base.tasks),
@@ -455,6 +457,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         runners=lambda: runners,
     )
     add(GuestManager, manager)
+    container_volumes = _container_volumes(base, starter)
     restore = DiskReconciler(manager, storages).restore
     unfinished = add(
         Unfinished,
@@ -486,6 +489,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     found = add(FoundRunning, FoundRunning(manager, hibernator, points, unlock_stopped))
     finishers = [
         found.finisher,  # first, because QEMU must let go of the volumes that the others remove
+        container_volumes.finisher,  # for the same reason
         renames.finisher,  # before the finishers whose records may have a volume's old name
         incomplete.finisher,
         unfinished.finisher,
@@ -500,6 +504,17 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     late_removals = add(LateRemovals, LateRemovals(manager, Changes(manager, storages, unfinished)))
     part = guests_service.attached(manager, incoming, late_removals, found)
     return _Guests(manager, unfinished, points, finishers, part)
+
+
+def _container_volumes(base: _Base, starter: QemuStarter) -> ContainerVolumes:
+    volumes = ContainerVolumes(
+        base.storages,
+        starter.resources,
+        base.paths.container_volumes,
+        qemu_binary=lambda: starter.facts.binary,
+        is_replicated=lambda vmid: bool(jobs_of(base.store, vmid)),
+    )
+    return base.services.add(ContainerVolumes, volumes)
 
 
 def _notifications(base: _Base, machine: Machine) -> _Notifications:

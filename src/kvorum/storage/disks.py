@@ -108,7 +108,7 @@ class DiskStorage(StorageKind):
         name: str | None = None,
         on_reserve: OnReserve = ignore_reservation,
     ) -> VolumeId:
-        new_format = self.check_new(format)
+        new_format = self.check_new(format, self._disk_content)
         if size_bytes <= 0:
             raise StorageError(f"storage '{self.id}': can't create a disk of {size_bytes} bytes")
         await self.activate()
@@ -169,8 +169,8 @@ class DiskStorage(StorageKind):
                 ErrorCode.VOLUME_MISSING, volume=str(volume)
             )
 
-    def check_new(self, format: str | None = None) -> str:
-        self._check_content_allowed("images")
+    def check_new(self, format: str | None = None, content: str = "images") -> str:
+        self._check_content_allowed(content)
         formats = self.capabilities.formats
         new_format = format or self.entry.options.get("format") or formats[0]
         if new_format not in formats:
@@ -178,6 +178,11 @@ class DiskStorage(StorageKind):
                 f"storage '{self.id}' does not support format '{new_format}'; allowed: {', '.join(formats)}"
             )
         return new_format
+
+    @property
+    def _disk_content(self) -> str:
+        """The content that allows a disk of any guest. Callers who know the guest call ``check_new``."""
+        return "rootdir" if "rootdir" in self.entry.content else "images"
 
     def _preallocation(self, format: str) -> str:
         mode = self.entry.options.get("preallocation", "off")

@@ -15,6 +15,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
 from kvorum.storage.model import Secret, Setting
 
+DISK_CONTENT = ("images", "rootdir")
+
 
 class KindDeclaration:
     """The settings and defaults of a kind of storage. ``StorageKind`` adds the operations.
@@ -109,6 +111,11 @@ class StorageEntry:
     def content(self) -> tuple[str, ...]:
         """The allowed types of content, sorted. Each type of storage has its own default."""
         return tuple(sorted(words(self.options.get("content", self.kind.default_content))))
+
+    @property
+    def holds_disks(self) -> bool:
+        """Whether the storage may hold VMs' disks or containers' volumes. Their names are alike."""
+        return any(content in DISK_CONTENT for content in self.content)
 
     @property
     def nodes(self) -> frozenset[str]:

@@ -304,10 +304,10 @@ class StorageKind(KindDeclaration, ABC):
         """Returns whether a disk exists, even if it is not open. Raises ``StorageError``."""
         raise self._no_disks()
 
-    def check_new(self, format: str | None = None) -> str:
+    def check_new(self, format: str | None = None, content: str = "images") -> str:
         """Returns the format for a new image: ``format`` if given, else the storage's default. Does no I/O.
 
-        Raises ``StorageError`` if the storage does not allow disk images, or does not support the format.
+        Raises ``StorageError`` if the storage does not allow ``content``, or does not support the format.
         """
         raise self._no_disks()
 

@@ -92,7 +92,7 @@ class Storages:
     def _default(self) -> StorageConfig:
         installed = self._paths == Paths.system()
         path = Path("/var/lib/vz") if installed else self._paths.state / "vz"
-        options = {"path": str(path), "content": "iso,vztmpl,backup,images,import,snippets"}
+        options = {"path": str(path), "content": "iso,vztmpl,backup,images,rootdir,import,snippets"}
         return StorageConfig((entry_of("dir", "local", options),))
 
     def _is_shared(self, storage: str) -> bool:
@@ -307,7 +307,7 @@ class Storages:
         probes = {}
         for entry in self.config().entries:
             with contextlib.suppress(StorageError):
-                if {"images", "rootdir"} & set(entry.content):
+                if entry.holds_disks:
                     probe = Probe(f"storage '{entry.id}'", self.open(entry).owners_blocking)
                     probes[_key(entry)] = self._owner_probes.get(_key(entry), probe)
         self._owner_probes = probes

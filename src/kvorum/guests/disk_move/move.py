@@ -205,7 +205,7 @@ async def mirror_to(
         socket = starter.files.path(guest.vmid, seeding.SOCKET)
         seed = partial(seeding.to_devices, monitor, socket, {key: (drive.path, size)}, rate_kib_s, log)
     await mirror.mirror_until_synced(monitor, key, target, log, rate_kib_s, seed)
-    await starter.record_use([disk])
+    await starter.drives.record_use([disk])
     await asyncio.to_thread(make_durable, Path(drive.path))
 
 

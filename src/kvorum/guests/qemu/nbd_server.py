@@ -24,16 +24,21 @@ _FD_NAME = "point-server"
 
 
 async def start(guest: RunningGuest, files: RunFiles) -> None:
-    """Have QEMU serve NBD on a new socket. Raises ``GuestError``."""
+    """Have a VM's QEMU serve NBD on a new socket. Raises ``GuestError``."""
+    await listen(guest.monitor, guest.vmid, files)
+
+
+async def listen(monitor: Monitor, vmid: int, files: RunFiles) -> None:
+    """Like ``start``, for any QEMU."""
     try:
         files.prepare()
-        server = files.listen(guest.vmid, [SOCKET])[SOCKET]
+        server = files.listen(vmid, [SOCKET])[SOCKET]
     except OSError as error:
-        raise GuestError(f"VM {guest.vmid}: its disks can't be served: {error}") from error
+        raise GuestError(f"{monitor.name}: its disks can't be served: {error}") from error
     with server:  # afterwards only QEMU has the socket open, so clients get an error once QEMU has ended
-        await guest.monitor.send_fd(server.fileno(), "getfd", {"fdname": _FD_NAME})
+        await monitor.send_fd(server.fileno(), "getfd", {"fdname": _FD_NAME})
     address = {"type": "fd", "data": {"str": _FD_NAME}}
-    await guest.monitor.execute("nbd-server-start", {"addr": address, "max-connections": 0})
+    await monitor.execute("nbd-server-start", {"addr": address, "max-connections": 0})
 
 
 async def ensure(guest: RunningGuest, files: RunFiles) -> None:

@@ -10,8 +10,9 @@ import contextlib
 from collections.abc import Iterable
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.config import Disk
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.storage import OpenVolume, Storages
@@ -20,9 +21,10 @@ from kvorum.storage.names import base_of
 
 
 class GuestVolumes:
-    """The volumes that are open for this node's QEMUs. Each guest counts once as a volume's user."""
+    """The volumes that are open for one type of guest. Each guest counts once as a volume's user."""
 
-    def __init__(self, storages: Storages, files: RunFiles) -> None:
+    def __init__(self, storages: Storages, files: RunFiles, type: GuestType) -> None:
+        self.type = type
         self._storages = storages
         self._files = files
         self._by_guest: dict[int, dict[VolumeId, OpenVolume]] = {}
@@ -30,7 +32,7 @@ class GuestVolumes:
     async def open(self, vmid: int, volume: VolumeId, holds: Holds = Holds.DISK) -> OpenVolume:
         """Open a volume for a guest's QEMU. Raises ``StorageError``."""
         opened = self._storages.volumes.opened
-        use = await opened.open(self._storages.of(volume), volume, _user(vmid), holds)
+        use = await opened.open(self._storages.of(volume), volume, self._user(vmid), holds)
         uses = self._by_guest.setdefault(vmid, {})
         earlier, uses[volume] = uses.get(volume), use
         if earlier is None:
@@ -39,25 +41,25 @@ class GuestVolumes:
             opened.forget(earlier)
         return use
 
-    def count_again(self, guest: RunningGuest) -> None:
-        """Count the volumes of a QEMU that an earlier daemon has started. Accesses no storage."""
+    def count_again(self, vmid: int, disks: Iterable[Disk]) -> None:
+        """Count the volumes of a guest that an earlier daemon has started. Accesses no storage."""
         try:
-            lines = self._files.path(guest.vmid, "volumes").read_text().splitlines()
+            lines = self._files.path(vmid, "volumes").read_text().splitlines()
             volumes = {VolumeId.parse(line) for line in lines}
         except (OSError, ValueError):  # an older version wrote no such file
-            volumes = _drive_volumes(guest.config)
-        uses = self._by_guest.setdefault(guest.vmid, {})
+            volumes = _drive_volumes(disks)
+        uses = self._by_guest.setdefault(vmid, {})
         for volume in volumes - uses.keys():
             with contextlib.suppress(KvorumError):  # the storage has been disabled or removed
                 kind = self._storages.of(volume)
-                uses[volume] = self._storages.volumes.opened.count(kind, volume, _user(guest.vmid))
+                uses[volume] = self._storages.volumes.opened.count(kind, volume, self._user(vmid))
 
     async def close_unused(self, guest: RunningGuest) -> None:
         """Close the volumes that are no longer drives of a guest. Call this after QEMU has let go of them."""
         if guest.process.ended.is_set():
             await self.close_all(guest.vmid)
         elif not guest.record.incoming:
-            unused = self._by_guest.get(guest.vmid, {}).keys() - _drive_volumes(guest.config)
+            unused = self._by_guest.get(guest.vmid, {}).keys() - _drive_volumes(guest.config.disks.values())
             await self._close(guest.vmid, unused)
 
     async def close_all(self, vmid: int) -> None:
@@ -81,6 +83,9 @@ class GuestVolumes:
                 stack.push_async_callback(self._storages.volumes.opened.close, use)
             self._save(vmid)
 
+    def _user(self, vmid: int) -> str:
+        return f"the running {self.type.label(vmid)}"
+
     def _save(self, vmid: int) -> None:
         path = self._files.path(vmid, "volumes")
         try:
@@ -95,11 +100,7 @@ class GuestVolumes:
             path.unlink()
 
 
-def _user(vmid: int) -> str:
-    return f"the running VM {vmid}"
-
-
-def _drive_volumes(config: GuestConfig) -> set[VolumeId]:
+def _drive_volumes(disks: Iterable[Disk]) -> set[VolumeId]:
     """Returns the volumes of a guest's drives, and the bases of those that are linked clones."""
-    volumes = {disk.volume for disk in config.disks.values() if disk.volume is not None}
+    volumes = {disk.volume for disk in disks if disk.volume is not None}
     return volumes | {base for volume in volumes if (base := base_of(volume)) is not None}

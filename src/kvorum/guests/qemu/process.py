@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import errno
 import os
 import select
@@ -16,6 +17,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,8 +25,11 @@ import psutil
 
 from kvorum.guests.errors import GuestError, StartFailed
 
+SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
+"""The value of QEMU's ``-sandbox``."""
 LAST_OUTPUT_BYTES = 4096
 TERM_DEADLINE_S = 3.0
+_PR_SET_IO_FLUSHER = 57
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +67,27 @@ class Process:
         Raises ``StartFailed`` if the program does not exist or can't be run.
         """
         pid = await asyncio.to_thread(_spawn, arguments, descriptors, log, identity)
+        return cls(pid, os.pidfd_open(pid), log)
+
+    @classmethod
+    def start_below_kernel(
+        cls, arguments: Sequence[str], descriptors: Sequence[int], log: Path, identity: Identity | None
+    ) -> Process:
+        """Like ``start``, for a process that serves a block device of this node.
+
+        The kernel frees memory by writing to that device. So the process must never wait for such writes
+        (``PR_SET_IO_FLUSHER`` in prctl(2)), and must not be killed for lack of memory. Both settings need
+        ``CAP_SYS_RESOURCE``, and are left out on a node that lacks it.
+        """
+
+        def spawn() -> int:
+            ctypes.CDLL(None).prctl(_PR_SET_IO_FLUSHER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+            return _spawn(arguments, descriptors, log, identity)
+
+        with ThreadPoolExecutor(1) as pool:  # the child inherits the flag from this thread, which then ends
+            pid = pool.submit(spawn).result()
+        with contextlib.suppress(OSError):
+            Path(f"/proc/{pid}/oom_score_adj").write_text("-1000")
         return cls(pid, os.pidfd_open(pid), log)
 
     @classmethod

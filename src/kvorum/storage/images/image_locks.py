@@ -116,6 +116,17 @@ def take(lock: Lock, *, shared: bool) -> int:
     return descriptor
 
 
+def lock_like_qemu(descriptor: int) -> None:
+    """Lock a local image as its only writer, until the last copy of the descriptor is closed.
+
+    Raises ``BlockingIOError`` if another writer has locked the image.
+    """
+    for offset in _QEMU_BYTES:
+        _request(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, offset)
+        if _request(descriptor, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, offset) != fcntl.F_UNLCK:
+            raise BlockingIOError
+
+
 def has_passed_lock(path: Path) -> bool:
     """Returns whether a dead node's lock was passed, and would still stop a program that locks like QEMU.
 

@@ -20,6 +20,7 @@ from kvorum.guests.processor import Processor
 from kvorum.guests.qemu import descriptors
 from kvorum.guests.qemu.disks import Drive, blockdev
 from kvorum.guests.qemu.host_resources import Link
+from kvorum.guests.qemu.process import SANDBOX
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.options import unsupported
 from kvorum.guests.vm.machine import cards as cards
@@ -30,7 +31,6 @@ from kvorum.guests.vm.machine.machine_versions import version_of, with_type
 from kvorum.guests.vm.machine.memory import memory
 from kvorum.guests.vm.machine.peripherals import iommu, peripherals
 
-SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 VNC_OPTIONS = "none,share=force-shared"
 """The value of ``-vnc``: a server without a listening port. Connections are passed to QEMU over QMP."""
 MONITORS = ("qmp", "mon")

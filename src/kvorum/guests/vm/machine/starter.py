@@ -10,9 +10,8 @@ import contextlib
 import logging
 import os
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import TypedDict
@@ -20,13 +19,14 @@ from typing import TypedDict
 import psutil
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import content_type_error
 from kvorum.guests.errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
 from kvorum.guests.obstacles import Obstacle, Unavailable
-from kvorum.guests.qemu import contents, descriptors, locks
-from kvorum.guests.qemu.disks import Drive, writable_volumes
+from kvorum.guests.qemu import contents, descriptors, drives, locks
+from kvorum.guests.qemu.disks import Drive
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.heartbeat import NoMonitor
 from kvorum.guests.qemu.host_resources import HostResources
@@ -57,11 +57,11 @@ from kvorum.guests.vm.machine.devices.base import missing_path
 from kvorum.guests.vm.machine.firmware import check_disk, check_installed, guest_visible_bytes
 from kvorum.guests.vm.machine.limits import missing_features, unknown_cpu, with_vhost_hint
 from kvorum.guests.vm.passthrough.host_devices import HostDevices
-from kvorum.storage import Storages, has_file, supports_guest_direct_io
+from kvorum.storage import OpenVolume, Storages, has_file
 from kvorum.storage.errors import UnknownContent
 from kvorum.storage.images.delegations import open_to_read
 from kvorum.storage.images.formats import Holds, check_path
-from kvorum.storage.names import is_base, owner
+from kvorum.storage.names import owner
 
 log = logging.getLogger(__name__)
 
@@ -110,7 +110,8 @@ class QemuStarter:
         self.resources = resources
         self.storages = storages
         self.files = files
-        self.volumes = GuestVolumes(storages, files)
+        self.volumes = GuestVolumes(storages, files, GuestType.VM)
+        self.drives = drives.Drives(resources, storages, self.volumes)
         self.host_devices = host_devices
         self.cpu_models = cpu_models
         self.facts = facts
@@ -230,7 +231,7 @@ class QemuStarter:
                 qemu = await self._launch(launch, helpers, announcer, options)
             guest = await self._finish_start(launch, qemu, helpers, options)
             await locks.hand_to_qemu(guest.monitor, launch.lock_fds)
-            await self.record_use(launch.config.disks.values())
+            await self.drives.record_use(launch.config.disks.values())
             return guest
         except BaseException:
             await asyncio.shield(_kill([*filter(None, [qemu]), *helpers.values()]))
@@ -326,7 +327,7 @@ class QemuStarter:
             process.detach()
             raise
         guest = RunningGuest(config, with_cpu(record), process, monitor, swtpm, address)
-        self.volumes.count_again(guest)
+        self.volumes.count_again(config.vmid, config.disks.values())
         if guest.responsive.is_set():
             try:
                 await guest.refresh(ATTACH_DEADLINE_S)
@@ -423,9 +424,6 @@ class QemuStarter:
         The disk's volume is opened. It stays open until QEMU ends, or until ``GuestVolumes.close_unused``
         finds that it is no drive of the guest.
 
-        If the volume belongs to the guest, the guest's uid becomes the owner of the volume's file. Any other
-        file keeps its owner, so the daemon must later open it and pass the descriptor to QEMU.
-
         ``size_bytes`` is the size that the guest should see; 0 means the whole volume. Raises ``GuestError``
         if the disk does not exist or can't be used as a drive.
         """
@@ -433,28 +431,19 @@ class QemuStarter:
             return None
         if type_error := content_type_error(disk):
             raise GuestError(f"VM {vmid}: {key}: {type_error}")
-        path, format = await self._open(vmid, key, disk, holds)
-        if (volume := disk.volume) is not None:
-            kind = self.storages.of(volume)
-        if volume is not None and format == "vmdk":
-            raise GuestError(f"VM {vmid}: {key}: {how_to_convert(vmid, key, disk, volume)}")
-        if volume is None or has_file(path):
-            direct = await asyncio.to_thread(_direct_io, path, format)
-        else:
-            direct = await kind.exists(volume) or None
-        if direct is None:
-            raise _missing_drive(vmid, key, disk, path)
-        if volume is not None and is_base(volume):
-            raise GuestError(
-                f"VM {vmid}: {key}: '{volume}' is the disk of a template and can't be changed; clone the "
-                "template"
-            )
-        if volume is not None and not has_file(path):
-            return await self._drive_without_file(vmid, key, volume, size_bytes)
-        pass_fd = volume is None or owner(volume) != vmid or not kind.capabilities.owners
-        if volume is not None and not pass_fd:
-            await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, volume, path)
-        elif key == "tpmstate0":
+        volume = disk.volume
+        format = self.storages.of(volume).format(volume) if volume else disk.options.get("format", "raw")
+        holds = contents.with_doubt(holds, disk, format)
+        try:
+            if volume is None:
+                drive = await asyncio.to_thread(_drive_of_path, vmid, key, disk, format, holds)
+            else:
+                drive = await self._drive_of_volume(
+                    vmid, key, disk, await self.volumes.open(vmid, volume, holds)
+                )
+        except UnknownContent as error:
+            raise contents.refusal(vmid, key, disk, holds, error) from None
+        if key == "tpmstate0" and drive.pass_fd:
             raise GuestError(
                 f"VM {vmid}: {key}: swtpm can't open '{disk.file}', because its user can't get access to "
                 f"it; move it to another type of storage: qm disk move {vmid} {key} STORAGE"
@@ -464,43 +453,24 @@ class QemuStarter:
                     "swtpm may open no other volume"
                 )
             )
-        backing = None
-        if volume is not None and (base := kind.backing_volume(volume)) is not None:
-            backing = await self.drive_of_base(vmid, key, base)
-        size = await asyncio.to_thread(_size_limit, path, key, size_bytes) if format == "raw" else 0
-        drive = Drive(str(path), format, direct, backing, pass_fd, size)
-        if volume is not None and kind.capabilities.shared and kind.capabilities.files:
-            return await locks.with_lock(vmid, key, disk, drive, kind, volume)
-        return drive
+        if format != "raw" or not (size_bytes or key == "efidisk0"):
+            return drive
+        if volume is None or has_file(drive.path):
+            volume_bytes = await asyncio.to_thread(_file_bytes, Path(drive.path))
+        else:
+            volume_bytes = await self.storages.of(volume).size(volume)
+        visible_bytes = guest_visible_bytes(key, size_bytes or volume_bytes)
+        return replace(drive, size_bytes=visible_bytes) if visible_bytes < volume_bytes else drive
 
-    async def _open(self, vmid: int, key: str, disk: Disk, holds: Holds) -> tuple[Path, str]:
-        """Open a drive's volume, and check that it ``holds`` this. Returns its path and its format."""
-        volume = disk.volume
-        format = self.storages.of(volume).format(volume) if volume else disk.options.get("format", "raw")
-        holds = contents.with_doubt(holds, disk, format)
-        try:
-            if volume is not None:
-                return (await self.volumes.open(vmid, volume, holds)).path, format
-            await asyncio.to_thread(check_path, Path(disk.file), format, holds)
-        except UnknownContent as error:
-            raise contents.refusal(vmid, key, disk, holds, error) from None
-        return Path(disk.file), format
-
-    async def _drive_without_file(self, vmid: int, key: str, volume: VolumeId, size_bytes: int) -> Drive:
-        kind, give = self.storages.of(volume), partial(self.resources.chown_to_guest, vmid)
-        if key == "tpmstate0":
-            file, pid = await kind.open_file(volume, vmid)
-            await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, volume, file)
-            return Drive(str(file), "raw", direct_io=False, locking=False, server_pid=pid)
-        path, size = await kind.path_for_guest(volume, vmid, give), 0
-        if size_bytes or key == "efidisk0":
-            size = _visible_part(key, size_bytes, await kind.size(volume))
-        return Drive(str(path), "raw", size_bytes=size)
-
-    async def record_use(self, disks: Iterable[Disk]) -> None:
-        """Let the storages note that a QEMU has opened these disks, so that a failover can lock it out."""
-        for storage, volumes in writable_volumes(disks).items():
-            await self.storages.get(storage).record_users(volumes)
+    async def _drive_of_volume(self, vmid: int, key: str, disk: Disk, opened: OpenVolume) -> Drive:
+        if opened.format == "vmdk":
+            raise GuestError(f"VM {vmid}: {key}: {how_to_convert(vmid, key, disk, opened.id)}")
+        if key != "tpmstate0" or has_file(opened.path):
+            return await self.drives.prepare(vmid, key, disk, opened)
+        await self.drives.check(vmid, key, disk, opened)
+        file, pid = await self.storages.of(opened.id).open_file(opened.id, vmid)
+        await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, opened.id, file)
+        return Drive(str(file), "raw", direct_io=False, locking=False, server_pid=pid)
 
     async def add_drive(self, guest: RunningGuest, key: str, disk: Disk, drive: Drive) -> None:
         """Have a running guest's QEMU open a drive's file. Raises ``GuestError``."""
@@ -509,18 +479,7 @@ class QemuStarter:
         except QmpRefused as error:
             message = descriptors.with_permission_hint(str(error), self.resources.identity(guest.vmid))
             raise QmpRefused(message, error.kind) from error
-        await self.record_use([disk])
-
-    async def drive_of_base(self, vmid: int, key: str, base: VolumeId) -> Drive:
-        """Prepare the read-only base volume of a linked clone's disk. Raises ``GuestError``."""
-        opened = await self.volumes.open(vmid, base)
-        path = opened.path
-        direct = await asyncio.to_thread(_direct_io, path, opened.format)
-        if direct is None:
-            raise GuestError(
-                f"VM {vmid}: {key} needs its base disk '{base}', which does not exist ('{path}')"
-            )
-        return Drive(str(path), opened.format, direct)
+        await self.drives.record_use([disk])
 
 
 def foreign_memory(config: VmConfig) -> Obstacle:
@@ -562,31 +521,18 @@ def how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
     )
 
 
-def _size_limit(path: Path, key: str, size_bytes: int) -> int:
-    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest may see the whole volume.
+def _drive_of_path(vmid: int, key: str, disk: Disk, format: str, holds: Holds) -> Drive:
+    """Returns the drive for a file or a device of the node. This call blocks."""
+    check_path(path := Path(disk.file), format, holds)
+    if (direct := drives.direct_io(path, format)) is None:
+        raise drives.missing(f"VM {vmid}: {missing_path(vmid, key, disk.file)}", vmid, key, disk)
+    return Drive(str(path), format, direct, pass_fd=True)
 
-    This call blocks.
-    """
+
+def _file_bytes(path: Path) -> int:
+    """Returns the size of a file or a device. This call blocks."""
     with open_to_read(path) as file:
-        return _visible_part(key, size_bytes, file.seek(0, os.SEEK_END))
-
-
-def _visible_part(key: str, size_bytes: int, volume_bytes: int) -> int:
-    visible_bytes = guest_visible_bytes(key, size_bytes or volume_bytes)
-    return visible_bytes if visible_bytes < volume_bytes else 0
-
-
-def _missing_drive(vmid: int, key: str, disk: Disk, path: object) -> GuestError:
-    text = f"{key}: volume '{disk.file}' does not exist ('{path}')"
-    error = GuestError(f"VM {vmid}: {missing_path(vmid, key, disk.file) if disk.volume is None else text}")
-    if disk.is_cdrom:
-        return error.because(ErrorCode.CD_MISSING, vmid=vmid, drive=key, volume=disk.file)
-    return error.because(ErrorCode.DRIVE_VOLUME_MISSING, vmid=vmid, drive=key, volume=disk.file)
-
-
-def _direct_io(path: Path, format: str) -> bool | None:
-    """Returns whether QEMU can use a file with O_DIRECT, or ``None`` if the file does not exist."""
-    return supports_guest_direct_io(path, format) if path.exists() else None
+        return file.seek(0, os.SEEK_END)
 
 
 def _last_lines(output: str) -> str:

@@ -111,12 +111,12 @@ class CifsStorage(NetworkStorage):
 
     def missing_disk_options(self) -> list[str]:
         """Returns the ``DISK_OPTIONS`` that this node's mount needs and lacks. This call blocks."""
-        in_use = self._mounts.options_in_use(self.mount) if "images" in self.entry.content else None
+        in_use = self._mounts.options_in_use(self.mount) if self.entry.holds_disks else None
         return [] if in_use is None else [option for option in DISK_OPTIONS if option not in in_use]
 
     @property
     def mount(self) -> Mount:
-        return self._mount_with(",".join(DISK_OPTIONS) if "images" in self.entry.content else "", "")
+        return self._mount_with(",".join(DISK_OPTIONS) if self.entry.holds_disks else "", "")
 
     def _mount_with(self, defaults: str, overrides: str) -> Mount:
         """Returns the share's mount. The administrator's options stand between the two given ones."""

@@ -407,7 +407,7 @@ class DirectoryStorage(DiskStorage):
 
     def _list(self, vmid: int | None, content: frozenset[str]) -> list[Volume]:
         volumes: list[Volume] = []
-        if (not content or "images" in content) and "images" in self.entry.content:
+        if (not content or "images" in content) and self.entry.holds_disks:
             for path in self._image_files(vmid):
                 if disk := DiskName.parse(self._image_name(path)):
                     with contextlib.suppress(OSError):  # the file was just removed

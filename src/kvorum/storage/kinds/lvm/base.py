@@ -125,7 +125,7 @@ class LogicalStorage(DiskStorage):
         return frozenset(int(name.split("-")[1]) for name in disks)
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
-        if "images" not in self.entry.content or (content and "images" not in content):
+        if not self.entry.holds_disks or (content and "images" not in content):
             return []
         return [
             Volume(

@@ -101,7 +101,7 @@ class NetworkStorage(DirectoryStorage):
         name: str | None = None,
         on_reserve: OnReserve = ignore_reservation,
     ) -> VolumeId:
-        self.check_new(format)
+        self.check_new(format, self._disk_content)
         volume = await self._call("allocate", vmid, size_bytes, format, name, on_reserve=on_reserve)
         return cast(VolumeId, volume)
 

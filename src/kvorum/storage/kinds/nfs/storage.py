@@ -51,7 +51,7 @@ class NfsStorage(NetworkStorage):
 
     def unsafe_disk_options(self) -> list[str]:
         """Returns the ``UNSAFE_OPTIONS`` of this node's mount, if it is for guests' disks. Blocks."""
-        in_use = self._mounts.options_in_use(self.mount) if "images" in self.entry.content else None
+        in_use = self._mounts.options_in_use(self.mount) if self.entry.holds_disks else None
         return [option for option in UNSAFE_OPTIONS if option in (in_use or ())]
 
     @property

@@ -196,7 +196,7 @@ class RbdStorage(DiskStorage):
         return StorageStatus(total=used + avail, used=used, avail=avail)
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
-        if "images" not in self.entry.content or (content and "images" not in content):
+        if not self.entry.holds_disks or (content and "images" not in content):
             return []
         owner = "" if vmid is None else f"{vmid}-"
         volumes = [

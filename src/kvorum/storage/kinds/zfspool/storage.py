@@ -342,7 +342,7 @@ class ZfsPoolStorage(DiskStorage):
         return int((await asyncio.to_thread(zfs.properties, ("referenced",), dataset))[dataset]["referenced"])
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
-        if "images" not in self.entry.content or (content and "images" not in content):
+        if not self.entry.holds_disks or (content and "images" not in content):
             return []
         datasets = zfs.properties(
             ("type", "used", "volsize", "creation", "origin"), self.pool, with_children=True

@@ -1,0 +1,121 @@
+"""Runs the QEMU that serves a container's volumes. It has no machine, only block nodes and NBD exports.
+
+Each volume has the block nodes that a VM's disk has, such as ``drive-rootfs``. Above them is a filter, such
+as ``top-rootfs``, which takes the place of the VM's device: the export stays on it, while ``blockdev-reopen``
+can give it another child. Snapshots, mirror jobs and ``block_resize`` must name that top node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+from pathlib import Path
+
+from kvorum.guests.config import Disk
+from kvorum.guests.errors import GuestError, QmpLost, StartFailed
+from kvorum.guests.qemu import descriptors, nbd_server
+from kvorum.guests.qemu.disks import Drive, node_name
+from kvorum.guests.qemu.heartbeat import NoMonitor
+from kvorum.guests.qemu.process import SANDBOX, Identity, Process
+from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.qemu.runtime import RunFiles
+
+PROCESS_NAME = "ct-volumes"
+"""The name in /proc/PID/comm. A guest's process that is called ``qemu-system`` would count as a VM."""
+_READY_DEADLINE_S = 30.0
+_GROW_DEADLINE_S = 120.0
+
+
+def top_node(key: str) -> str:
+    """Returns the name of the block node that a volume's export uses."""
+    return f"top-{key}"
+
+
+def disk_of(volume: str) -> Disk:
+    """Returns the drive settings of every served volume: direct I/O, with trims.
+
+    QEMU opens a read-only volume for writing too, because ext4 must be able to replay its journal.
+    """
+    return Disk(volume, {"discard": "on"})
+
+
+class Server:
+    """One container's QEMU. The methods raise ``GuestError``."""
+
+    def __init__(self, vmid: int, process: Process, files: RunFiles) -> None:
+        self.vmid = vmid
+        self.process = process
+        self.monitor: Monitor = NoMonitor(f"CT {vmid}")
+        self._files = files
+
+    @classmethod
+    def spawn(cls, vmid: int, binary: str, identity: Identity | None, files: RunFiles) -> Server:
+        """Start the process. Call ``listen`` next."""
+        with files.listen(vmid, ["qmp"])["qmp"] as control:
+            arguments = [
+                binary, "-name", f"CT {vmid},process={PROCESS_NAME}", "-machine", "none", "-no-user-config",
+                "-nodefaults", "-display", "none", "-sandbox", SANDBOX,
+                "-chardev", f"socket,id=qmp,fd={control.fileno()},server=on,wait=off",
+                "-mon", "chardev=qmp,mode=control",
+            ]  # fmt: skip
+            log = files.path(vmid, "log")
+            return cls(vmid, Process.start_below_kernel(arguments, [control.fileno()], log, identity), files)
+
+    @property
+    def address(self) -> Path:
+        """The socket of the NBD server. Each export is named after its volume's key."""
+        return self._files.path(self.vmid, nbd_server.SOCKET)
+
+    async def connect(self) -> None:
+        """Connect to QEMU's monitor, unless the connection exists."""
+        if isinstance(self.monitor, NoMonitor) or self.monitor.closed.is_set():
+            address = str(self._files.path(self.vmid, "qmp"))
+            self.monitor = await Monitor.connect(f"CT {self.vmid}", address, _READY_DEADLINE_S)
+
+    async def listen(self) -> None:
+        """Wait for a new QEMU, and start its NBD server."""
+        try:
+            await self.connect()
+        except QmpLost as error:
+            await self.process.wait(3.0)
+            raise StartFailed(f"QEMU did not start: {self.process.last_output() or error}") from error
+        await nbd_server.listen(self.monitor, self.vmid, self._files)
+
+    async def add(self, key: str, disk: Disk, drive: Drive) -> None:
+        """Open a volume, with its lock on a file server, and export it."""
+        await descriptors.add_node(self.monitor, self.vmid, key, disk, drive)
+        await self.monitor.execute("object-add", {"qom-type": "throttle-group", "id": f"limits-{key}"})
+        top = {"driver": "throttle", "throttle-group": f"limits-{key}", "discard": "unmap"}
+        await self.monitor.execute(
+            "blockdev-add", {**top, "node-name": top_node(key), "file": node_name(key)}
+        )
+        await self.export(key)
+
+    async def export(self, key: str) -> None:
+        """Export a volume, unless it is exported."""
+        if all(each["id"] != key for each in await self.monitor.execute("query-block-exports")):
+            export = {"type": "nbd", "id": key, "name": key, "node-name": top_node(key), "writable": True}
+            await self.monitor.execute("block-export-add", export)
+
+    async def grow(self, key: str, size_bytes: int) -> None:
+        """Enlarge a volume. QEMU refuses that for an exported one, so the caller must ``export`` it again."""
+        await nbd_server.end_exports(self.monitor, [key])
+        arguments = {"node-name": top_node(key), "size": size_bytes}
+        await self.monitor.execute("block_resize", arguments, deadline_s=_GROW_DEADLINE_S)
+
+    async def end(self, patience_s: float) -> None:
+        """Let QEMU close its volumes and end. After ``patience_s``, kill it."""
+        self.process.signal(signal.SIGTERM)
+        if not await self.process.wait(patience_s):
+            self.process.signal(signal.SIGKILL)
+            if not await self.process.wait(5.0):
+                raise GuestError(f"its QEMU does not end: {self.process.why_still_alive()}")
+        await self.detach()
+
+    async def detach(self) -> None:
+        """Let go of the process, which may continue to run."""
+        self.process.detach()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(5.0):
+                await self.monitor.close()
