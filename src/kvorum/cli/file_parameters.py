@@ -15,6 +15,7 @@ from kvorum.cli.client import quote
 from kvorum.cli.failures import UsageFailure
 
 _FROM_FILE = {
+    ("pct", "ssh-public-keys"),
     ("qm", "sshkeys"),
     ("pvesm", "encryption-key"),
     ("pvesm", "keyring"),
@@ -36,7 +37,13 @@ _FILES = {
     ("vzdump", "tmpdir"),
 }
 """Parameters whose value is the path of a file or folder."""
-_FILES_OR_VOLUMES = {("qm", "archive"), ("qm", "manifest"), ("qm", "source"), ("qmrestore", "archive")}
+_FILES_OR_VOLUMES = {
+    ("pct", "ostemplate"),
+    ("qm", "archive"),
+    ("qm", "manifest"),
+    ("qm", "source"),
+    ("qmrestore", "archive"),
+}
 """Parameters whose value is the path of a file or the id of a volume (``STORAGE:NAME``)."""
 _IMPORT = re.compile(r"(?<![^,])import-from=(?P<source>[^,]+)")
 

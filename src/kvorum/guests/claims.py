@@ -16,6 +16,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.pending import SECTION
+from kvorum.guests.config.references import VolumeReference, volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.errors import GuestError
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
@@ -122,6 +124,13 @@ async def guests_naming(storages: Storages, *volumes: VolumeId) -> set[int]:
     found = await storages.volumes.claims(volumes, only=ConfigurationClaims.label)
     matches = (CONFIG_PATH.match(claim.holder) for claims in found.values() for claim in claims)
     return {int(match["vmid"]) for match in matches if match}
+
+
+def references_of(store: Store, type: GuestType, hint: str) -> Iterator[VolumeReference]:
+    """Yields the references to volumes of all guests of one type whose configurations contain ``hint``."""
+    for vmid, path in store.guests().items():
+        if GuestType.of_path(path) is type and (file := store.read(path)) is not None and hint in file.text:
+            yield from volume_references(parse_config(int(vmid), file.text, path))
 
 
 async def check_luns(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:

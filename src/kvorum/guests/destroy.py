@@ -11,12 +11,14 @@ from kvorum.guests.config.references import own_volumes
 from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.origins import Maker, maker, why_kept
 from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import TaskLog
+from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import Storages
 from kvorum.storage.claims import names_in
+from kvorum.storage.rights import covers_earlier_vms, is_own_disk
 
 
 class Removal:
@@ -27,15 +29,15 @@ class Removal:
         self._storages = storages
         self._unfinished = unfinished
 
-    async def check(self, operation: Operation) -> GuestConfig:
+    async def check(self, operation: Operation, *, may_run: bool = False) -> GuestConfig:
         """Check that an operation can destroy or overwrite a guest, and return the guest's configuration.
 
-        Changes nothing. Raises ``KvorumError`` if the check fails.
+        Changes nothing. Raises ``KvorumError`` if the check fails. Pass ``may_run`` if a stop comes first.
         """
         manager, vmid = self._manager, operation.vmid
         manager.registry.file(vmid)
         manager.gate.check(operation)
-        if manager.running(vmid) is not None:
+        if manager.running(vmid) is not None and not may_run:
             raise GuestError(f"{manager.label(vmid)} is running - destroy failed; stop it first").because(
                 ErrorCode.GUEST_RUNNING, vmid=vmid
             )
@@ -107,3 +109,28 @@ class Removal:
             for volume in volumes
             if volume.vmid == config.vmid and volume.volid not in referenced
         ]
+
+
+async def destroy_work(ctx: Context, operation: Operation, *, unreferenced: bool, stop: bool = False) -> Work:
+    """Returns the task for a user's request to destroy a guest. Raises ``KvorumError`` if that can't be done.
+
+    With ``stop``, the task first switches a running guest off.
+    """
+    manager, vmid = ctx.service(GuestManager), operation.vmid
+    removal = Removal(manager, ctx.service(Storages), ctx.service(Unfinished))
+    config = await removal.check(operation, may_run=stop)
+
+    def may_remove(volume: VolumeId) -> bool:
+        return covers_earlier_vms(ctx, vmid, "VM.Allocate", volume.storage) or is_own_disk(ctx, volume)
+
+    async def run(log: TaskLog) -> None:
+        if stop and manager.running(vmid) is not None:
+            await power.submit(manager, Operation(Kind.STOP, vmid, Origin.USER, who=ctx.identity.name)).run(
+                log
+            )
+        await removal.destroy(
+            vmid, purge=operation.purge, unreferenced=unreferenced, may_remove=may_remove,
+            skiplock=operation.skiplock, who=ctx.identity.name, log=log,
+        )  # fmt: skip
+
+    return Work(f"{config.type.tasks}destroy", str(vmid), run)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, ClassVar, TypeVar
 
-from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, create_model
+from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, create_model, model_validator
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
@@ -73,6 +73,45 @@ class ContainerPath(GuestPath):
 
     def check_objects(self, store: Store) -> None:
         Registry(store).check_type(self.vmid, GuestType.CONTAINER)
+
+
+class WithSettings(Parameters):
+    """The base class for parameters that include a guest's settings."""
+
+    unused_refusal: ClassVar[str] = (
+        "is set by the node; run 'qm disk rescan' to find volumes of the VM that are not attached"
+    )
+
+    @model_validator(mode="before")
+    @classmethod
+    def _no_unused(cls, values: dict[str, object]) -> dict[str, object]:
+        """Raise ``ParameterError`` if the request sets ``unused0``, ``unused1``, and so on.
+
+        The API documents these settings, but only Kvorum itself may set them.
+        """
+        if unused_keys := sorted(name for name in values if re.fullmatch(r"unused\d+", name)):
+            raise ParameterError(dict.fromkeys(unused_keys, cls.unused_refusal))
+        return values
+
+
+class SettingsChange(WithSettings):
+    """The parameters that accompany new settings for an existing guest."""
+
+    delete: str | None = Field(
+        None, description="The names of the settings to remove, separated by commas, such as net1,tags."
+    )
+    revert: str | None = Field(
+        None,
+        description="The names of the settings whose pending changes are discarded, separated by commas.",
+    )
+    digest: str | None = Field(
+        None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
+    )
+
+
+def own_names(base: type[Parameters]) -> frozenset[str]:
+    """Returns the names of the parameters that ``base`` has before ``with_settings`` adds the settings."""
+    return frozenset(field.alias or name for name, field in base.model_fields.items())
 
 
 def with_settings(base: type[P], schema: Schema = SCHEMA, meaning: Callable[[str], str] = meaning) -> type[P]:

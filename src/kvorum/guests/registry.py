@@ -129,6 +129,13 @@ class Registry:
         if (file := self.find_file(vmid)) is not None and GuestType.of_path(file.path) is not expected:
             raise wrong_type(vmid, GuestType.of_path(file.path))
 
+    def check_free(self, vmid: int, new: GuestType) -> None:
+        """Raise ``GuestError`` if a guest on any node has the id that a ``new`` guest is to get."""
+        if owner := self.owner(vmid):
+            raise GuestError(
+                f"unable to create {new.label(vmid)} - {self.label(vmid)} already exists on node '{owner}'"
+            ).because(ErrorCode.GUEST_ID_TAKEN, vmid=vmid, node=owner)
+
     def owner(self, vmid: int) -> str | None:
         """Returns the node that has a guest's configuration, or ``None`` if no guest has this id."""
         file = self.find_file(vmid)

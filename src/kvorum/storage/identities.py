@@ -31,7 +31,7 @@ ORIGINAL = "0"
 """The identity of a VM that has no file: Kvorum 0.2 has created it, or somebody has written it by hand."""
 _TOKEN = re.compile(r"(\d{1,12})(?:-[0-9a-f]{16})?", re.ASCII)
 _DRIVE = re.compile(
-    r"^(?:(?:ide|sata|scsi|virtio|unused|efidisk|tpmstate)\d+|vmstate)\s*:(.*)$", re.MULTILINE
+    r"^(?:(?:ide|sata|scsi|virtio|unused|efidisk|tpmstate|mp)\d+|vmstate|rootfs)\s*:(.*)$", re.MULTILINE
 )
 _MAX_ALLOCATED = 256
 """How many unattached disks a VM's file lists. A VM can't have more unused disks either."""

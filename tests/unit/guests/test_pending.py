@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from kvorum.guests.config.changes import ConfigChange, applied_to_stopped, promoted, reverted
 from kvorum.guests.config.pending import rows
-from kvorum.guests.vm.change import ConfigChange, applied_to_stopped, promoted, reverted, staged
+from kvorum.guests.vm.change import staged
 from kvorum.guests.vm.config import VmConfig
 
 BASE = "#notes\ncores: 1\nmemory: 512\nname: web\nscsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"

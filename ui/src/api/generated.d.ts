@@ -1788,7 +1788,7 @@ export interface Answers {
   "POST /nodes/{}/hosts": { data: null };
   "GET /nodes/{}/journal": { data: Array<string> };
   "GET /nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
-  "GET /nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /nodes/{}/lxc/{}/clone": { data: null };
   "GET /nodes/{}/lxc/{}/config": {
     data: {
       digest: string;
@@ -1798,6 +1798,10 @@ export interface Answers {
       [key: string]: string | number;
     };
   };
+  "GET /nodes/{}/lxc/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/lxc/{}/migrate": { data: null };
+  "POST /nodes/{}/lxc/{}/migrate": { data: null };
+  "POST /nodes/{}/lxc/{}/move_volume": { data: null };
   "GET /nodes/{}/lxc/{}/pending": {
     data: Array<{
       key: string;
@@ -1806,6 +1810,29 @@ export interface Answers {
       delete?: 1 | 2;
     }>;
   };
+  "GET /nodes/{}/lxc/{}/rrd": { data: { filename: string } };
+  "GET /nodes/{}/lxc/{}/rrddata": {
+    data: Array<{
+      maxcpu?: number;
+      cpu?: number;
+      maxmem?: number;
+      mem?: number;
+      maxdisk?: number;
+      disk?: number;
+      netin?: number;
+      netout?: number;
+      diskread?: number;
+      diskwrite?: number;
+      time: number;
+    }>;
+  };
+  "GET /nodes/{}/lxc/{}/snapshot": { data: null };
+  "POST /nodes/{}/lxc/{}/snapshot": { data: null };
+  "DELETE /nodes/{}/lxc/{}/snapshot/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/snapshot/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
+  "PUT /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
+  "POST /nodes/{}/lxc/{}/snapshot/{}/rollback": { data: null };
   "POST /nodes/{}/migrateall": { data: string };
   "DELETE /nodes/{}/network": { data: null };
   "GET /nodes/{}/network": {

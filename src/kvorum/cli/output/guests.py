@@ -41,15 +41,16 @@ def status(value: object, presentation: Presentation) -> str:
 def config(value: object, presentation: Presentation) -> str:
     """``qm config``: one ``key: value`` line per setting, sorted by key. The digest is left out.
 
-    The description is percent-encoded, so that it stays on one line.
+    The description is percent-encoded, so that it stays on one line. A container's raw lines come last.
     """
     if not isinstance(value, dict):
         return table(value, presentation)
     lines = []
     for key, item in sorted(value.items()):
-        if key != "digest" and item is not None:
+        if key not in ("digest", "lxc") and item is not None:
             text = _encode_description(str(item)) if key == "description" else cell(item)
-            lines.append(f"{key}: {text}\n")
+            lines.append(f"{key}: {text}\n".replace("\0", r"\0"))  # NUL separates the variables of ``env``
+    lines += [f"{key}: {item}\n" for key, item in value.get("lxc") or ()]
     return "".join(lines)
 
 

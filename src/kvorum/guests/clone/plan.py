@@ -7,6 +7,7 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
 from kvorum.guests.errors import GuestError
@@ -85,13 +86,15 @@ def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
 def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
     """Returns the drives that a clone must copy or link, by key.
 
-    Leaves out CD drives, cloud-init drives and empty drives. Raises ``GuestError`` for a drive that is a path
-    instead of a volume on a storage.
+    Leaves out CD drives, cloud-init drives and empty drives. Raises ``GuestError`` for a VM's drive that is a
+    path instead of a volume on a storage.
     """
     disks = {}
     for key, disk in parse_drives(original(config, snapshot)).items():
         if disk.is_cdrom or is_cloudinit(disk) or disk.file == "none":
             continue
+        if disk.volume is None and config.type is GuestType.CONTAINER:
+            continue  # a bind mount or a device has nothing to copy
         if disk.volume is None:
             raise GuestError(
                 f"VM {config.vmid} can't be cloned: {key} is the path '{disk.file}', which is not on a "

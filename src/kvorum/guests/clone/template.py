@@ -61,17 +61,18 @@ class Templates:
         self._manager.gate.check(Operation(Kind.TEMPLATE, vmid, Origin.USER))
         config = self._registry.config(vmid)
         if self._manager.running(vmid) is not None:
+            noun = config.type.noun
             raise GuestError(
-                f"you can't convert a VM to template if VM is running: stop VM {vmid} first"
+                f"you can't convert a {noun} to template if {noun} is running: stop {config.label} first"
             ).because(ErrorCode.GUEST_RUNNING, vmid=vmid)
         if snapshots := tree.snapshots(config):
             raise GuestError(
-                f"unable to create template, because VM {vmid} contains snapshots "
+                f"unable to create template, because {config.label} contains snapshots "
                 f"({', '.join(sorted(snapshots))}); delete them first"
             ).because(ErrorCode.GUEST_HAS_SNAPSHOTS, vmid=vmid, snapshots=", ".join(sorted(snapshots)))
         check_own(
             config,
-            f"VM {vmid} can't become a template",
+            f"{config.label} can't become a template",
             lambda drive: not drive.key.startswith("unused") and disk in ("", drive.key),
         )
         drives = plan.drives(config.applied(), "")
@@ -143,9 +144,10 @@ class Templates:
                 await self._record_disk(vmid, "")
         except (KvorumError, TimeoutError) as error:
             will_retry = self._is_converting(vmid)
-            command = f"qm template {vmid}" + (f" --disk {only_disk}" if only_disk else "")
+            type = self._registry.type_of(vmid)
+            command = f"{type.command} template {vmid}" + (f" --disk {only_disk}" if only_disk else "")
             next_step = "the node tries again every minute" if will_retry else f"run '{command}' to finish"
-            log.warn(f"VM {vmid} is only partly converted to a template: {error}; {next_step}")
+            log.warn(f"{type.label(vmid)} is only partly converted to a template: {error}; {next_step}")
             if will_retry:
                 self.finisher.needs_recovery.set()
 

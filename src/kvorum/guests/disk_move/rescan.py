@@ -7,11 +7,12 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
-from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.drives import free_key, is_disk_key
 from kvorum.guests.config.references import replaced, volume_references
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -115,7 +116,14 @@ class Rescan:
             if any(claim.type not in (ConfigurationClaims.label, OPEN) for claim in claims)
         }
         for volume in unnamed:  # an unused disk is destroyed with its VM
-            if str(volume) not in kept and await maker(self._storages, volume) is Maker.CONTAINER:
+            if str(volume) not in kept and config.type is GuestType.CONTAINER:
+                # An earlier VM with this id may have written it, and the container's owner could mount it.
+                kept.add(str(volume))
+                log.line(
+                    f"{config.label}: '{volume}' has its id, but is left out; if you trust its content, run: "
+                    f"pct set {vmid} --{free_key('mp', config.settings)} {volume},mp=PATH"
+                )
+            elif str(volume) not in kept and await maker(self._storages, volume) is Maker.CONTAINER:
                 kept.add(str(volume))
                 log.line(
                     f"VM {vmid}: '{volume}' is left out, because it {OF_CONTAINER}; if it is the VM's, run: "
@@ -124,6 +132,6 @@ class Rescan:
         volumes = [volume for volume in volumes if volume.volid not in kept]
         after, lines = rescanned(config, volumes)
         for line in lines:
-            log.line(f"VM {vmid} {line}")
+            log.line(f"{config.label} {line}")
         if lines and not dry_run:
             await self._manager.registry.replace(config, after, who=who)

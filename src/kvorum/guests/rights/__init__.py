@@ -4,10 +4,16 @@ An API method describes its request, and never checks a setting or a volume itse
 
     check_rights(ctx, Request(Kind.CREATE, vmid, chosen=settings, pool=pool))
 
-Only this package imports its modules ``settings`` and ``volumes``.
+Only this package imports its modules ``settings``, ``volumes`` and ``containers``.
 """
 
-from kvorum.guests.rights.requests import CHECKS, Request, check_rights, check_target
-from kvorum.guests.rights.settings import kept_for_root
+from kvorum.guests.rights.requests import (
+    CHECKS,
+    MAY_CLONE,
+    Request,
+    check_rights,
+    check_target,
+    kept_for_root,
+)
 
-__all__ = ["CHECKS", "Request", "check_rights", "check_target", "kept_for_root"]
+__all__ = ["CHECKS", "MAY_CLONE", "Request", "check_rights", "check_target", "kept_for_root"]

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from kvorum.access import read_users
 from kvorum.core.errors import ParameterError
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.document import RawLine
 from kvorum.guests.gate import Kind
-from kvorum.guests.rights import settings, volumes
-from kvorum.interface import Context
+from kvorum.guests.rights import containers, settings, volumes
+from kvorum.interface import AllOf, AnyOf, Context, Privilege
+
+MAY_CLONE = AllOf((
+    Privilege("/vms/{vmid}", "VM.Clone"),
+    AnyOf((Privilege("/vms/{newid}", "VM.Allocate"), Privilege("/pool/{pool}", "VM.Allocate"))),
+))  # fmt: skip
+"""The permission of the methods that clone a guest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +47,15 @@ class Request:
     """Whether the guest starts afterwards."""
     is_test: bool = False
     """Whether the guest is a test VM, which the node creates and removes. Its id then needs no right."""
+    type: GuestType = GuestType.VM
+    """The type of a new guest."""
+    raw: Sequence[RawLine] = ()
+    """The ``lxc.*`` lines that come with ``inherited``."""
+
+    @property
+    def is_container(self) -> bool:
+        """Whether the guest is a container, or will be one."""
+        return (self.type if self.config is None else self.config.type) is GuestType.CONTAINER
 
     @property
     def path(self) -> str:
@@ -76,6 +93,16 @@ def check_target(ctx: Context, request: Request) -> None:
         ctx.require(f"/pool/{pool}", "VM.Allocate", "Pool.Allocate")
 
 
+def kept_for_root(ctx: Context, new: Mapping[str, str], config: GuestConfig) -> dict[str, str]:
+    """Returns the settings that a guest keeps when a restore replaces its settings with ``new``.
+
+    The caller may not remove them, because only root may.
+    """
+    if ctx.identity.is_root:
+        return {}
+    return (containers if config.type is GuestType.CONTAINER else settings).only_root_removes(new, config)
+
+
 def _create(ctx: Context, request: Request) -> None:
     check_target(ctx, request)
     _bring(ctx, request, request.chosen)
@@ -83,6 +110,9 @@ def _create(ctx: Context, request: Request) -> None:
 
 def _configure(ctx: Context, request: Request) -> None:
     assert request.config is not None
+    if request.is_container:
+        containers.check_change(ctx, request.chosen, request.removed, request.config)
+        return
     settings.check_change(ctx, request.chosen, request.removed, request.config)
     volumes.check_drive_rights(ctx, request.vmid, request.chosen, request.config)
 
@@ -91,7 +121,10 @@ def _clone(ctx: Context, request: Request) -> None:
     assert request.source is not None
     ctx.require(f"/vms/{request.source}", "VM.Clone")
     check_target(ctx, request)
-    settings.check_cloned(ctx, request.source, request.inherited)
+    if request.is_container:
+        containers.check_cloned(ctx, request.inherited, request.raw)
+    else:
+        settings.check_cloned(ctx, request.source, request.inherited)
     volumes.check_copied(ctx, request.source, request.inherited)
 
 
@@ -100,7 +133,7 @@ def _restore(ctx: Context, request: Request) -> None:
         check_target(ctx, request)
     config, path = request.config, request.path
     if config is not None and not ctx.allowed(path, "VM.Allocate"):
-        settings.check_change(ctx, request.chosen, (), config)
+        (containers if request.is_container else settings).check_change(ctx, request.chosen, (), config)
         if request.start:
             ctx.require(path, "VM.PowerMgmt")
     _bring(ctx, request, {**request.inherited, **request.chosen})
@@ -108,7 +141,9 @@ def _restore(ctx: Context, request: Request) -> None:
 
 def _roll_back(ctx: Context, request: Request) -> None:
     ctx.require(request.path, "VM.Snapshot", "VM.Snapshot.Rollback")
-    if request.config is not None:
+    if request.config is not None and request.is_container:
+        _bring(ctx, request, request.inherited)
+    elif request.config is not None:
         settings.check_rolled_back(ctx, request.inherited, request.config)
         volumes.check_rolled_back(ctx, _changed(request, request.inherited), request.config)
 
@@ -134,6 +169,9 @@ def _migrate(ctx: Context, request: Request) -> None:
 
 def _bring(ctx: Context, request: Request, new: Mapping[str, str]) -> None:
     """Check the host's resources and the volumes that settings name. The guest may keep what it has."""
+    if request.is_container:
+        containers.check_whole(ctx, new, request.raw, request.config)
+        return
     changed = _changed(request, new)
     settings.check_host_resources(ctx, changed, request.config)
     volumes.check_drive_rights(ctx, request.vmid, changed, request.config)

@@ -6,7 +6,7 @@ or expose the node's devices. Only root may change those settings, unless a mapp
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from kvorum.access.objects import BRIDGES
 from kvorum.core.errors import PermissionDenied
@@ -116,20 +116,20 @@ def check_rolled_back(ctx: Context, settings: Mapping[str, str], config: GuestCo
     check_host_resources(ctx, {key: settings[key] for key in differing if key in settings}, config)
 
 
-def kept_for_root(ctx: Context, settings: Mapping[str, str], config: GuestConfig) -> dict[str, str]:
-    """Returns the settings that a guest keeps when a restore replaces its settings with ``settings``.
-
-    The caller may not remove them, because only root may.
-    """
-    if ctx.identity.is_root:
-        return {}
+def only_root_removes(settings: Mapping[str, str], config: GuestConfig) -> dict[str, str]:
+    """Returns the VM's root-only settings that ``settings`` lacks."""
     kept = {key: value for key, value in config.settings.items() if _root_only(key, value)}
     return {
         key: value for key, value in kept.items() if not (key in settings and _root_only(key, settings[key]))
     }
 
 
-def check_cards(ctx: Context, settings: Mapping[str, str], previous: Mapping[str, str]) -> None:
+def check_cards(
+    ctx: Context,
+    settings: Mapping[str, str],
+    previous: Mapping[str, str],
+    parse: Callable[[str], Nic] = Nic.parse,
+) -> None:
     """Check that the caller may use the bridges and VLANs of the network cards in ``settings``.
 
     ``previous`` contains the guest's previous settings. A card whose bridge and VLANs are unchanged is not
@@ -137,9 +137,9 @@ def check_cards(ctx: Context, settings: Mapping[str, str], previous: Mapping[str
     """
     for key, value in sorted(settings.items()):
         if _family(key) == "net" and (
-            key not in previous or _bridge_and_vlans(value) != _bridge_and_vlans(previous[key])
+            key not in previous or _bridge_and_vlans(parse(value)) != _bridge_and_vlans(parse(previous[key]))
         ):
-            _check_bridge(ctx, key, Nic.parse(value))
+            _check_bridge(ctx, key, parse(value))
 
 
 def _family(key: str) -> str:
@@ -194,9 +194,8 @@ def _check_snippets(ctx: Context, value: str) -> None:
             raise PermissionDenied(f"Permission check failed ({path}, Datastore.Allocate): '{volume}'")
 
 
-def _bridge_and_vlans(value: str) -> tuple[str | None, str, str]:
-    """Returns the options ``bridge``, ``tag`` and ``trunks`` of a network card's setting."""
-    nic = Nic.parse(value)
+def _bridge_and_vlans(nic: Nic) -> tuple[str | None, str, str]:
+    """Returns the options ``bridge``, ``tag`` and ``trunks`` of a network card."""
     return nic.bridge, nic.options.get("tag", ""), nic.options.get("trunks", "")
 
 

@@ -13,14 +13,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.guests.claims import references_of
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import content_type_error, is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
+from kvorum.guests.registry import Registry
 from kvorum.guests.vm.cloudinit.drive import new_drive_storage
 from kvorum.interface import Context
-from kvorum.storage.names import base_of, content, is_cloudinit_volume, owner
+from kvorum.storage.names import base_of, content, file_name, is_cloudinit_volume, owner
 from kvorum.storage.rights import covers_earlier_vms, require_disk
 
 ATTACH, COPY = "VM.Config.Disk", "VM.Clone"
@@ -73,8 +76,25 @@ def _check_attached(
     writable = any(not ref.key.startswith("unused") and not _is_read_only(ref.disk) for ref in refs)
     if not writable and not (_is_read_only(disk) and any(_is_read_only(ref.disk) for ref in refs)):
         check_volume(ctx, vmid, volume, ATTACH)
+        _check_not_of_container(ctx, volume)
     if (base := base_of(volume)) is not None and owner(base) != vmid and not refs:
         require_disk(ctx, base, COPY)
+
+
+def _check_not_of_container(ctx: Context, volume: VolumeId) -> None:
+    """Raise ``PermissionDenied`` if a tenant's VM would get a container's volume.
+
+    The VM could write any blocks to the volume, and the node's kernel would then mount them. The names are
+    compared without their storages, because two storages may share a folder.
+    """
+    if ctx.identity.is_root or content(volume) != "images":
+        return
+    named = references_of(ctx.store, GuestType.CONTAINER, file_name(volume))
+    users = [ref.vmid for ref in named if file_name(ref.volume) == file_name(volume)]
+    if (vmid := owner(volume)) is not None and Registry(ctx.store).type_of(vmid) is GuestType.CONTAINER:
+        users.append(vmid)
+    if users:
+        raise PermissionDenied(f"only root can give '{volume}' to a VM, because it belongs to CT {users[0]}")
 
 
 def check_rolled_back(ctx: Context, settings: Mapping[str, str], config: GuestConfig) -> None:
@@ -100,6 +120,7 @@ def _check_source(ctx: Context, vmid: int, key: str, volume: VolumeId) -> None:
         )
     if kind == "images":
         check_volume(ctx, vmid, volume, COPY)
+        _check_not_of_container(ctx, volume)
     # A new cloud-init drive takes over the volume of an earlier VM, and rewrites it only at the next start.
     if is_cloudinit_volume(volume) and not covers_earlier_vms(
         ctx, owner(volume) or vmid, COPY, volume.storage

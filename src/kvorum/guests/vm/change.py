@@ -15,15 +15,22 @@ the value is still pending, and takes effect at the next start.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Mapping, Set
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Iterable, Set
+from dataclasses import dataclass, replace
 
-from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, changes
+from kvorum.guests.config.changes import (
+    ConfigChange,
+    applied_to_stopped,
+    check_protection,
+    is_pending,
+    promoted,
+    volumes_at,
+)
 from kvorum.guests.config.devices import STATE_DISKS, parse_size, render_size
-from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
+from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import replaced
 from kvorum.guests.errors import GuestError, QmpRefused, RemovalRequested
 from kvorum.guests.gate import Kind, Operation, Origin, locked
@@ -38,7 +45,6 @@ from kvorum.guests.vm.cloudinit.settings import affects_drive
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.boot import boot_order_for_new_disk
 from kvorum.guests.vm.machine.hotplug import ApplyMode, Hotplug, apply_mode
-from kvorum.guests.vm.windows_passwords import Passwords
 from kvorum.guests.volumes.creation import VolumeCreator
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import Storages, names
@@ -46,33 +52,6 @@ from kvorum.storage import Storages, names
 log = logging.getLogger(__name__)
 
 LogLine = Callable[[str], None]
-
-
-@dataclass(frozen=True, slots=True)
-class ConfigChange:
-    """A request to set, delete or revert settings of a guest."""
-
-    changes: Mapping[str, str]
-    delete: frozenset[str] = frozenset()
-    revert: frozenset[str] = frozenset()
-    """Settings whose pending changes are dropped."""
-    destroy: bool = False
-    """Whether to destroy the volumes of deleted drives."""
-    rates_kib_s: Mapping[str, int] = field(default_factory=dict)
-    """The rate limits for importing disk images, by drive key. A missing entry or 0 means no limit."""
-    passwords: Passwords = field(default_factory=dict, repr=False)
-    """The plain text of a new ``cipassword``."""
-
-    def check(self) -> None:
-        """Raise ``ParameterError`` if the changes contradict each other."""
-        errors = {
-            key: f"can't delete '{key}' and set it at the same time"
-            for key in self.delete & self.changes.keys()
-        }
-        for key in self.revert & (self.delete | self.changes.keys()):
-            errors[key] = f"can't revert '{key}' and change it at the same time"
-        if errors:
-            raise ParameterError(errors)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +91,7 @@ class Changes:
             self._registry.check_digest(vmid, digest or None)
             config = self._registry.vm_config(vmid)
             options.check()
-            _check_protection(config, options)
+            check_protection(config, options)
             guest = self._manager.qemu(vmid)
             running = guest is not None
             if guest is not None:
@@ -127,7 +106,7 @@ class Changes:
                     base, found = await self._cloudinit.taken_over(config)
                     passwords = {**found, **passwords}
             async with self._unfinished.operation(
-                vmid, "change of the configuration", volumes=_volumes(config, dropped_keys)
+                vmid, "change of the configuration", volumes=volumes_at(config, dropped_keys)
             ) as operation:
                 settings = await VolumeCreator(
                     self._storages, vmid, operation, log_line, options.rates_kib_s
@@ -140,7 +119,7 @@ class Changes:
                 options = replace(options, changes=settings)
                 changed = staged(config, options) if running else applied_to_stopped(base, options)
                 # A new volume can get the name of a disk that the configuration names, but that is gone.
-                made = {*operation.note.volumes} - {*map(str, _volumes(config, dropped_keys))}
+                made = {*operation.note.volumes} - {*map(str, volumes_at(config, dropped_keys))}
                 await self._registry.replace(
                     config, changed, who=who, digest=digest, rewritten=made, passwords=passwords
                 )
@@ -262,7 +241,7 @@ class Changes:
         guest = self._manager.require_qemu(config.vmid)
         for key in sorted(keys):
             if (
-                not _is_pending(config, key)
+                not is_pending(config, key)
                 or apply_mode(config, key, config.pending.changes.get(key)) is not ApplyMode.HOTPLUG
             ):
                 continue
@@ -292,7 +271,7 @@ class Changes:
         Set ``late`` to complete an earlier hotplug that timed out, now that the guest has released the old
         device. Raises ``KvorumError``.
         """
-        after = promoted(config, key) if _is_pending(config, key) else config
+        after = promoted(config, key) if is_pending(config, key) else config
         if key in after.disks and is_cloudinit(after.disks[key]):
             after = await self._cloudinit.write(after, key)
         hotplug = Hotplug(self._manager.starter, guest)
@@ -308,7 +287,7 @@ class Changes:
         the old volume is removed too.
         """
         if after is not config:
-            old_volumes = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
+            old_volumes = volumes_at(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
             async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=old_volumes):
                 await self._registry.replace(config, after, who=who)
                 guest.config = after  # the clean-up closes the volumes that are no longer drives
@@ -316,10 +295,6 @@ class Changes:
         self._manager.notify_change()
         await self._manager.starter.volumes.close_unused(guest)
         return after
-
-
-def _is_pending(config: VmConfig, key: str) -> bool:
-    return key in config.pending.changes or key in config.pending.delete
 
 
 def _pending_or_unplugging(config: VmConfig, guest: RunningGuest) -> set[str]:
@@ -333,19 +308,6 @@ def _concerns_cloudinit(config: VmConfig, options: ConfigChange) -> bool:
     return any(map(affects_drive, keys)) or bool(_cloudinit_drives(config, keys))
 
 
-def _check_protection(config: VmConfig, options: ConfigChange) -> None:
-    """Raise ``GuestError`` if a change would destroy a disk of a protected guest."""
-    if not config.flag("protection"):
-        return
-    keys = options.delete if options.destroy else options.delete & config.unused.keys()
-    for key in sorted(keys - _cloudinit_drives(config, keys)):
-        if _volumes(config, {key}):
-            raise GuestError(
-                f"can't remove {key} of VM {config.vmid} - protection mode enabled; run 'qm set "
-                f"{config.vmid} --protection 0' first"
-            ).because(ErrorCode.GUEST_PROTECTED, vmid=config.vmid)
-
-
 def _check_revert(config: VmConfig, unplugging: Set[str]) -> None:
     """Raise ``ParameterError`` if a key in ``unplugging`` has a pending change.
 
@@ -355,17 +317,10 @@ def _check_revert(config: VmConfig, unplugging: Set[str]) -> None:
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
         f"set '{key}' again afterwards"
         for key in sorted(unplugging)
-        if _is_pending(config, key)
+        if is_pending(config, key)
     }
     if errors:
         raise ParameterError(errors)
-
-
-def _volumes(config: VmConfig, keys: Set[str]) -> list[VolumeId]:
-    """Returns the guest's own volumes that are set under ``keys``, such as ``scsi0`` or ``unused0``."""
-    drives = {**config.disks, **config.unused}
-    volumes = (owned(config.vmid, drives[key]) for key in sorted(drives.keys() & keys))
-    return [volume for volume in volumes if volume is not None]
 
 
 def _cloudinit_drives(config: VmConfig, keys: Set[str]) -> set[str]:
@@ -376,70 +331,6 @@ def _cloudinit_drives(config: VmConfig, keys: Set[str]) -> set[str]:
     return {key for key, disk in config.disks.items() if key in keys and is_cloudinit(disk)}
 
 
-def applied_to_stopped(config: VmConfig, options: ConfigChange) -> VmConfig:
-    """Returns a stopped guest's configuration with ``options`` and all valid pending changes applied."""
-    current = reverted(config, options.revert)
-    pending = current.pending.stage(options.changes, options.delete)
-    base = current.with_pending(pending.only_invalid())
-    enables_protection = options.changes.get("protection") == "1"
-    destroy = (frozenset() if enables_protection else current.to_destroy) | (
-        options.delete if options.destroy else frozenset()
-    )
-    return with_dropped_as_unused(current, base.changed(pending.changes, frozenset(pending.delete), destroy))
-
-
 def staged(config: VmConfig, options: ConfigChange) -> VmConfig:
-    """Returns a running guest's configuration with the changes in ``options``.
-
-    A change that affects the running QEMU is recorded as pending. Any other change is applied at once.
-    """
-    current = reverted(config, options.revert)
-    pending = current.pending
-    immediate: dict[str, str] = {}
-    deleted: set[str] = set()
-    for key, value in options.changes.items():
-        if apply_mode(current, key, value) is ApplyMode.CONFIG_ONLY:
-            immediate[key] = value
-            pending = pending.revert({key})
-        else:
-            pending = pending.stage({key: value}, ())
-    for key in options.delete:
-        if key not in current.settings or apply_mode(current, key, None) is ApplyMode.CONFIG_ONLY:
-            deleted.add(key)
-            pending = pending.revert({key})
-        else:
-            pending = pending.stage({}, {key}, force=options.destroy)
-    return with_dropped_as_unused(current, current.with_pending(pending).edit(immediate, frozenset(deleted)))
-
-
-def reverted(config: VmConfig, keys: Set[str]) -> VmConfig:
-    """Returns the configuration without the pending changes of ``keys``.
-
-    Volumes that were created for these changes become ``unused``.
-    """
-    return with_dropped_as_unused(config, config.with_pending(config.pending.revert(keys)))
-
-
-def with_dropped_as_unused(before: VmConfig, after: VmConfig) -> VmConfig:
-    """Returns the configuration ``after``, with an ``unused`` entry for each leftover volume.
-
-    A volume is left over if it is pending in ``before`` and missing from ``after``. Only the guest's own
-    volumes get an entry.
-    """
-    old_pending = before.pending.changes
-    used_files = {disk.file for disk in (*after.disks.values(), *after.unused.values())}
-    used_files |= {Disk.parse(value).file for key, value in after.pending.changes.items() if is_disk_key(key)}
-    for disk in (Disk.parse(value) for key, value in sorted(old_pending.items()) if is_disk_key(key)):
-        if disk.file not in used_files and owned(before.vmid, disk) is not None:
-            after = after.with_unused(disk)
-    return after
-
-
-def promoted(config: VmConfig, key: str) -> VmConfig:
-    """Returns the configuration with the pending change of ``key`` applied."""
-    pending = config.pending
-    base = config.with_pending(pending.revert({key}))
-    if key in pending.delete:
-        deleted = frozenset({key})
-        return base.changed({}, deleted, deleted & config.to_destroy)
-    return base.changed({key: pending.changes[key]}, frozenset())
+    """Returns a running VM's configuration with the changes. Those that affect its QEMU are pending."""
+    return changes.staged(config, options, lambda *change: apply_mode(*change) is ApplyMode.CONFIG_ONLY)

@@ -63,7 +63,7 @@ def with_generated_values(vmid: int, changes: Mapping[str, str], prefix: str = M
     for key, value in changes.items():
         if key.startswith("net") and key[3:].isdigit():
             nic = Nic.parse(value)
-            result[key] = str(nic if nic.mac else nic.with_mac(_random_mac(prefix)))
+            result[key] = str(nic if nic.mac else nic.with_mac(random_mac(prefix)))
     return result
 
 
@@ -98,7 +98,8 @@ def whole_kib(size_bytes: float) -> int:
     return -int(-size_bytes // 1024) * 1024
 
 
-def _random_mac(prefix: str) -> str:
+def random_mac(prefix: str) -> str:
+    """Returns a random MAC address that begins with ``prefix``."""
     octets = prefix.upper().split(":")
     rest = [f"{secrets.randbelow(256):02X}" for _ in range(6 - len(octets))]
     return ":".join(octets + rest)

@@ -101,6 +101,12 @@ async def guest(ctx: Context, p: GuestRrdQuery) -> list[GuestSample]:
     return await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
 
 
+@method("GET", "/nodes/{node}/lxc/{vmid}/rrddata", permission=_GUEST, where=Where.NODE, protected=True)
+async def container(ctx: Context, p: GuestRrdQuery) -> list[GuestSample]:
+    """Get the history of a container's CPU, memory, disk and network usage."""
+    return await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
+
+
 @method(
     "GET", "/nodes/{node}/storage/{storage}/rrddata", permission=_STORAGE, where=Where.NODE, protected=True
 )
@@ -118,6 +124,12 @@ async def node_picture(ctx: Context, p: NodePicture) -> Download[Picture]:
 @method("GET", "/nodes/{node}/qemu/{vmid}/rrd", permission=_GUEST, where=Where.NODE, protected=True)
 async def guest_picture(ctx: Context, p: GuestPicture) -> Download[Picture]:
     """Draw the history of a VM's usage as a graph in PNG format."""
+    return await _picture(ctx, GUEST, str(p.vmid), p)
+
+
+@method("GET", "/nodes/{node}/lxc/{vmid}/rrd", permission=_GUEST, where=Where.NODE, protected=True)
+async def container_picture(ctx: Context, p: GuestPicture) -> Download[Picture]:
+    """Draw the history of a container's usage as a graph in PNG format."""
     return await _picture(ctx, GUEST, str(p.vmid), p)
 
 

@@ -328,6 +328,8 @@ def _declare(
 
 for _row in _EMPTY:
     _declare(*_row)
+    if "/qemu/" in _row[0]:
+        _declare(_row[0].replace("/qemu/", "/lxc/"), *_row[1:4], _row[4].replace("a VM's", "a container's"))
 
 
 @method("GET", "/cluster/sdn", permission=_SDN)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import Self, TypeVar
 
 from kvorum.core.entry_checks import is_near_miss
-from kvorum.core.errors import Failure
+from kvorum.core.errors import Failure, ParameterError
 from kvorum.guests.config import Document, GuestConfig, values
 from kvorum.guests.config.document import RawLine
 from kvorum.guests.config.model import sort_key
@@ -183,6 +183,21 @@ class ContainerConfig(GuestConfig):
     def id_map(self) -> IdMap:
         """The ids of the container's users on the node. Empty if they are the node's own."""
         return self._raw_id_map()[0] or (DEFAULT_ID_MAP if self.unprivileged else IdMap())
+
+    def check_distinct(self, keys: Collection[str]) -> None:
+        """Raise ``ParameterError`` if one of ``keys`` has another one's path, volume or card's name."""
+        mounts = self.mounts
+        volumes = {key: m.disk.file for key, m in mounts.items() if m.volume and m.disk.new_size_gib is None}
+        for what, found in (
+            ("path", {key: mount.path for key, mount in mounts.items()}),
+            ("volume", volumes),
+            ("name", {key: card.name for key, card in self.cards.items()}),
+        ):
+            for key in sorted(found.keys() & keys, reverse=True):
+                if others := [other for other in found if other != key and found[other] == found[key]]:
+                    raise ParameterError(
+                        {key: f"{others[0]} has the {what} '{found[key]}' too; choose another"}
+                    )
 
     def _raw_id_map(self) -> tuple[IdMap, list[Fault]]:
         """Returns the valid ranges of the ``lxc.idmap`` lines, and a fault for each invalid one."""

@@ -27,7 +27,7 @@ from kvorum.guests.container.config.host_access import Device, Features
 from kvorum.guests.container.config.mounts import ROOT, Mount
 
 LOCKS = (
-    "backup", "create", "destroyed", "disk", "fstrim", "migrate", "mounted", "rollback", "snapshot",
+    "backup", "clone", "create", "destroyed", "disk", "fstrim", "migrate", "mounted", "rollback", "snapshot",
     "snapshot-delete",
 )  # fmt: skip
 SYSTEMS = (

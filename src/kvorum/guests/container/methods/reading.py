@@ -1,8 +1,8 @@
-"""API methods that show a container's configuration."""
+"""API methods that show a container's configuration and its subpaths."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -10,7 +10,7 @@ from kvorum.guests.config import pending
 from kvorum.guests.parameters import ContainerPath
 from kvorum.guests.registry import Registry
 from kvorum.guests.snapshots import tree
-from kvorum.interface import Boolean, Command, Context, Fields, Privilege, Where, method
+from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, Where, method
 
 _BASE = "/nodes/{node}/lxc/{vmid}"
 _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
@@ -24,6 +24,13 @@ class ReadParameters(ContainerPath):
     snapshot: str | None = Field(
         None, description="Show the settings that are saved in the snapshot with this name."
     )
+
+
+class FeatureParameters(ContainerPath):
+    feature: Literal["snapshot", "clone", "copy"] = Field(
+        description="What to ask about: a snapshot, a linked clone ('clone') or a full clone ('copy')."
+    )
+    snapname: str | None = Field(None, max_length=40, description="Ask about a clone of this snapshot.")
 
 
 ContainerConfigRow = Annotated[
@@ -70,3 +77,20 @@ async def read_pending(ctx: Context, p: ContainerPath) -> list[pending.Row]:
     config = Registry(ctx.store).container_config(p.vmid)
     notes = {"description": config.document.description} if config.document.description else {}
     return pending.rows(config.schema, {**config.settings, **notes}, config.pending)
+
+
+@method("GET", _BASE, permission=LoggedIn())
+async def directory(ctx: Context, p: ContainerPath) -> list[dict[str, object]]:
+    """List the subpaths of a container."""
+    names = (
+        *("config", "feature", "firewall", "interfaces", "pending", "resize", "rrd", "rrddata", "status"),
+        *("template", "termproxy", "vncwebsocket"),
+    )
+    return [{"subdir": name} for name in names]
+
+
+@method("GET", f"{_BASE}/feature", permission=_AUDIT, where=Where.NODE)
+async def feature(ctx: Context, p: FeatureParameters) -> dict[str, object]:
+    """Tell whether a container allows a snapshot, a linked clone or a full clone. None does yet."""
+    Registry(ctx.store).container_config(p.vmid)
+    return {"hasFeature": False}

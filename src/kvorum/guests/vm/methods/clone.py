@@ -18,14 +18,12 @@ from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import VmPath
 from kvorum.guests.rate import rate_kib_s
-from kvorum.guests.rights import Request, check_rights, check_target
+from kvorum.guests.rights import MAY_CLONE, Request, check_rights, check_target
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.vm.config import VmConfig, options
 from kvorum.guests.vm.preconditions import check_volumes
 from kvorum.interface import (
-    AllOf,
-    AnyOf,
     Boolean,
     Command,
     Context,
@@ -41,10 +39,6 @@ from kvorum.interface import (
 from kvorum.storage import Storages
 
 _BASE = "/nodes/{node}/qemu/{vmid}"
-_MAY_CLONE = AllOf((
-    Privilege("/vms/{vmid}", "VM.Clone"),
-    AnyOf((Privilege("/vms/{newid}", "VM.Allocate"), Privilege("/pool/{pool}", "VM.Allocate"))),
-))  # fmt: skip
 
 
 class CloneParameters(VmPath):
@@ -113,7 +107,7 @@ class FeatureParameters(VmPath):
     )
 
 
-@method("POST", f"{_BASE}/clone", permission=_MAY_CLONE, where=Where.NODE, protected=True, task=True,
+@method("POST", f"{_BASE}/clone", permission=MAY_CLONE, where=Where.NODE, protected=True, task=True,
         commands=(Command("qm clone", "vmid", "newid"),))  # fmt: skip
 async def clone(ctx: Context, p: CloneParameters) -> Work:
     """Create a new VM as a full or linked clone of a VM or a template.

@@ -8,15 +8,14 @@ from typing import Annotated
 from pydantic import Field
 
 from kvorum.access import put_in_pool, read_users, rights_on
-from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
-from kvorum.core.ids import VolumeId
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.claims import check_luns
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config import Disk, pending
+from kvorum.guests.config.changes import ConfigChange, reverted
 from kvorum.guests.config.drives import is_disk_key, parse_drives
-from kvorum.guests.destroy import Removal
-from kvorum.guests.errors import GuestError
+from kvorum.guests.destroy import destroy_work
 from kvorum.guests.fit import offers
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
@@ -29,7 +28,7 @@ from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.change import Changes, ConfigChange, LogLine, reverted
+from kvorum.guests.vm.change import Changes, LogLine
 from kvorum.guests.vm.cloudinit import given_passwords
 from kvorum.guests.vm.cloudinit.settings import MASK
 from kvorum.guests.vm.config import Cpu, VmConfig, cpu_models, options
@@ -61,7 +60,6 @@ from kvorum.interface import (
     method,
 )
 from kvorum.storage import Storages
-from kvorum.storage.rights import covers_earlier_vms, is_own_disk
 
 _BASE = "/nodes/{node}/qemu/{vmid}"
 _CONFIG = Privilege(
@@ -138,10 +136,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     settings = {**new_identity(manager.starter.facts.version), **settings}
     settings |= hardware_for(ctx, VmConfig.parse(p.vmid, ""), settings)
     rates = import_rates_kib_s(ctx, settings, p.bwlimit)
-    if owner := manager.registry.owner(p.vmid):
-        raise GuestError(
-            f"unable to create VM {p.vmid} - VM {p.vmid} already exists on node '{owner}'"
-        ).because(ErrorCode.GUEST_ID_TAKEN, vmid=p.vmid, node=owner)
+    manager.registry.check_free(p.vmid, GuestType.VM)
     manager.check_unused(p.vmid)
     await check_drives(storages, settings)
     await check_luns(storages, p.vmid, parse_drives(settings))
@@ -250,20 +245,8 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
         task=True, commands=(Command("qm destroy", "vmid"),))  # fmt: skip
 async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     """Remove a stopped VM: its configuration and all volumes that it owns."""
-    removal = Removal(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
-    who = ctx.identity.name
-    await removal.check(Operation(Kind.DESTROY, p.vmid, Origin.USER, purge=p.purge, skiplock=p.skiplock))
-
-    def may_remove(volume: VolumeId) -> bool:
-        return covers_earlier_vms(ctx, p.vmid, "VM.Allocate", volume.storage) or is_own_disk(ctx, volume)
-
-    async def run(log: TaskLog) -> None:
-        await removal.destroy(
-            p.vmid, purge=p.purge, unreferenced=p.destroy_unreferenced_disks, may_remove=may_remove,
-            skiplock=p.skiplock, who=who, log=log,
-        )  # fmt: skip
-
-    return Work("qmdestroy", str(p.vmid), run)
+    operation = Operation(Kind.DESTROY, p.vmid, Origin.USER, purge=p.purge, skiplock=p.skiplock)
+    return await destroy_work(ctx, operation, unreferenced=p.destroy_unreferenced_disks)
 
 
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/unlock", permission=RootOnly(), where=Where.NODE,

@@ -9,6 +9,7 @@ from pydantic import BeforeValidator, Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.guests.config import Disk
+from kvorum.guests.config.changes import ConfigChange
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -16,7 +17,6 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import SkipLock, VmPath, words
 from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.rights import Request, check_rights
-from kvorum.guests.vm.change import ConfigChange
 from kvorum.guests.vm.config import options
 from kvorum.guests.vm.config.boot import boot_order_for_new_disk
 from kvorum.guests.vm.methods.configuration import changes_of

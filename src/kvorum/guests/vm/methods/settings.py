@@ -2,33 +2,21 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Annotated
 
-from pydantic import Field, model_validator
+from pydantic import Field
 
-from kvorum.core.errors import ParameterError
-from kvorum.guests.parameters import SkipLock, VmPath, refused, with_settings
+from kvorum.guests.parameters import (
+    SettingsChange,
+    SkipLock,
+    VmPath,
+    WithSettings,
+    own_names,
+    refused,
+    with_settings,
+)
 from kvorum.guests.restoring import LIVE_RESTORE
-from kvorum.interface import Boolean, NodeName, Parameters, StorageName, Vmid
-
-
-class WithSettings(Parameters):
-    """The base class for parameters that include a guest's settings."""
-
-    @model_validator(mode="before")
-    @classmethod
-    def _no_unused(cls, values: dict[str, object]) -> dict[str, object]:
-        """Raise ``ParameterError`` if the request sets ``unused0``, ``unused1``, and so on.
-
-        The API documents these settings, but only Kvorum itself may set them.
-        """
-        if unused_keys := sorted(name for name in values if re.fullmatch(r"unused\d+", name)):
-            reason = (
-                "is set by the node; run 'qm disk rescan' to find volumes of the VM that are not attached"
-            )
-            raise ParameterError(dict.fromkeys(unused_keys, reason))
-        return values
+from kvorum.interface import Boolean, NodeName, StorageName, Vmid
 
 
 class CreateBase(WithSettings):
@@ -64,19 +52,9 @@ class CreateBase(WithSettings):
     )
 
 
-class ConfigBase(WithSettings, VmPath):
+class ConfigBase(SettingsChange, VmPath):
     """The parameters for changing a guest's configuration."""
 
-    delete: str | None = Field(
-        None, description="The names of the settings to remove, separated by commas, such as net1,tags."
-    )
-    revert: str | None = Field(
-        None,
-        description="The names of the settings whose pending changes are discarded, separated by commas.",
-    )
-    digest: str | None = Field(
-        None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
-    )
     skiplock: SkipLock = False
     force: Boolean = Field(
         False, description="Delete the volumes of removed disks instead of keeping them as unused disks."
@@ -93,6 +71,6 @@ else:
     CreateParameters = with_settings(CreateBase)
     ConfigParameters = with_settings(ConfigBase)
 
-CREATE_OWN = frozenset(field.alias or name for name, field in CreateBase.model_fields.items())
-CONFIG_OWN = frozenset(field.alias or name for name, field in ConfigBase.model_fields.items())
+CREATE_OWN = own_names(CreateBase)
+CONFIG_OWN = own_names(ConfigBase)
 """The names of the parameters that are not guest settings, such as ``digest``."""

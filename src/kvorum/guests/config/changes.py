@@ -1,0 +1,136 @@
+"""Works out a guest's configuration after a request to set, delete or revert settings. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Set
+from dataclasses import dataclass, field
+
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import ParameterError
+from kvorum.core.ids import VolumeId
+from kvorum.guests.config.devices import Disk
+from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
+from kvorum.guests.config.model import C, GuestConfig
+from kvorum.guests.errors import GuestError
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigChange:
+    """A request to set, delete or revert settings of a guest."""
+
+    changes: Mapping[str, str]
+    delete: frozenset[str] = frozenset()
+    revert: frozenset[str] = frozenset()
+    """Settings whose pending changes are dropped."""
+    destroy: bool = False
+    """Whether to destroy the volumes of deleted drives."""
+    rates_kib_s: Mapping[str, int] = field(default_factory=dict)
+    """The rate limits for importing disk images, by drive key. A missing entry or 0 means no limit."""
+    passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The plain text of a new ``cipassword``."""
+
+    def check(self) -> None:
+        """Raise ``ParameterError`` if the changes contradict each other."""
+        errors = {
+            key: f"can't delete '{key}' and set it at the same time"
+            for key in self.delete & self.changes.keys()
+        }
+        for key in self.revert & (self.delete | self.changes.keys()):
+            errors[key] = f"can't revert '{key}' and change it at the same time"
+        if errors:
+            raise ParameterError(errors)
+
+
+def is_pending(config: GuestConfig, key: str) -> bool:
+    """Returns whether a new value or the deletion of a setting waits for the next start."""
+    return key in config.pending.changes or key in config.pending.delete
+
+
+def check_protection(config: GuestConfig, options: ConfigChange) -> None:
+    """Raise ``GuestError`` if a change would destroy a disk of a protected guest."""
+    if not config.flag("protection"):
+        return
+    keys = options.delete if options.destroy else options.delete & config.unused.keys()
+    for key in sorted(keys):
+        if volumes_at(config, {key}) and not (key in config.disks and is_cloudinit(config.disks[key])):
+            raise GuestError(
+                f"can't remove {key} of {config.label} - protection mode enabled; run "
+                f"'{config.type.command} set {config.vmid} --protection 0' first"
+            ).because(ErrorCode.GUEST_PROTECTED, vmid=config.vmid)
+
+
+def volumes_at(config: GuestConfig, keys: Set[str]) -> list[VolumeId]:
+    """Returns the guest's own volumes that are set under ``keys``, such as ``scsi0`` or ``unused0``."""
+    drives = {**config.disks, **config.unused}
+    volumes = (owned(config.vmid, drives[key]) for key in sorted(drives.keys() & keys))
+    return [volume for volume in volumes if volume is not None]
+
+
+def applied_to_stopped(config: C, options: ConfigChange) -> C:
+    """Returns a stopped guest's configuration with ``options`` and all valid pending changes applied."""
+    current = reverted(config, options.revert)
+    pending = current.pending.stage(options.changes, options.delete)
+    base = current.with_pending(pending.only_invalid())
+    enables_protection = options.changes.get("protection") == "1"
+    destroy = (frozenset() if enables_protection else current.to_destroy) | (
+        options.delete if options.destroy else frozenset()
+    )
+    return with_dropped_as_unused(current, base.changed(pending.changes, frozenset(pending.delete), destroy))
+
+
+def staged(config: C, options: ConfigChange, is_free: Callable[[C, str, str | None], bool]) -> C:
+    """Returns a running guest's configuration with the changes in ``options``.
+
+    ``is_free`` returns whether a key's new value (``None`` to delete it) leaves the running guest as it is.
+    Such a change is applied at once. Any other change is recorded as pending.
+    """
+    current = reverted(config, options.revert)
+    pending = current.pending
+    immediate: dict[str, str] = {}
+    deleted: set[str] = set()
+    for key, value in options.changes.items():
+        if is_free(current, key, value):
+            immediate[key] = value
+            pending = pending.revert({key})
+        else:
+            pending = pending.stage({key: value}, ())
+    for key in options.delete:
+        if key not in current.settings or is_free(current, key, None):
+            deleted.add(key)
+            pending = pending.revert({key})
+        else:
+            pending = pending.stage({}, {key}, force=options.destroy)
+    return with_dropped_as_unused(current, current.with_pending(pending).edit(immediate, frozenset(deleted)))
+
+
+def reverted(config: C, keys: Set[str]) -> C:
+    """Returns the configuration without the pending changes of ``keys``.
+
+    Volumes that were created for these changes become ``unused``.
+    """
+    return with_dropped_as_unused(config, config.with_pending(config.pending.revert(keys)))
+
+
+def with_dropped_as_unused(before: C, after: C) -> C:
+    """Returns the configuration ``after``, with an ``unused`` entry for each leftover volume.
+
+    A volume is left over if it is pending in ``before`` and missing from ``after``. Only the guest's own
+    volumes get an entry.
+    """
+    old_pending = before.pending.changes
+    used_files = {disk.file for disk in (*after.disks.values(), *after.unused.values())}
+    used_files |= {Disk.parse(value).file for key, value in after.pending.changes.items() if is_disk_key(key)}
+    for disk in (Disk.parse(value) for key, value in sorted(old_pending.items()) if is_disk_key(key)):
+        if disk.file not in used_files and owned(before.vmid, disk) is not None:
+            after = after.with_unused(disk)
+    return after
+
+
+def promoted(config: C, key: str) -> C:
+    """Returns the configuration with the pending change of ``key`` applied."""
+    pending = config.pending
+    base = config.with_pending(pending.revert({key}))
+    if key in pending.delete:
+        deleted = frozenset({key})
+        return base.changed({}, deleted, deleted & config.to_destroy)
+    return base.changed({key: pending.changes[key]}, frozenset())

@@ -1,0 +1,197 @@
+"""The table of rights for containers: every setting, with every privilege, on every way into a container."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from guests_world import Lines
+from tenants import MINE, Rights, Tenants
+
+from kvorum.access.rights.privileges import PRIVILEGES
+from kvorum.core.errors import PermissionDenied
+from kvorum.core.guest_types import GuestType
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.disk_move.rescan import Rescan
+from kvorum.guests.gate import Kind
+from kvorum.guests.rights import Request, check_rights, kept_for_root
+from kvorum.interface import Context, Identity
+
+CT, ROOT, OWN = 500, "root", "local:500/vm-500-disk-0.raw"
+PATH = f"/vms/{CT}"
+ON_GUESTS = sorted(name for name in PRIVILEGES if name.startswith("VM."))
+SPACE, BRIDGE = ("/storage/local", "Datastore.AllocateSpace"), ("/sdn/zones/localnetwork/vmbr0", "SDN.Use")
+EVERYTHING = {
+    (path, name)
+    for path in ("/", "/vms", PATH, f"/vms/{MINE}", "/vms/501", SPACE[0], BRIDGE[0])
+    for name in PRIVILEGES
+}
+NEEDS = {
+    "VM.Config.CPU": ["cores: 2", "cpulimit: 1", "cpuunits: 50"],
+    "VM.Config.Memory": ["memory: 64", "swap: 0"],
+    "VM.Config.Network": [
+        "hostname: a", "nameserver: 192.0.2.1", "searchdomain: a.org", "net0: name=eth0,bridge=vmbr0",
+    ],
+    "VM.Config.Disk": ["rootfs: local:1", "mp0: local:1,mp=/a"],
+    "VM.Allocate": ["features: nesting=1,fuse=0"],
+    "VM.Config.Options": [
+        "arch: i386", "cmode: shell", "console: 0", "debug: 1", "description: a", "entrypoint: /a",
+        "env: A=1", "lock: backup", "onboot: 1", "ostype: alpine", "protection: 1", "startup: order=1",
+        "tags: a", "template: 0", "timezone: host", "tty: 1", "unprivileged: 1",
+    ],
+    ROOT: [
+        "dev0: /dev/net/tun", "hookscript: local:snippets/a", "mp0: /tank,mp=/a", "rootfs: /",
+        "mp0: volume=/dev/sda,mp=/a", "features: keyctl=1", "features: nesting=1,fuse=1", "features: mknod=1",
+        "features: mount=ext4", "features: force_rw_sys=1",
+    ],
+}  # fmt: skip
+BARE = "unprivileged: 1\n"
+
+
+def parse(text: str) -> ContainerConfig:
+    return ContainerConfig.parse(CT, text)
+
+
+def brought(kind: Kind, new: str, present: str | None = None, source: int | None = None) -> Request:
+    config, old = parse(new), None if present is None else parse(present)
+    return Request(
+        kind, CT, old, inherited=config.settings, raw=config.raw, source=source, type=GuestType.CONTAINER
+    )
+
+
+def changing(present: str, line: str = "", *removed: str) -> Request:
+    return Request(Kind.CONFIGURE, CT, parse(present), chosen=parse(line).settings, removed=removed)
+
+
+WAYS: dict[str, tuple[Callable[[str], Request], tuple[str, ...]]] = {
+    "set": (lambda line: changing(BARE, line), ()),
+    "create": (
+        lambda line: replace(brought(Kind.CREATE, BARE + line), chosen=parse(BARE + line).settings),
+        ("VM.Allocate",),
+    ),
+    "restore as new": (lambda line: brought(Kind.RESTORE, BARE + line), ("VM.Allocate",)),
+    "overwrite": (lambda line: brought(Kind.RESTORE, BARE + line, BARE, CT), ("VM.Allocate", "VM.Backup")),
+    "roll back": (
+        lambda line: brought(Kind.ROLLBACK, BARE + line, BARE),
+        ("VM.Snapshot", "VM.Snapshot.Rollback"),
+    ),
+}
+"""Each way's request for one line, and the privileges that allow it. Without any, the setting's own does."""
+
+
+class World(Tenants):
+    def context(self, rights: set[tuple[str, str]], user: str = "a@pve") -> Context:
+        return Context(self.store, self.node.services, Identity(user), Rights(rights))
+
+    def allows(
+        self, request: Request, rights: set[tuple[str, str]] = EVERYTHING, user: str = "a@pve"
+    ) -> bool:
+        try:
+            check_rights(self.context(rights, user), request)
+        except PermissionDenied:
+            return False
+        return True
+
+    def only_root(self, request: Request) -> bool:
+        return self.allows(request, user="root@pam") and not self.allows(request)
+
+
+@pytest.fixture
+async def world(tmp_path: Path) -> World:
+    world = World(tmp_path)
+    await world.setup()
+    await world.store.write(
+        f"nodes/n1/lxc/{CT}.conf", f"{BARE}rootfs: {OWN}\nmp0: local:9/vm-9-a.raw,mp=/a\n"
+    )
+    return world
+
+
+def test_the_table_has_every_setting() -> None:
+    listed = {line.partition(":")[0].rstrip("0") for lines in NEEDS.values() for line in lines}
+    assert listed == {key.rstrip("0123456789") for key in ContainerConfig.schema.names()}
+
+
+@pytest.mark.parametrize("name", WAYS)
+async def test_each_setting_needs_its_rights_on_each_way(world: World, name: str) -> None:
+    (request_of, opened_by), mismatches = WAYS[name], []
+    for needs, line in ((needs, line) for needs, lines in NEEDS.items() for line in lines):
+        request = request_of(line)
+        for privilege in ON_GUESTS:
+            expected = needs != ROOT and privilege in (opened_by or (needs,))
+            if world.allows(request, {(PATH, privilege), SPACE, BRIDGE}) != expected:
+                mismatches.append(f"{line} with {privilege}")
+        for right, word in ((SPACE, "local:1"), (BRIDGE, "vmbr0")):
+            if word in line and world.allows(request, EVERYTHING - {right}):
+                mismatches.append(f"{line} without {right}")
+        if world.only_root(request) != (needs == ROOT):
+            mismatches.append(f"{line} for root")
+    assert mismatches == []
+
+
+@pytest.mark.parametrize("line", [*NEEDS[ROOT], "lxc.apparmor.profile: unconfined"])
+async def test_a_tenant_keeps_what_root_has_set_and_neither_removes_nor_copies_it(
+    world: World, line: str
+) -> None:
+    key, text = line.partition(":")[0], BARE + line
+    assert world.allows(brought(Kind.RESTORE, text, text)) and world.allows(changing(text, line))
+    assert world.only_root(brought(Kind.RESTORE, BARE, text)) and world.only_root(brought(Kind.RESTORE, text))
+    assert world.only_root(brought(Kind.CLONE, text, source=501)) != (key == "hookscript")
+    if not key.startswith("lxc."):
+        assert kept_for_root(world.context(EVERYTHING), {}, parse(text)).keys() == {key}
+        assert world.only_root(changing(text, "", key))
+        assert world.only_root(changing(f"{text}\n[PENDING]\ndelete: {key}\n", line))
+        assert world.only_root(changing(f"{BARE}[PENDING]\n{line}\n", "", key))
+
+
+async def test_a_privileged_container_needs_sys_modify_and_its_features_need_root(world: World) -> None:
+    without = EVERYTHING - {("/", "Sys.Modify")}
+    for text in ("", "unprivileged: 0\n"):
+        for request in (brought(Kind.RESTORE, text), brought(Kind.RESTORE, text, BARE)):
+            assert world.allows(request) and not world.allows(request, without)
+    assert world.allows(brought(Kind.RESTORE, "", "cores: 1\n"), without)
+    nesting = "features: nesting=1\n"
+    assert world.only_root(changing("", nesting)) and world.only_root(changing("", "env: LD_PRELOAD=/a"))
+    assert world.only_root(brought(Kind.RESTORE, nesting, BARE + nesting))
+    assert world.allows(changing(f"{BARE}features: keyctl=1\n", "features: keyctl=1,nesting=1"))
+
+
+@pytest.mark.parametrize(
+    "volume", [f"local:{MINE}/vm-{MINE}-disk-0.raw", "local:500/vm-500-disk-7.raw", "local:9/vm-9-a.raw"]
+)
+async def test_only_root_gives_a_container_blocks_that_somebody_else_may_have_written(
+    world: World, volume: str
+) -> None:
+    """The volumes are a VM's, one that an earlier guest with this id has left, and one that root has lent."""
+    present = f"{BARE}unused0: {OWN}\nmp5: local:9/vm-9-a.raw,mp=/lent,ro=1\n"
+    for line in (f"mp0: {volume},mp=/a", f"rootfs: {volume}", f"unused1: {volume}"):
+        assert world.only_root(changing(present, line))
+        assert world.only_root(brought(Kind.RESTORE, BARE + line, present))
+        assert world.only_root(brought(Kind.RESTORE, BARE + line))
+    assert world.allows(changing(present, f"mp0: {OWN},mp=/a"))
+
+
+@pytest.mark.parametrize(
+    "drive",
+    [
+        OWN,
+        f"{OWN},media=cdrom",
+        f"local:0,import-from={OWN}",
+        "local:500/vm-500-new.raw",
+        "local:9/vm-9-a.raw",
+    ],
+)
+async def test_only_root_gives_a_vm_a_containers_volume(world: World, drive: str) -> None:
+    config = world.node.manager.registry.config(MINE)
+    assert world.only_root(Request(Kind.CONFIGURE, MINE, config, chosen={"scsi1": drive}))
+    assert world.only_root(Request(Kind.CREATE, 501, chosen={"scsi1": drive}))
+    assert world.only_root(Request(Kind.RESTORE, 501, inherited={"scsi1": drive}))
+    assert world.allows(Request(Kind.CONFIGURE, MINE, config, chosen={"scsi1": "local:9/vm-9-b.raw"}))
+
+
+async def test_a_rescan_adds_no_volume_to_a_container(world: World) -> None:
+    (world.root / "vz/images/500").mkdir()
+    (world.root / "vz/images/500/vm-500-disk-7.raw").write_bytes(bytes(4096))
+    await Rescan(world.node.manager, world.node.storages).run([CT], log := Lines(), "root@pam")
+    assert "unused0" not in world.settings(CT) and "pct set 500 --mp1 local:500/vm-500-disk-7.raw" in log.text
