@@ -11,6 +11,7 @@ from known_api import allowed_values, known_methods, needs_schema, schema_cases
 
 from kvorum.core.errors import ParameterError
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.vm.config import options
 from kvorum.guests.vm.methods.disks import ResizeParameters
 from kvorum.interface import Method
@@ -26,6 +27,7 @@ REFUSED = {
     "PUT /cluster/metrics/server/{id}": {"port"},
     # Values that are refused, because silently ignoring them would do harm.
     "POST /nodes/{node}/qemu": {"ha-managed"},
+    "POST /nodes/{node}/lxc": {"ha-managed"},
     "POST /nodes/{node}/qemu/{vmid}/status/start": BETWEEN_NODES,
     "DELETE /nodes/{node}/disks/directory/{name}": {"cleanup-config", "cleanup-disks"},
     "DELETE /nodes/{node}/disks/lvm/{name}": {"cleanup-config"},
@@ -101,6 +103,20 @@ def test_every_documented_value_of_a_setting_is_taken() -> None:
         except ValueError as error:
             refused[key, value] = str(error)
     assert refused == {}
+
+
+@needs_schema
+def test_every_documented_value_of_a_containers_setting_is_taken() -> None:
+    plain = {"rootfs": "local:1", "mp0": "local:1,mp=/a", "net0": "name=eth0", "dev0": "/dev/a"}
+    for parameter, facts in known_methods()["PUT", "/nodes/{node}/lxc/{vmid}/config"]["parameters"].items():
+        key, parts = parameter.replace("[n]", "0"), facts.get("format")
+        if key not in ("delete", "digest", "node", "revert", "vmid"):
+            ContainerConfig.schema.option(key)
+            for value in allowed_values(facts):
+                ContainerConfig.schema.check(key, value)
+            for part, part_schema in parts.items() if isinstance(parts, dict) else ():
+                for value in allowed_values(part_schema):
+                    ContainerConfig.schema.check(key, f"{plain.get(key, '')},{part}={value}")
 
 
 def test_a_pattern_is_about_the_whole_value() -> None:

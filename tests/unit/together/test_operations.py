@@ -222,7 +222,7 @@ async def decision(manager: GuestManager, operation: Operation) -> str:
         assert again.value.failure is error.failure is not Failure.NOT_HERE, operation
         return "refused"
     async with manager.gate.hold(operation):
-        assert manager.gate.busy(100) is operation
+        assert manager.gate.busy(operation.vmid) is operation
     return "runs"
 
 
@@ -238,6 +238,25 @@ async def test_the_gate_decides_alike_for_every_kind_and_origin(guest: Guest) ->
             )
     await guest.finish_backup()
     assert guest.is_idle()
+
+
+OF_CONTAINERS = {
+    Kind.START, Kind.STOP, Kind.SHUTDOWN, Kind.REBOOT, Kind.SUSPEND, Kind.RESUME, Kind.UNFREEZE, Kind.CREATE,
+    Kind.RESTORE, Kind.TEMPLATE, Kind.DESTROY, Kind.CONFIGURE, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS,
+    Kind.RESIZE, Kind.RESCAN, Kind.CLEAN_UP,
+}  # fmt: skip
+PASS_ANY_LOCK = {Kind.CREATE, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS, Kind.CLEAN_UP, Kind.UNFREEZE}
+
+
+@pytest.mark.parametrize("guest", [Is.PLAIN], indirect=True, ids=["PLAIN"])
+async def test_the_gate_admits_only_the_kinds_that_containers_have(guest: Guest) -> None:
+    for lock, admitted in (("", OF_CONTAINERS), ("lock: backup\n", PASS_ANY_LOCK)):
+        await guest.cluster.store.write(
+            "nodes/n1/lxc/200.conf", f"{lock}rootfs: local:200/vm-200-disk-0.raw\n"
+        )
+        for kind, origin in PAIRS:
+            decided = await decision(guest.manager, Operation(kind, 200, origin))
+            assert decided == ("runs" if kind in admitted else "refused"), (lock, kind, origin)
 
 
 WITHOUT_THE_PRIMARY = {

@@ -1471,6 +1471,9 @@ export interface Answers {
     }>;
   };
   "POST /kvorum/nodes/{}/leftovers": { data: string };
+  "GET /kvorum/nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/lxc/{}/unlock": { data: null };
   "GET /kvorum/nodes/{}/network": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/network/bridge": { data: string };
   "POST /kvorum/nodes/{}/network/confirm": { data: null };
@@ -1788,6 +1791,8 @@ export interface Answers {
   "POST /nodes/{}/hosts": { data: null };
   "GET /nodes/{}/journal": { data: Array<string> };
   "GET /nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
+  "POST /nodes/{}/lxc": { data: string };
+  "DELETE /nodes/{}/lxc/{}": { data: string };
   "POST /nodes/{}/lxc/{}/clone": { data: null };
   "GET /nodes/{}/lxc/{}/config": {
     data: {
@@ -1798,6 +1803,7 @@ export interface Answers {
       [key: string]: string | number;
     };
   };
+  "PUT /nodes/{}/lxc/{}/config": { data: null };
   "GET /nodes/{}/lxc/{}/firewall": { data: Array<{ name: string; subdir: string }> };
   "GET /nodes/{}/lxc/{}/migrate": { data: null };
   "POST /nodes/{}/lxc/{}/migrate": { data: null };
@@ -1833,6 +1839,7 @@ export interface Answers {
   "GET /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
   "PUT /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
   "POST /nodes/{}/lxc/{}/snapshot/{}/rollback": { data: null };
+  "POST /nodes/{}/lxc/{}/template": { data: null };
   "POST /nodes/{}/migrateall": { data: string };
   "DELETE /nodes/{}/network": { data: null };
   "GET /nodes/{}/network": {

@@ -115,6 +115,12 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     """Set while a migration's old disks have yet to become a replica."""
     is_confirmed: bool = False
     """Whether a migration's target has confirmed that it has the complete disks."""
+    is_container: bool = False
+
+    @property
+    def label(self) -> str:
+        """The guest's name in messages. Its configuration may be gone."""
+        return (GuestType.CONTAINER if self.is_container else GuestType.VM).label(self.vmid)
 
     @property
     def target(self) -> str:
@@ -229,7 +235,7 @@ class VolumeOperation:
             self.intent.write(note)
         except OSError as error:
             raise GuestError(
-                f"VM {note.vmid}: {note.purpose}: can't write the record of this operation to "
+                f"{note.label}: {note.purpose}: can't write the record of this operation to "
                 f"'{self.intent.path.parent}': {error.strerror}"
             ) from error
         self.note = note
@@ -277,6 +283,7 @@ class Unfinished:
         reassigned: Iterable[tuple[VolumeId, VolumeId]] = (),
         creates_guest: bool = False,
         commit: str = "",
+        type: GuestType | None = None,
         log: TaskLog | None = None,
     ) -> AsyncIterator[VolumeOperation]:
         """Record an operation on a guest's volumes while the ``with`` block runs, and clean up afterwards.
@@ -286,7 +293,8 @@ class Unfinished:
 
         ``volumes`` are the volumes that the operation creates or removes. ``reassigned`` contains the old and
         new id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the
-        guest's configuration on the target; see ``VolumeOperation.record_commit``.
+        guest's configuration on the target; see ``VolumeOperation.record_commit``. ``type`` is that of a
+        guest that has no configuration yet.
 
         The caller must hold the guest's mutex (``GuestManager.exclusive``). The block must end with the
         write to the store that commits the operation.
@@ -307,6 +315,7 @@ class Unfinished:
             creates_guest=creates_guest,
             commit=(commit, ""),
             is_elsewhere=self._is_elsewhere(vmid),
+            is_container=(type or self._manager.type_of(vmid)) is GuestType.CONTAINER,
         )
         task_log = log or DaemonLog()
         with (
@@ -318,7 +327,7 @@ class Unfinished:
                 await durable.in_thread(operation.write, note)
             try:
                 with self._storages.volumes.claiming(
-                    f"the operation '{purpose}' of VM {vmid}",
+                    f"the operation '{purpose}' of {note.label}",
                     lambda: () if operation.note.may_have_left else operation.note.volumes,  # see the record
                 ) as operation.holder:
                     yield operation
@@ -407,7 +416,7 @@ class Unfinished:
 
         Returns a record of the remaining work, or ``None`` if all is done.
         """
-        prefix = f"VM {note.vmid}: {note.purpose}"
+        prefix = f"{note.label}: {note.purpose}"
         try:
             if not committed:
                 # The operation's final write may still be in flight. The store acknowledges this empty
@@ -518,7 +527,7 @@ class Unfinished:
 
     async def _remove(self, note: Note, name: str, task_log: TaskLog) -> bool:
         """Remove a volume unless somebody keeps it. Returns ``False`` if the removal must be retried."""
-        prefix = f"VM {note.vmid}: {note.purpose}"
+        prefix = f"{note.label}: {note.purpose}"
         try:
             async with asyncio.timeout(FREE_DEADLINE_S):
                 if await self._storages.volumes.remove(
@@ -605,6 +614,4 @@ def _digest(data: bytes) -> str:
 
 def _describe(note: Note) -> list[Pending]:
     volumes = [*note.volumes, *(old for old, _ in note.reassigned)] or [""]
-    return [
-        Pending(f"{note.purpose} of VM {note.vmid} was not completed", note.vmid, name) for name in volumes
-    ]
+    return [Pending(f"{note.purpose} of {note.label} was not completed", note.vmid, name) for name in volumes]
