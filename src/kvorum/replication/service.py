@@ -12,6 +12,7 @@ from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.jobs import doubts
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.sync.source import Sessions
@@ -55,6 +56,7 @@ async def running(
         keep_running("disk ids", lambda: follow_hand_edits(store)),
         keep_running("lost nodes", inventory.run),
         keep_running("copies", keeper.run),
+        keep_running("downgrades", lambda: doubts.follow_downgrades(store)),
     ]
     try:
         async with cancelled_on_exit(*loops):

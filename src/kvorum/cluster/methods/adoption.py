@@ -13,6 +13,7 @@ import logging
 from pydantic import Field
 
 from kvorum.cluster.create_join import CONFIGURATION
+from kvorum.cluster.forced_quorum import without_absent_nodes
 from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.features import SET_ASIDE_FILES
 from kvorum.interface import (
@@ -26,7 +27,6 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.copies import primary
 from kvorum.store import Membership, Store
 from kvorum.store.node_versions import node_versions
 
@@ -87,10 +87,9 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
         )
         _log.warning("%s adopts this node's configuration (pvecm adopt); the node was %s", who, reason)
         notes = _notes(store)
-        await store.adopt()
-        await _wait_until_stored(store, who)
-        for vmid in await primary.doubt_sync(store, online, who):
-            notes.append(f"the replica of VM {vmid} no longer counts as in sync; see 'pvesr copies {vmid}'")
+        async with without_absent_nodes(store, who) as doubts:
+            await store.adopt()
+            await _wait_until_stored(store, who)
         if returned := [node for node in store.membership.online if node not in online]:
             raise Conflict(
                 f"{', '.join(returned)} came back while the command ran, so the cluster may have continued "
@@ -100,7 +99,7 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
             f"the cluster continues with the configuration of {', '.join(online) or store.node}; "
             "changes are possible again"
         )
-        for note in notes:
+        for note in (*notes, *doubts):
             log.line(f"note: {note}")  # a warning would end the task with the status WARNINGS
 
     return Work("clusteradopt", "", run)

@@ -6,17 +6,20 @@ A node's votes change in steps of one vote. All online nodes apply each step bef
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 from pydantic import Field
 
 from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.expected_votes import expect_votes
+from kvorum.cluster.forced_quorum import without_absent_nodes
 from kvorum.cluster.methods.information import quorum_row
 from kvorum.cluster.methods.models import Expected, QuorumRow, configured, listed_node
 from kvorum.cluster.qdevice.device import algorithm_of
 from kvorum.cluster.quorum import Device, Rules, Shape, Voter, cautions, explain
-from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
+from kvorum.cluster.quorum_wait import wait_quorate
+from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, OutcomeUnknown
 from kvorum.corosync import Configuration, judge
 from kvorum.interface import (
     Boolean,
@@ -32,11 +35,10 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.copies import primary
 from kvorum.store import Expect, File, Store, Write
 
-_QUORUM_S = 15.0
-"""How long a lower number of expected votes may take to make the store writable."""
+_QUORUM_S = 5.0
+"""How long a lower number of expected votes may take to make the store writable, as a rule."""
 MAX_VOTES = 255
 
 
@@ -143,22 +145,11 @@ async def expected(ctx: Context, p: Expected) -> None:
     """Set the number of votes that Corosync expects. A lower number can restore quorum. The setting lasts
     until Corosync reloads its configuration.
     """
-    store, before = ctx.store, ctx.store.membership
-    await asyncio.to_thread(expect_votes, p.expected)
-    if before.quorate or not primary.unconfirmed_sync(store, before.online):
-        return
-    try:
-        async with asyncio.timeout(_QUORUM_S):
-            async for membership in store.watch_membership():
-                if membership.quorate:
-                    break
-    except TimeoutError:
-        return  # the number is still too high for the online nodes
-    for vmid in await primary.doubt_sync(store, store.membership.online, ctx.identity.name):
-        ctx.warnings.append(
-            f"The replica of VM {vmid} no longer counts as in sync, because the VM may have run on without "
-            f"it; see 'pvesr copies {vmid}'."
-        )
+    async with without_absent_nodes(ctx.store, ctx.identity.name) as notes:
+        await asyncio.to_thread(expect_votes, p.expected)
+        with contextlib.suppress(DeadlineExceeded):  # the number is still too high for the online nodes
+            await wait_quorate(ctx.store, _QUORUM_S)
+    ctx.warnings.extend(f"{note}." for note in notes)
 
 
 def _one_step(old: Configuration, p: NewVotes) -> Configuration:

@@ -172,33 +172,6 @@ async def removing(store: Store, vmid: int, name: str, primary: str, who: str = 
     await update(store, vmid, lambda record: record.without(node, name), who)
 
 
-def unconfirmed_sync(store: Store, online: Collection[str]) -> list[int]:
-    """Returns the guests whose replica is in sync, and whose primary is not ``online``."""
-    records = ((vmid, stored(store, vmid)) for vmid in sorted(vmids(store)))
-    return [
-        vmid for vmid, each in records if each is not None and each.in_sync and each.primary not in online
-    ]
-
-
-async def doubt_sync(store: Store, online: Collection[str], who: str) -> list[int]:
-    """Forget that a replica is in sync if its primary is not ``online``, and return these guests.
-
-    After ``pvecm adopt`` or ``pvecm expected``, the store may lack the primary's withdrawal. Raises
-    ``KvorumError``.
-    """
-
-    def change(edit: Edit) -> list[int]:
-        doubted = []
-        for vmid in unconfirmed_sync(store, online):
-            if (record := stored(store, vmid)) is not None and (copy := record.in_sync) is not None:
-                unknown = msgspec.structs.replace(copy, sync=None)
-                edit.write(path(vmid), _encode(record.cancelled().listing(unknown)))
-                doubted.append(vmid)
-        return doubted
-
-    return await edit_files(store, change, who=who)
-
-
 def without_node(text: str, node: str) -> str:
     """Returns a record's text without the copies on a node that leaves the cluster.
 

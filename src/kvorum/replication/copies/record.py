@@ -160,6 +160,11 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
             return self
         return record.listing(replace(copy, sync=replace(copy.sync, until=now)))
 
+    def doubted(self) -> Record:
+        """Returns the record in which nobody knows up to when a replica was in sync."""
+        copy = self.in_sync
+        return self if copy is None else self.cancelled().listing(replace(copy, sync=None))
+
     def check_in_sync(self, node: str, name: str, session: str) -> None:
         """Raise ``Refused`` unless a replica is in sync. After ``promoting``, that holds until the commit."""
         if self.find(node, name).session != session:

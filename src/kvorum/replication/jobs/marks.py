@@ -38,6 +38,8 @@ class Marks(Participant):
         """How many operations may have changed each guest's disks since the daemon started."""
         self.rewinds = Counter[int]()
         """How many of these operations were rollbacks or restores."""
+        self._writes_at_mark = Counter[int]()
+        """Each guest's entry in ``writes`` when its mark was last set."""
         self._locks = KeyedLocks[int]()
         self._in_doubt = set[int]()
         """The guests for which a write of the mark has failed. The write may still reach the store."""
@@ -72,6 +74,7 @@ class Marks(Participant):
             if self.writes[vmid] != writes:
                 return False
             self._in_doubt.add(vmid)
+            self._writes_at_mark[vmid] = writes
             await edit_files(self._store, change, who="root@pam")
             self._in_doubt.discard(vmid)
             return True
@@ -88,6 +91,12 @@ class Marks(Participant):
         if self._standing(vmid) is not None:
             async with self._locks[vmid]:
                 await self._withdraw(vmid, 0.0)
+
+    def is_outdated(self, vmid: int) -> bool:
+        """Returns whether a mark stands that this daemon has withdrawn. A split cluster can bring it back."""
+        if self.writes[vmid] == self._writes_at_mark[vmid] or self._locks[vmid].locked():
+            return False
+        return (mark := self._standing(vmid)) is not None and mark.node == self._store.node
 
     def _standing(self, vmid: int) -> Mark | None:
         mark = read_mark(self._store, vmid)

@@ -1,0 +1,75 @@
+"""Forgets that a replica lacks nothing, where the withdrawal of that claim may be missing.
+
+There are two such claims: a stopped guest's ``Mark``, and the entry of a replica that is in sync. The guest's
+node withdraws them before it changes the disks. That is not enough if the store goes back
+(``cluster.forced_quorum``), or if the node runs a release that knows no sessions. Forgetting is always safe:
+the job's next run makes the claim again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+
+import msgspec
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.features import SYNC_REPLICATION
+from kvorum.replication.copies import primary
+from kvorum.replication.copies.record import Record
+from kvorum.replication.jobs.freshness import Mark
+from kvorum.replication.jobs.freshness_reader import MARKS, mark_path, read_mark
+from kvorum.store import Edit, Store, edit_files
+from kvorum.store.node_versions import node_versions
+
+DOWNGRADE_S = 5.0
+"""How often the nodes' versions are checked. This is shorter than a failover."""
+
+
+def has_claims(store: Store, nodes: Collection[str]) -> bool:
+    """Returns whether one of these nodes says that a replica lacks nothing."""
+    return bool(_marks(store, nodes) or _in_sync(store, nodes))
+
+
+async def forget(store: Store, nodes: Collection[str], who: str) -> list[int]:
+    """Forget the claims of these nodes, and return the guests concerned. Raises ``KvorumError``."""
+
+    def change(edit: Edit) -> list[int]:
+        marks = _marks(store, nodes)
+        for vmid, mark in marks.items():
+            edit.write(mark_path(vmid), msgspec.json.encode(msgspec.structs.replace(mark, until=0.0)))
+        return sorted({*marks, *_forget_sessions(edit, nodes)})
+
+    return await edit_files(store, change, who=who)
+
+
+async def follow_downgrades(store: Store) -> None:
+    """Forget the sessions of nodes that have gone back to an old release. Runs until it is cancelled.
+
+    Beside such a node, this node's own sessions go too. It may have been the first to be upgraded again.
+    """
+    while True:
+        versions = node_versions(store)
+        old = {node for node in store.membership.nodes if not versions.has(node, SYNC_REPLICATION)}
+        if old and store.membership.quorate and _in_sync(store, nodes := {*old, store.node}):
+            with contextlib.suppress(KvorumError):
+                await edit_files(store, lambda edit: _forget_sessions(edit, nodes), who=primary.ROOT)
+        await asyncio.sleep(DOWNGRADE_S)  # the store has no event for published values
+
+
+def _forget_sessions(edit: Edit, nodes: Collection[str]) -> list[int]:
+    vmids = _in_sync(edit.store, nodes)
+    for vmid in vmids:
+        primary.apply(edit, vmid, Record.doubted)
+    return vmids
+
+
+def _marks(store: Store, nodes: Collection[str]) -> dict[int, Mark]:
+    marks = {int(name): read_mark(store, int(name)) for name in store.names(MARKS) if name.isdecimal()}
+    return {vmid: mark for vmid, mark in marks.items() if mark and mark.until is None and mark.node in nodes}
+
+
+def _in_sync(store: Store, nodes: Collection[str]) -> list[int]:
+    records = ((vmid, primary.stored(store, vmid)) for vmid in primary.vmids(store))
+    return [vmid for vmid, each in records if each is not None and each.in_sync and each.primary in nodes]
