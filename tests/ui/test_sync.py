@@ -23,6 +23,7 @@ def test_the_dialog_of_a_job_sets_the_mode_and_says_what_is_in_the_way(page: Pag
     mode = page.get_by_label("Mode", exact=True)
     mode.select_option("sync")
     expect(mode).to_have_accessible_description(re.compile("a failover loses nothing, but each write waits"))
+    page.get_by_label("Trim", exact=True).select_option("sun 03:00")
     press(page, "Add")
     expect(mode).to_have_accessible_description(re.compile("needs a third vote"))
     server.world.online.add("pve3")
@@ -31,10 +32,11 @@ def test_the_dialog_of_a_job_sets_the_mode_and_says_what_is_in_the_way(page: Pag
     expect(row(page, "pve2")).to_contain_text("alone, because the VM needs a restart")
     page.get_by_role("button", name="Edit replication to pve2").click()
     expect(mode).to_have_value("sync")
+    expect(page.get_by_label("Trim", exact=True)).to_have_value("sun 03:00")
     mode.select_option("async")
     press(page, "Save")
     expect(page.get_by_role("dialog")).to_have_count(0)
-    assert last_request(server)[2]["mode"] == "async"
+    assert last_request(server)[2]["mode"] == "async" and "trim" not in server.world.replication[0]
 
 
 def test_protecting_a_vm_offers_the_mode_and_does_not_hide_a_missing_restart(page: Page, server: Any) -> None:

@@ -277,6 +277,10 @@ export const deGuest: Shape<typeof enGuest> = {
     },
     bootTestHint:
       "Das Ziel startet den neuesten Wiederherstellungspunkt ohne Netzwerk und löscht die Test-VM danach.",
+    trim: "Trim",
+    trims: { "": "nie", "03:00": "täglich um 03:00", "sun 03:00": "sonntags um 03:00" },
+    trimHint:
+      "Im synchronen Betrieb geben die Trims der VM keinen Platz frei. Für diesen Trim ist die VM kurz nicht synchron. Er braucht den Gast-Agenten und Festplatten mit Discard.",
     booted: (when) => `Starttest ${when} bestanden`,
     notBooted: (when) => `Starttest ${when} fehlgeschlagen`,
     run: "Jetzt ausführen",

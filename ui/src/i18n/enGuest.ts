@@ -269,6 +269,10 @@ export const enGuest = {
       weekly: "every week",
     },
     bootTestHint: "The target starts the newest restore point without a network, then deletes the test VM.",
+    trim: "Trim",
+    trims: { "": "never", "03:00": "every day at 03:00", "sun 03:00": "Sundays at 03:00" },
+    trimHint:
+      "In sync, the VM's own trims free no space. For this trim, the VM leaves sync briefly. It needs the guest agent, and disks with discard.",
     booted: (when: string) => `booted in a test ${when}`,
     notBooted: (when: string) => `did not boot in a test ${when}`,
     run: "Run now",

@@ -218,6 +218,7 @@ function JobDialog({
   const [rate, setRate] = useState(String(job?.rate ?? ""));
   const [points, setPoints] = useState(String(job?.points ?? 1));
   const [bootTest, setBootTest] = useState(job?.["boot-test"] ?? "");
+  const [trim, setTrim] = useState(job?.trim ?? "");
   const withDigest = useDigest(job && jobPath(job.id));
   const { errors, attempt, ...state } = useAttempt(
     "target",
@@ -226,6 +227,7 @@ function JobDialog({
     "rate",
     "points",
     "boot-test",
+    "trim",
   );
   const submit = () =>
     attempt(async () => {
@@ -234,6 +236,7 @@ function JobDialog({
         rate: rate === "" ? undefined : rate,
         points: points === "1" ? undefined : points,
         "boot-test": bootTest || undefined,
+        ...((mode === "sync" || job?.trim) && { trim: (mode === "sync" && trim) || undefined }),
       };
       const unset = Object.entries(settings).flatMap(([key, value]) => (value === undefined ? [key] : []));
       // Nodes before 0.4 know no mode, so only a change is sent.
@@ -291,6 +294,17 @@ function JobDialog({
         hint={t.replication.bootTestHint}
         error={errors["boot-test"]}
       />
+      {mode === "sync" && (
+        <SelectField
+          id="trim"
+          label={t.replication.trim}
+          value={trim}
+          options={toOptions(t.replication.trims)}
+          onChange={setTrim}
+          hint={t.replication.trimHint}
+          error={errors.trim}
+        />
+      )}
       <Field
         id="rate"
         label={t.replication.rate}
