@@ -6,7 +6,8 @@ import asyncio
 import contextlib
 import shutil
 import subprocess
-from collections.abc import AsyncIterator, Mapping
+import time
+from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +15,10 @@ import node_qemu
 import pytest
 from counting_guest import DISK_BYTES, write_image
 from guests_world import qemu_facts
-from three_nodes import DEADLINE_S, ThreeNodes, running_cluster, until
+from three_nodes import DEADLINE_S, Node, ThreeNodes, running_cluster, until
 from write_witness import Witness
 
+from kvorum.core.errors import NoQuorum
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.synchronous.server import ReplicaServer
@@ -122,6 +124,20 @@ class World:
             images = self.cluster.image(node, disk), self.cluster.image(target, VolumeId.parse(name))
             subprocess.run(["qemu-img", "compare", "-U", *images], check=True, capture_output=True)
         await guest.resume()
+
+
+@contextlib.contextmanager
+def unanswered_store(node: Node) -> Iterator[list[float]]:
+    """Let all transactions of a node fail, although the membership stays as it is."""
+    attempts: list[float] = []
+
+    async def refuse(*_: object, **__: object) -> int:
+        attempts.append(time.monotonic())
+        raise NoQuorum("the store does not answer")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node.store, "transact", refuse)
+        yield attempts
 
 
 @contextlib.asynccontextmanager

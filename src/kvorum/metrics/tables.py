@@ -126,7 +126,7 @@ def of_replicas(node: str, replicas: Iterable[tuple[GuestRecord, Freshness]], no
             (node, str(guest.vmid), guest.name, replica.node, replica.job),
             (
                 *((1, round(replica.behind_s(now))) if replica.usable else (0, None)),
-                None if replica.sync is None else int(replica.has_everything),
+                None if replica.sync is None else int(replica.loses_nothing),
             ),
         )
         for guest, replica in replicas

@@ -124,7 +124,7 @@ class ClusterShutdown:
         reader = FreshnessReader(store)
         for job in jobs(store).values():
             state = reader.of_job(job) if nodes.get(job.vmid) in self._nodes else None
-            if state is not None and not state.has_everything:
+            if state is not None and not state.loses_nothing:
                 log.warn(
                     f"The replica of VM {job.vmid} on node '{job.target}' is not up to date, so only node "
                     f"'{nodes[job.vmid]}' has all of the VM's data."

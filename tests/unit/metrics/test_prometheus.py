@@ -137,7 +137,7 @@ async def test_a_replica_stops_having_everything_when_its_guest_starts(
 ) -> None:
     monkeypatch.setattr(rationed, "SHARE", 1e-12)
     for status, is_complete in (("stopped", True), ("running", False)):
-        replica = Freshness("100-0", 100, "n2", time.time() - 7200, has_everything=is_complete)
+        replica = Freshness("100-0", 100, "n2", time.time() - 7200, is_marked=is_complete)
         monkeypatch.setattr(Prospects, "replicas", lambda self, vmid, replica=replica: (replica,))
         await world.store.publish(GUESTS, msgspec.msgpack.encode([replace(WEB, status=status)]))
         age = (await scrape(world))["kvorum_guest_replica_age_seconds", "web", "n1", "100-0", "n2", "100"]

@@ -64,7 +64,7 @@ async def test_a_replica_is_behind_by_the_age_of_its_restore_point() -> None:
 async def test_a_marked_replica_has_everything_also_after_the_guests_node_has_died() -> None:
     (state,) = await states(mark=MARK, after_s=10**6, off="n1")
     assert (state.state, state.behind_s(AT + 10**6), state.neglect) == ("complete", 0, None)
-    assert state.has_everything and not is_too_old(None, 0)
+    assert state.loses_nothing and not is_too_old(None, 0)
 
 
 async def test_a_replica_falls_behind_only_from_the_withdrawal_of_its_mark() -> None:
@@ -100,7 +100,7 @@ async def test_an_unusable_replica_says_why_despite_a_mark(
     config: str, off: str, at: float, reason: Unusable
 ) -> None:
     (state,) = await states(config, mark=MARK, off=off, at=at)
-    assert (state.state, state.unusable, state.has_everything) == ("unusable", reason, False)
+    assert (state.state, state.unusable, state.loses_nothing) == ("unusable", reason, False)
     assert state.text(AT) == f"the replica is unusable, because {state.unusable_text}"
 
 

@@ -161,7 +161,7 @@ async def test_a_volume_that_another_vm_writes_is_not_up_to_date(three_nodes: Th
         else cluster.run("POST", f"{other}/status/start")
     )
     await cluster.replicate(100, "n2")
-    assert state(cluster).has_everything
+    assert state(cluster).loses_nothing
 
     await (
         cluster.run("POST", f"{other}/status/start")
@@ -174,5 +174,5 @@ async def test_a_volume_that_another_vm_writes_is_not_up_to_date(three_nodes: Th
     assert await content(cluster) == pattern() and state(cluster).state == "behind"
 
     await cluster.run("POST", f"{other}/status/stop")
-    await until(lambda: state(cluster).has_everything)
+    await until(lambda: state(cluster).loses_nothing)
     assert await content(cluster) == pattern(5)

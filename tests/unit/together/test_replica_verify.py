@@ -53,7 +53,7 @@ async def test_damage_is_named_and_mended_and_the_guests_writes_are_no_damage(cl
     assert [await content(cluster, each) for each in record(cluster).points] == [pattern(1, 2, 0, 0, 0, 3)]
 
     await cluster.run("POST", "/nodes/n1/qemu/100/status/stop")
-    await until(lambda: state(cluster).has_everything)
+    await until(lambda: state(cluster).loses_nothing)
     await damage(cluster, 0)
     assert "are mended: bytes 0-65535\n" in (await cluster.run("POST", VERIFY)).log
     assert await content(cluster) == pattern(1, 2, 0, 0, 0, 3)

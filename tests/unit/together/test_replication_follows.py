@@ -62,7 +62,7 @@ async def test_a_stop_a_crash_and_a_change_of_disks_each_start_a_run(three_nodes
 
     await cluster.write(100, 2)
     await cluster.run("POST", f"{vm}/status/stop")
-    await until(lambda: state(cluster).has_everything)
+    await until(lambda: state(cluster).loses_nothing)
     assert (await status(cluster))["replica_behind"] == 0
     assert (await status(cluster))["replica_time"] == int(state(cluster).at)
     assert point_ids(cluster)[:-1] == [scheduled], "the stop displaces no point that the user may want back"
@@ -71,17 +71,28 @@ async def test_a_stop_a_crash_and_a_change_of_disks_each_start_a_run(three_nodes
     assert state(cluster).state == "behind"
     await cluster.write(100, 3)
     os.kill(cluster["n1"].service(GuestManager).require_running(100).process.pid, signal.SIGKILL)
-    await until(lambda: state(cluster).has_everything)
+    await until(lambda: state(cluster).loses_nothing)
 
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", {"point": scheduled})
     assert cluster.read(100) == 1
-    await until(lambda: state(cluster).has_everything)
+    await until(lambda: state(cluster).loses_nothing)
     undo = {"point": point_ids(cluster)[0]}
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", undo)
     assert cluster.read(100) == 3, "the run after a rollback leaves the point that undoes it"
-    await until(lambda: state(cluster).has_everything)
+    await until(lambda: state(cluster).loses_nothing)
     await cluster["n1"].kill()
-    assert state(cluster).has_everything
+    assert state(cluster).loses_nothing
+
+
+async def test_a_mark_that_a_split_cluster_brings_back_is_withdrawn_again(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.replicate(100, "n2")
+    await until(lambda: state(cluster).is_marked)
+    standing = cluster.store.read(mark_path(100))
+    async with cluster["n1"].service(GuestManager).gate.hold(Operation(Kind.RESIZE, 100, Origin.USER)):
+        await cluster.store.write(mark_path(100), standing.data)
+        await until(lambda: not state(cluster).is_marked)
 
 
 async def test_a_stopped_vm_is_compared_again_only_after_a_change(
@@ -102,15 +113,15 @@ async def test_a_stopped_vm_is_compared_again_only_after_a_change(
         )
         subprocess.run(["qemu-io", "-c", "write -P 7 64k 64k", image], check=True, capture_output=True)
         await until(lambda: runner.status("100-0")["fail_count"])
-        assert not state(cluster).has_everything, "the run has seen the change, although it has failed"
+        assert not state(cluster).loses_nothing, "the run has seen the change, although it has failed"
     runner.run_now("100-0")
-    await until(lambda: point_ids(cluster) != points and state(cluster).has_everything)
+    await until(lambda: point_ids(cluster) != points and state(cluster).loses_nothing)
 
     await cluster.call("PUT", "/cluster/replication/100-0", {"schedule": "2099-1-1"})
     points = point_ids(cluster)
     await cluster.run("PUT", "/nodes/n1/qemu/100/resize", {"disk": "scsi0", "size": "+1M"})
-    assert not state(cluster).has_everything
-    await until(lambda: point_ids(cluster) != points and state(cluster).has_everything)
+    assert not state(cluster).loses_nothing
+    await until(lambda: point_ids(cluster) != points and state(cluster).loses_nothing)
 
 
 async def test_a_run_gives_way_to_a_start_without_a_failure(three_nodes: ThreeNodes) -> None:
@@ -124,7 +135,7 @@ async def test_a_run_gives_way_to_a_start_without_a_failure(three_nodes: ThreeNo
     await until(lambda: any("(differences)" in line for line in runner.log("100-0")))
     await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
     await until(lambda: "pid" not in runner.status("100-0"))
-    assert runner.status("100-0")["fail_count"] == 0 and not state(cluster).has_everything
+    assert runner.status("100-0")["fail_count"] == 0 and not state(cluster).loses_nothing
 
 
 async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(three_nodes: ThreeNodes) -> None:
@@ -138,7 +149,7 @@ async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(thr
         "replication.cfg", "local: 100-0\n\ttarget n3\n\tsource n1\n\tschedule 2099-1-1\n"
     )
     assert state(cluster, "n3").unusable is Unusable.OTHER_TARGET
-    await until(lambda: state(cluster, "n3").has_everything)
+    await until(lambda: state(cluster, "n3").loses_nothing)
     (row,) = await cluster.call("GET", "/kvorum/nodes/n2/replicas")
     assert row["replica_neglect"] == Neglect.NO_JOB and "now replicates to node n3" in row["replica_text"]
     (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
@@ -146,7 +157,7 @@ async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(thr
 
     await cluster["n3"].service(Receiver).remove("100-0")  # as when the job is deleted and created again
     await until(lambda: not state(cluster, "n3").usable)
-    await until(lambda: state(cluster, "n3").has_everything)
+    await until(lambda: state(cluster, "n3").loses_nothing)
 
     await cluster["n1"].kill()
     with pytest.raises(
@@ -201,11 +212,11 @@ async def test_a_restore_over_a_replicated_vm_starts_a_run(three_nodes: ThreeNod
     await cluster.replicate(100, "n2")
     await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "shared"})
     before = state(cluster)
-    assert before.has_everything, "a backup changes no disk"
+    assert before.loses_nothing, "a backup changes no disk"
     (backup,) = await cluster.call("GET", "/nodes/n1/storage/shared/content", {"content": "backup"})
     await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 100, "archive": backup["volid"], "force": 1})
     assert state(cluster).at > before.at or not state(cluster).usable
-    await until(lambda: state(cluster).has_everything and state(cluster).at > before.at)
+    await until(lambda: state(cluster).loses_nothing and state(cluster).at > before.at)
 
 
 async def test_a_requested_run_waits_while_a_failing_job_of_its_guest_reads_the_disks(

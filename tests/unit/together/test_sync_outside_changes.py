@@ -73,7 +73,7 @@ async def test_a_split_cluster_leaves_no_false_entry(world: World, monkeypatch: 
     assert world.session
     store.set_membership(msgspec.structs.replace(quorate, quorate=False))
     await cluster.call("POST", "/kvorum/cluster/expected", {"expected": 1}, on="n2")
-    assert not world.session and not world.state.has_everything
+    assert not world.session and not world.state.loses_nothing
 
 
 @RARE

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import contextlib
 import signal
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 
 import msgspec
 import pytest
 from depth import soak_only
-from sync_world import JOB, KEYS, World, running_world
-from three_nodes import Node, until
+from sync_world import JOB, KEYS, World, running_world, unanswered_store
+from three_nodes import until
 
-from kvorum.core.errors import NoQuorum, ParameterError
+from kvorum.core.errors import ParameterError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.guests import GuestManager
 from kvorum.ha import closing
-from kvorum.replication.copies import failover, primary
+from kvorum.replication.copies import failover
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.sync import problems, source
 from kvorum.replication.sync.problems import GuestsAlone
@@ -33,20 +32,6 @@ async def world(
 ) -> AsyncIterator[World]:
     async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
         yield world
-
-
-@contextlib.contextmanager
-def unanswered_store(node: Node) -> Iterator[list[float]]:
-    """Let all transactions of a node fail, although the membership stays as it is."""
-    attempts: list[float] = []
-
-    async def refuse(*_: object, **__: object) -> int:
-        attempts.append(time.monotonic())
-        raise NoQuorum("the store does not answer")
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(node.store, "transact", refuse)
-        yield attempts
 
 
 async def test_the_guest_outlives_its_replica_and_a_failover_loses_no_write(world: World) -> None:
@@ -163,7 +148,7 @@ async def test_the_mode_is_refused_or_explained_where_it_cannot_keep_its_promise
     await cluster.call("PUT", f"/cluster/replication/{JOB}", {"mode": "async"})
     await until(lambda: not world.session)
     await world.witness.sees_writes("n2")
-    assert world.state.sync is None and not world.state.has_everything
+    assert world.state.sync is None and not world.state.loses_nothing
 
 
 @SIMILAR
@@ -216,12 +201,3 @@ async def test_a_failover_takes_no_restore_point_for_a_replica_that_has_lost_its
     await cluster["n2"].service(Receiver).replicas.set_session(JOB, "")
     await world.ha_waits()
     assert not cluster.runs_on(100)
-
-
-@SIMILAR
-async def test_an_adoption_forgets_that_a_lost_node_was_in_sync(world: World) -> None:
-    await world.start()
-    assert await primary.doubt_sync(world.cluster.store, ("n1", "n2"), "root@pam") == []
-    await world.cluster["n1"].kill()
-    assert await primary.doubt_sync(world.cluster.store, ("n2", "n3"), "root@pam") == [100]
-    assert not world.state.has_everything

@@ -71,7 +71,9 @@ def outlook(value: object, presentation: Presentation) -> str:
 def _details(guest: Mapping[str, Any]) -> str:
     """Returns the lines below a guest in the outlook."""
     lines = list(guest.get("remarks", ()))
-    if (replica := guest.get("replica")) and replica["complete"]:
+    if (replica := guest.get("replica")) and replica.get("in_sync"):
+        lines.insert(0, "Its replica is in sync, so it loses nothing.")
+    elif replica and replica["complete"]:
         lines.insert(0, "Its replica has everything.")
     elif replica:
         point = time.strftime("%F %T", time.localtime(replica["point"]))

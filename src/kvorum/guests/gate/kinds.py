@@ -227,7 +227,7 @@ class Operation:
     changes: Mapping[str, str] = field(default_factory=dict)
     """The settings that a change of the configuration asks for. They are not checked yet."""
     removes: frozenset[str] = frozenset()
-    """The settings that a change of the configuration deletes."""
+    """The settings that a change of the configuration deletes, or whose devices a clean-up removes."""
     destroys: bool = False
     """Whether a change of the configuration asks for the removal of a volume."""
     starts_from: str = ""

@@ -1,4 +1,4 @@
-"""Finds missing and damaged local disks, after a failed start and before a stopped guest is replicated."""
+"""Finds missing and damaged local disks, around a start and before a stopped guest is replicated."""
 
 from __future__ import annotations
 
@@ -37,13 +37,34 @@ async def explaining(gate: Gate, starter: QemuStarter, config: GuestConfig) -> A
             is_storage = bool(volumes) and _is_out_of_space(error)
         except (KvorumError, OSError):
             damage, is_storage = "", True
-        advice = "".join(f"; {clause}" for clause in gate.other_copies(config.vmid))
         if damage:
-            await starter.check_not_running(config.vmid, "")  # a QEMU can go on with a deleted file
-            raise DiskDamaged(f"VM {config.vmid}: {damage}{advice}").with_cause(error.cause) from error
-        if is_storage and advice:
+            raise (await _damaged(gate, starter, config.vmid, damage)).with_cause(error.cause) from error
+        if is_storage and (advice := _advice(gate, config.vmid)):
             raise GuestError(f"{str(error).rstrip('.')}{advice}").with_cause(error.cause) from error
         raise
+
+
+async def check_before_start(gate: Gate, starter: QemuStarter, config: GuestConfig) -> None:
+    """Raise ``DiskDamaged`` if a start would fail with that error. In doubt, this is left to the start."""
+    if config.settings.get("hookscript"):
+        return  # it may provide the disks
+    pending, storages = {*config.pending.changes, *config.pending.delete}, starter.storages
+    disks = {key: disk for key, disk in config.disks.items() if key not in pending}
+    try:
+        damage = await _damage(storages, _local_volumes(storages, disks))
+    except (KvorumError, OSError):
+        return
+    if damage:
+        raise await _damaged(gate, starter, config.vmid, damage)
+
+
+async def _damaged(gate: Gate, starter: QemuStarter, vmid: int, damage: str) -> DiskDamaged:
+    await starter.check_not_running(vmid, "")  # a QEMU can go on with a deleted file
+    return DiskDamaged(f"VM {vmid}: {damage}{_advice(gate, vmid)}")
+
+
+def _advice(gate: Gate, vmid: int) -> str:
+    return "".join(f"; {clause}" for clause in gate.other_copies(vmid))
 
 
 async def check_before_replication(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:

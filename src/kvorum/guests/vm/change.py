@@ -215,18 +215,18 @@ class Changes:
 
         If the user has added the device again in the meantime, it is plugged back in. Raises ``KvorumError``.
         """
-        if not _pending_or_unplugging(self._registry.vm_config(guest.vmid), guest):
+        if not (keys := frozenset(_pending_or_unplugging(self._registry.vm_config(guest.vmid), guest))):
             return
-        operation = Operation(Kind.CLEAN_UP, guest.vmid, Origin.RECOVERY, "removal of a device")
+        operation = Operation(Kind.CLEAN_UP, guest.vmid, Origin.RECOVERY, "removal of a device", removes=keys)
         async with self._manager.gate.hold(operation):
             config = self._registry.vm_config(guest.vmid)
             if self._manager.qemu(guest.vmid) is not guest or guest.record.incoming:
                 return
             hotplug = Hotplug(self._manager.starter, guest)
-            for key in {*guest.record.pending_unplugs} - config.settings.keys() - {"memory", "vcpus"}:
+            for key in keys & {*guest.record.pending_unplugs} - config.settings.keys() - {"memory", "vcpus"}:
                 await hotplug.remove_backend(key)
             released = await hotplug.missing_devices(config)
-            for key in sorted(released & _pending_or_unplugging(config, guest)):
+            for key in sorted(keys & released & _pending_or_unplugging(config, guest)):
                 if config.lock:
                     raise locked(guest.vmid, config.lock)
                 after = await self._apply_setting(guest, config, key, late=True)

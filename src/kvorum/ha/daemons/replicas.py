@@ -107,7 +107,7 @@ class ReplicaFacts:
         with_disks = (node, self.origin(vmid, file))
         until = ran_until if record is None else record.last_heartbeat
         states = [state for state in self._freshness.of(vmid) if state.at and state.node not in with_disks]
-        complete = {state.node for state in states if state.has_everything}
+        complete = {state.node for state in states if state.loses_nothing}
         best_last = sorted(states, key=lambda state: (state.usable, state.at))
         return {state.node: state.behind_s(until) for state in best_last if state.node not in complete}
 
@@ -177,7 +177,7 @@ class ReplicaFacts:
         assert needs is not None and copy is not None, "the decision was based on this restore point"
         state = self._freshness.on_node(copy.job, decision.target)
         lag_s = state.behind_s(last_heartbeat) if state is not None else last_heartbeat - copy.at
-        lost_s = age_limit.lost_s(None if state is not None and state.has_everything else lag_s)
+        lost_s = age_limit.lost_s(None if state is not None and state.loses_nothing else lag_s)
         operations, record = _from_replica(file, decision, needs, copy, (last_heartbeat, lost_s), lock)
         record = msgspec.structs.replace(record, session=state.session if state is not None else "")
         self._awaited[vmid] = record

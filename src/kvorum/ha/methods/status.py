@@ -29,6 +29,7 @@ from kvorum.ha.reports import crm_reports, lrm_reports
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.freshness import NO_RUNS
+from kvorum.replication.sync.reports import SyncState
 from kvorum.store import Store
 from kvorum.store.node_versions import old_manager_message
 from kvorum.store.options import cluster_option
@@ -87,7 +88,9 @@ class DataAtRisk(TypedDict):
     behind: float
     """How many seconds of writes would be lost now."""
     complete: bool
-    """Whether the replica has everything."""
+    """Whether no write would be lost."""
+    in_sync: NotRequired[bool]
+    """Whether that is because the replica gets each write."""
     neglect: NotRequired[str]
     """A code such as ``disabled`` that says why no job keeps the replica fresh."""
 
@@ -194,18 +197,23 @@ def _fate(guest: Consequence, prospects: Prospects, remarks: list[str]) -> Guest
     if guest.target and (replica := prospects.replica_on(guest.vmid, guest.target)):
         behind = round(replica.behind_s(time.time()), 1)
         fate["replica"] = DataAtRisk(
-            job=replica.job, point=replica.at, behind=behind, complete=replica.has_everything
+            job=replica.job, point=replica.at, behind=behind, complete=replica.loses_nothing
         )
+        if replica.session:
+            fate["replica"]["in_sync"] = True
         if replica.neglect:
             fate["replica"]["neglect"] = str(replica.neglect)
             remarks = [*remarks, f"Its replica gets older and older, because {replica.neglect_text}."]
-        if replica.neglect and replica.neglect not in NO_RUNS and not replica.has_everything:
+        if replica.neglect and replica.neglect not in NO_RUNS and not replica.loses_nothing:
             remarks = [*remarks, "After a shutdown without a last run, it waits for its node."]
     elif guest.cause == Cause.REPLICA:
         unusable = (replica for replica in prospects.replicas(guest.vmid) if not replica.usable)
         remarks = [
             f"The replica of job {each.job} is unusable, because {each.unusable_text}." for each in unusable
         ]
+    for each in prospects.replicas(guest.vmid):
+        if each.sync is not None and each.sync.state in (SyncState.ALONE, SyncState.CATCHING_UP):
+            remarks = [*remarks, f"It is not in sync with node {each.node}: {each.sync.text(time.time())}."]
     if remarks:
         fate["remarks"] = remarks
     return fate

@@ -120,8 +120,10 @@ class Follower:
         due, borrowed = [], self._borrowers.running() if jobs else {}
         for job in jobs.values():
             with contextlib.suppress(KvorumError):  # the job's next run reports the error
-                if self._manager.running(job.vmid) is not None or job.vmid in borrowed:
-                    await self._marks.revoke(job.vmid)  # only a QEMU that bypassed the gate leaves one
+                # Only a QEMU that bypassed the gate leaves a mark.
+                is_used = self._manager.running(job.vmid) is not None or job.vmid in borrowed
+                if is_used or self._marks.is_outdated(job.vmid):
+                    await self._marks.revoke(job.vmid)
                 look = self._look(job.vmid, borrowed)
                 has_changed = self._has_changed(job, look, is_reachable=job.target in reachable)
                 if self._sessions.is_due(job, reachable) or has_changed:
@@ -143,7 +145,7 @@ class Follower:
         if verification := self._verifications.get(job.id) if forced else None:
             verification.is_unchanged = self._is_idle(job, traces)
         checked = self._checked.pop(job.id, None)
-        if checked and traces and checked.traces.times != traces.times and self._has_everything(job):
+        if checked and traces and checked.traces.times != traces.times and self._is_marked(job):
             await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
         try:
             sent = await self._sessions.run(job, log, extra=extra, verification=verification)
@@ -208,14 +210,14 @@ class Follower:
     def _is_usable(self, job: Job) -> bool:
         return (state := self._reader.of_job(job)) is not None and state.usable
 
-    def _has_everything(self, job: Job) -> bool:
+    def _is_marked(self, job: Job) -> bool:
         return (state := self._reader.of_job(job)) is not None and state.is_marked
 
     def _is_idle(self, job: Job, traces: _Traces | None) -> bool:
         checked = self._checked.get(job.id)
         if checked is None or checked.traces != traces or time.monotonic() - checked.at > RECHECK_S:
             return False
-        return self._has_everything(job)
+        return self._is_marked(job)
 
     def _look(self, vmid: int, borrowed: Collection[int]) -> _Look:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)

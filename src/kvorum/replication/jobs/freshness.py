@@ -92,8 +92,8 @@ class Freshness:
     """The node that has the replica, or should have it."""
     at: float = 0.0
     """The time of the newest restore point, in Unix seconds; 0 if none is known."""
-    has_everything: bool = False
-    """Whether the guest's disks have not changed since that restore point, or the replica is in sync."""
+    is_marked: bool = False
+    """Whether the guest's disks have not changed since that restore point, nor its EFI disk and TPM."""
     unchanged_until: float = 0.0
     """The time up to which the disks are known to have stayed as in that restore point, or 0."""
     unusable: Unusable | None = None
@@ -107,14 +107,14 @@ class Freshness:
     excluded: tuple[str, ...] = ()
     """The guest's local disks with ``replicate=0``. They don't count here, but HA needs every disk."""
     session: str = ""
-    """The synchronous session, if it alone says that the replica has everything."""
+    """The session in which the replica is in sync, unless it is marked."""
     sync: Report | None = None
     """The state of a synchronous job."""
 
     @property
-    def is_marked(self) -> bool:
-        """Whether the newest restore point has everything, including the EFI disk and the TPM."""
-        return self.has_everything and not self.session
+    def loses_nothing(self) -> bool:
+        """Whether a failover would keep every flushed write."""
+        return self.is_marked or bool(self.session)
 
     @property
     def usable(self) -> bool:
@@ -124,7 +124,7 @@ class Freshness:
     @property
     def state(self) -> str:
         """``complete``, ``behind`` or ``unusable``."""
-        return "complete" if self.has_everything else "behind" if self.usable else "unusable"
+        return "complete" if self.loses_nothing else "behind" if self.usable else "unusable"
 
     @property
     def removal_fails(self) -> bool:
@@ -136,7 +136,7 @@ class Freshness:
 
         ``until`` is the present, or the time at which the guest's node was lost.
         """
-        return 0.0 if self.has_everything else max(0.0, until - max(self.at, self.unchanged_until))
+        return 0.0 if self.loses_nothing else max(0.0, until - max(self.at, self.unchanged_until))
 
     def text(self, until: float | None = None) -> str:
         """Returns the whole state as a clause without a full stop. By default, ``until`` is the present."""
@@ -145,7 +145,7 @@ class Freshness:
             text = f"the replica is unusable, because {self.unusable_text}"
         elif self.session:
             text = "the replica is in sync, so a failover loses nothing"
-        elif self.has_everything:
+        elif self.is_marked:
             text = "the replica has everything"
         else:
             text = f"the replica is {span(self.behind_s(until))} behind"
@@ -203,14 +203,14 @@ def _replica(guest: Guest, job: str, node: str) -> Freshness:
         return replace(state, unusable=reason[0], unusable_text=reason[1])
     mark = guest.mark
     if mark is not None and mark.node == guest.node and mark.points.get(job) == state.at:
-        state = replace(state, has_everything=mark.until is None, unchanged_until=mark.until or 0.0)
-    if state.has_everything or copy is None or guest.record is None or guest.record.primary != guest.node:
+        state = replace(state, is_marked=mark.until is None, unchanged_until=mark.until or 0.0)
+    if state.is_marked or copy is None or guest.record is None or guest.record.primary != guest.node:
         return state
     sync = guest.record.find(node, job).sync
     if sync is None or sync.session != copy.session or sync.ids != copy.ids:
         return state
     if sync.until is None:
-        return replace(state, has_everything=True, session=sync.session)
+        return replace(state, session=sync.session)
     return replace(state, unchanged_until=max(state.unchanged_until, sync.until))
 
 

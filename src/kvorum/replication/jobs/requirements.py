@@ -54,7 +54,7 @@ class Requirements(Participant):
         now, usable = time.time(), [each for each in FreshnessReader(self._store).of(vmid) if each.usable]
         if (best := min(usable, key=lambda replica: replica.behind_s(now), default=None)) is None:
             return []
-        age = "has everything" if best.has_everything else f"is {span(best.behind_s(now))} behind"
+        age = "has everything" if best.loses_nothing else f"is {span(best.behind_s(now))} behind"
         return [
             f"the replica on node {best.node} {age}",
             f"'pvesr copies {vmid}' lists it, and 'pvesr recover {vmid} COPY' starts the VM from it",

@@ -34,6 +34,7 @@ from kvorum.replication.jobs.schedule import (
     TargetBack,
     Tick,
 )
+from kvorum.replication.publication import Publication
 from kvorum.replication.transfer.source import Sent, bitmap_prefix
 from kvorum.store import Edit, Store, edit_files
 
@@ -42,7 +43,6 @@ log = logging.getLogger(__name__)
 LONGEST_WAIT_S = 1.0
 MAX_LINES = 1000
 MAX_WARNINGS = 5
-ERRORS_TTL_S = 30.0
 
 
 class JobLog:
@@ -119,8 +119,7 @@ class Runner:
         """The jobs for which a guest on this node may have dirty bitmaps."""
         self._unsettled: dict[str, str] = {}
         """Why this node could not remove or correct each of these jobs at its last try."""
-        self._published: tuple[dict[str, str], float] = ({}, 0.0)
-        """The errors that this node has last published, and the monotonic time of that."""
+        self._errors = Publication(store, ERRORS_KEY, encode_errors)
 
     def status(self, id: str) -> dict[str, object]:
         """Returns a job's status fields for the API; empty if the job doesn't run on this node."""
@@ -269,17 +268,11 @@ class Runner:
             self._handle_event(Changed(ids))
 
     async def _publish_errors(self) -> None:
-        """Tell all nodes which jobs fail, and which replicas can't be removed.
-
-        Nothing is sent while all jobs work.
-        """
+        """Tell all nodes which jobs fail, and which replicas can't be removed."""
         errors = {id: job.error for id, job in self._state.jobs.items() if job.failures and job.error}
         removed = (id for id, job in jobs(self._store).items() if job.removing and id in self._unsettled)
         errors |= {id: self._unsettled[id] for id in removed}
-        (before, at), now = self._published, time.monotonic()
-        if errors != before or (errors and now - at > ERRORS_TTL_S / 3):
-            await self._store.publish(ERRORS_KEY, encode_errors(errors), ERRORS_TTL_S)
-            self._published = errors, now
+        await self._errors.update(errors)
 
     def _retry_returned_targets(self) -> None:
         """Retry failed jobs at once if their target node has come back.

@@ -20,8 +20,8 @@ from kvorum.store.node_versions import node_versions
 
 def in_cluster(store: Store, source: str, target: str) -> str:
     """Returns why two nodes of this cluster can't keep a replica in sync, as a clause, or ""."""
-    if missing := node_versions(store).missing_feature_message(SYNC_REPLICATION):
-        return f"{missing[0].lower()}{missing[1:].rstrip('.')}"
+    if reason := old_node(store):
+        return reason
     file, votes = store.read("corosync.conf"), {each.name: each.votes for each in store.membership.members}
     total = sum(votes.values()) + (_device_votes(file.text) if file is not None else 0)
     for node in (target, source):
@@ -31,6 +31,12 @@ def in_cluster(store: Store, source: str, target: str) -> str:
                 "third vote (pvecm qdevice setup)"
             )
     return ""
+
+
+def old_node(store: Store) -> str:
+    """Returns a clause about the nodes whose release knows no sessions, or ""."""
+    missing = node_versions(store).missing_feature_message(SYNC_REPLICATION) or ""
+    return f"{missing[:1].lower()}{missing[1:].rstrip('.')}"
 
 
 @functools.lru_cache(maxsize=1)
@@ -53,6 +59,8 @@ def leaves_sync(operation: Operation, settings: Mapping[str, str]) -> bool:
     Only a change of the configuration needs the guest's present ``settings``.
     """
     rules = operation.kind.rules
+    if operation.kind is Kind.CLEAN_UP and operation.removes:
+        return any(map(is_disk_key, operation.removes))
     if operation.kind is Kind.CONFIGURE:
         new = {**operation.drives, **operation.changes}
         old = {key: settings[key] for key in settings.keys() & {*new, *operation.removes}}

@@ -13,7 +13,6 @@ import msgspec
 from kvorum.store import VALUE_BYTES, Store
 
 KEY = "replication-sync"
-TTL_S = 30.0
 _REASON_CHARACTERS = 300
 _DAY_S = 86400
 

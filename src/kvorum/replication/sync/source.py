@@ -25,6 +25,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
+from kvorum.guests.lifecycle import disk_faults
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.guest import RunningGuest
@@ -33,6 +34,7 @@ from kvorum.guests.synchronous.graph import Graph
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import primary
 from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
+from kvorum.replication.publication import Publication
 from kvorum.replication.sync import obstacles, reports
 from kvorum.replication.sync.protocol import Entry
 from kvorum.replication.sync.reports import Report, SyncState
@@ -98,9 +100,15 @@ class Sessions(Participant):
         self._tasks: set[asyncio.Task[None]] = set()
         self._woken = asyncio.Event()
         self._trims = Trims(manager)
-        self._published: tuple[dict[str, Report], float] = ({}, 0.0)
+        self._reports = Publication(self._store, reports.KEY, reports.encode)
 
     # The gate
+
+    async def before_start(self, operation: Operation, log: TaskLog) -> None:
+        """Raise ``DiskDamaged`` while the replica still lacks nothing, so that HA can use it."""
+        manager, vmid = self._manager, operation.vmid
+        if sync_job(self._store, vmid) and self._owns(vmid) and not manager.registry.lock(vmid):
+            await disk_faults.check_before_start(manager.gate, manager.starter, manager.registry.config(vmid))
 
     async def prepare(self, operation: Operation) -> None:
         """Take a guest out of sync, unless the operation may run in sync. Raises ``KvorumError``."""
@@ -178,7 +186,8 @@ class Sessions(Participant):
         if not self._is_recorded(job) or self._operation(job.vmid):
             return None
         if (session := followed.session).guest is None:
-            return None if self._has_diverged(followed.ended) else InSync(session.recorded(), None)
+            is_doubtful = self._has_diverged(followed.ended) or obstacles.old_node(self._store)
+            return None if is_doubtful else InSync(session.recorded(), None)
         return InSync(session.id, partial(self._capture, job, session, log)) if session.is_in_sync else None
 
     def _has_diverged(self, ended: Session | None) -> bool:
@@ -346,7 +355,7 @@ class Sessions(Participant):
                     with contextlib.suppress(KvorumError):
                         await self._publish(own)
                     with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(TICK_S if own or self._published[0] else None):
+                        async with asyncio.timeout(TICK_S if own or self._reports.entries else None):
                             await self._woken.wait()
         finally:
             sessions = [followed.session for followed in self._followed.values()]
@@ -374,6 +383,7 @@ class Sessions(Participant):
             try:
                 await session.inspect()
                 if reason := self._why_leave(session):
+                    session.is_broken |= self._has_lost_target(session)
                     await session.leave(reason)
                     self._woken.set()
                 elif session.is_in_sync:
@@ -387,6 +397,11 @@ class Sessions(Participant):
                 await asyncio.sleep(HOLDING_TICK_S if session.is_broken else TICK_S)
                 continue
             await session.changed.wait()
+
+    def _has_lost_target(self, session: Session) -> bool:
+        """Returns whether a release need not wait for the writes that are on their way to the replica."""
+        job = sync_job(self._store, session.vmid)
+        return not session.is_alone and job is not None and not self._store.membership.is_online(job.target)
 
     def _why_leave(self, session: Session) -> str:
         if session.is_in_sync and session.recorded() != session.id:
@@ -428,11 +443,7 @@ class Sessions(Participant):
     # Reports
 
     async def _publish(self, own: Collection[Job]) -> None:
-        current = {job.id: report for job in own if (report := self._report(job)) is not None}
-        (before, at), now = self._published, time.monotonic()
-        if current != before or (current and now - at > reports.TTL_S / 3):
-            await self._store.publish(reports.KEY, reports.encode(current), reports.TTL_S)
-            self._published = current, now
+        await self._reports.update({job.id: report for job in own if (report := self._report(job))})
 
     def _report(self, job: Job) -> Report | None:
         if (followed := self._followed.get(job.vmid)) is None or followed.session.guest is None:

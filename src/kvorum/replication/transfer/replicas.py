@@ -489,6 +489,19 @@ class Replicas:
             self._changed_jobs.discard(job)
         self._tidied.add(job)
 
+    async def find_out_if_tidy(self, job: str) -> None:
+        """Look whether a replica has leftovers, which a new daemon does not know. Its volumes may be open."""
+        if job in self._tidied or (replica := await self.current(job)) is None or core.unneeded(replica):
+            return
+        for volume in replica.all_volumes:
+            if not all(replica.snapshots.get(volume, {}).values()):
+                return
+            if volume not in replica.kept and core.orphaned_snapshots(
+                replica, volume, await self._volumes.snapshots(volume)
+            ):
+                return
+        self._tidied.add(job)
+
     def note_untidy(self, job: str) -> None:
         """Note that a replica's volumes may get snapshots that its record never lists."""
         self._tidied.discard(job)

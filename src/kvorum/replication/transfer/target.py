@@ -34,7 +34,7 @@ from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.sync.target import SessionHost
 from kvorum.replication.transfer.disk_names import DiskNames
-from kvorum.replication.transfer.replica import PREFIX, Point, Replica
+from kvorum.replication.transfer.replica import PREFIX, Point, Replica, detoured
 from kvorum.replication.transfer.replicas import (
     NO_SNAPSHOTS,
     Change,
@@ -183,16 +183,20 @@ class Receiver:
     async def _prepare_in_session(self, blank: Replica, request: Request) -> Ready:
         """Begin a run that changes no volume of the session."""
         job, disks = request.job, {disk.key: disk for disk in request.disks}
-        if (
-            (await self._replica(job)).session != request.session
-            or not (request.is_last or self._sessions.serves(job, request.session))
-            or await self.replicas.check(job)
-            or not await self.replicas.is_ready(blank, disks, request.snapshots)
-        ):
+        is_intact = (
+            (await self._replica(job)).session == request.session
+            and (request.is_last or self._sessions.serves(job, request.session))
+            and not await self.replicas.check(job)
+        )
+        if is_intact and not await self.replicas.find_vanished(job):
+            await self.replicas.find_out_if_tidy(job)
+        if not (is_intact and await self.replicas.is_ready(blank, disks, request.snapshots)):
             return Ready(replica=blank, fresh=(), must_leave=True)
         self._opened.discard(job)
         self._runs[job] = request
         replica, _ = await self.replicas.begin(blank, disks, request.snapshots)
+        for key in self.replicas.unknown(job):  # the source compares those that it sends
+            replica = detoured(replica, key)
         return Ready(replica=replica, fresh=())
 
     async def open_session(self, job: str, point: str) -> session_nodes.Endpoint:
