@@ -1131,6 +1131,7 @@ export interface Answers {
           point: number;
           behind: number;
           complete: 0 | 1;
+          in_sync?: 0 | 1;
           neglect?: string;
         };
         immovable?: string;
@@ -1149,6 +1150,7 @@ export interface Answers {
           point: number;
           behind: number;
           complete: 0 | 1;
+          in_sync?: 0 | 1;
           neglect?: string;
         };
         immovable?: string;
