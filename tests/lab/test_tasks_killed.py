@@ -525,6 +525,8 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/updates": "it outlives the daemon: tests/lab/test_updates.py",
     "POST /nodes/{node}/storage/{storage}/upload": "recorded first: tests/unit/storage/test_half_made.py",
     "POST /nodes/{node}/storage/{storage}/download-url": "works like the upload",
+    "POST /nodes/{node}/storage/{storage}/oci-registry-pull": "works like the upload",
+    "POST /nodes/{node}/aplinfo": "works like the upload",
     "DELETE /nodes/{node}/storage/{storage}/prunebackups": "one unlink removes each backup",
     "POST /nodes/{node}/suspendall": "it runs one ordinary suspend for each guest",
     "POST /nodes/{node}/migrateall": "it runs one ordinary migration for each guest",

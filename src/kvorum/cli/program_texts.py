@@ -49,6 +49,14 @@ PROGRAMS: Mapping[str, Program] = {
         },
         ("qm", "pvesm"),
     ),
+    "pveam": Program(
+        "download and remove container templates",
+        "A template is the archive of a system from which pct create makes a container. It comes from the "
+        "signed index of an image server, or from an OCI registry.",
+        "containers.md",
+        {"/etc/pve/datacenter.cfg": "the option templates names another image server and its key"},
+        ("pct", "pvesm"),
+    ),
     "pvecm": Program(
         "manage the cluster and its nodes",
         "Creates a cluster, and adds, removes and renames its nodes. Also changes their links and votes.",

@@ -66,6 +66,7 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
             "shape": "full|circle|dense|none",
         },
     ),
+    "templates": (None, {"url": "URL", "key": "path"}),
     "u2f": (None, {"appid": "", "origin": ""}),
     "user-tag-access": (None, {"user-allow": "none|list|existing|free", "user-allow-list": ""}),
     "webauthn": (None, {"allow-subdomains": "boolean", "id": "", "origin": "", "rp": ""}),
@@ -92,8 +93,11 @@ _TYPE_PATTERNS = {
     "boolean": "[01]",
     "number": r"[0-9]+(?:\.[0-9]+)?",
     "seconds": "[0-9]+",
+    "URL": r"https?://[^,=@\s]+",
+    "path": r"/[^,=\s]+",
     "CIDR": f"(?:{IP_ADDRESS})/(?:[12]?[0-9]|3[0-2])",
 }
+_EXAMPLES = {"URL": "https://images.example.org", "path": "/etc/pve/images.asc"}
 _MAC_PREFIX = re.compile(r"[0-9A-Fa-f][02468ACEace](?::[0-9A-Fa-f]{2}){0,4}:?")
 
 
@@ -239,6 +243,9 @@ def _check_value(label: str, text: str, allowed: str) -> None:
     elif allowed == "seconds":
         if not re.fullmatch("[0-9]+", text):
             raise ValueError(f"{label}: '{text}' is not a whole number of seconds")
+    elif allowed in _EXAMPLES:
+        if not re.fullmatch(_TYPE_PATTERNS[allowed], text):
+            raise ValueError(f"{label}: '{text}' is not a {allowed}; write for example {_EXAMPLES[allowed]}")
     elif allowed == "CIDR":
         try:
             ipaddress.ip_network(text, strict=False)

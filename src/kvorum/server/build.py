@@ -69,6 +69,7 @@ from kvorum.guests import service as guests_service
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
+from kvorum.guests.container.templates.catalogue import Catalogue
 from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.reconcile import DiskReconciler
@@ -464,6 +465,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         Unfinished(manager, storages, state / "unfinished", restore, lambda: base.services.get(Copies)),
     )
     incomplete = add(IncompleteVolumes, IncompleteVolumes(storages, state / "half-made"))
+    add(Catalogue, Catalogue(base.store, storages, incomplete))
     points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
     hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
     vms = add(VmRunner, VmRunner(manager, hibernator.wake, partial(_convert_disks, base.services)))

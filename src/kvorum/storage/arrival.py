@@ -43,8 +43,8 @@ _STALE_AFTER_S = 86400.0
 _NAME_RULES = {
     "iso": (re.compile(r".+\.(iso|img)", re.IGNORECASE), ".iso or .img"),
     "vztmpl": (
-        re.compile(r".+\.tar\.(gz|xz|zst|bz2)", re.IGNORECASE),
-        ".tar.gz, .tar.xz, .tar.zst or .tar.bz2",
+        re.compile(r".+\.tar(\.(gz|xz|zst|bz2))?", re.IGNORECASE),
+        ".tar, .tar.gz, .tar.xz, .tar.zst or .tar.bz2",
     ),
     "import": (
         re.compile(r".+\.(ova|ovf|qcow2|raw|vmdk)", re.IGNORECASE),

@@ -117,7 +117,7 @@ async def _request(
         request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
         if proxy and is_allowed is not allow_any_address:
-            for address in await _addresses(request.url.raw_host or ""):
+            for address in await addresses_of(request.url.raw_host or ""):
                 check(address)
         return await send(request)
 
@@ -173,7 +173,7 @@ def _too_slow(url: str, timeout_s: float) -> StorageError:
     return StorageError(f"'{redact_url(url)}' did not answer within {timeout_s:g} s")
 
 
-async def _addresses(host: str) -> list[str]:
+async def addresses_of(host: str) -> list[str]:
     """Returns the IP addresses of a host, or an empty list if this node can't resolve its name.
 
     A failed lookup is not an error, because in some networks only the proxy can resolve external names.

@@ -27,7 +27,12 @@ TEXTS = (
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 CONF = "nodes/n1/qemu-server/100.conf"
 PATH = {"node": "n1", "vmid": "100"}
-OUTSIDE = ("kvorum.guests.methods.host", "kvorum.guests.vm.methods.console", "kvorum.guests.vm.methods.spice")
+OUTSIDE = (
+    "kvorum.guests.methods.host",
+    "kvorum.guests.vm.methods.console",
+    "kvorum.guests.vm.methods.spice",
+    "kvorum.guests.container.methods.templates",
+)
 METHODS = [
     method
     for method in packages.methods()

@@ -36,6 +36,8 @@ SAMPLE_VALUES = {
     "server": "127.0.0.1",
 }  # fmt: skip
 LEFT_OUT = {
+    "/nodes/{node}/aplinfo": "it asks an image server; test_templates.py has it",
+    "/nodes/{node}/query-oci-repo-tags": "it asks a registry; test_templates.py has it",
     "/cluster/nextid": "clients know it as a string",
     "/nodes/{node}/qemu/{vmid}/pending": "clients know numbers, as in config",
     "/nodes/{node}/apt/update": "it takes as long as apt; test_updates.py has it",

@@ -13,7 +13,7 @@ import pytest
 from stream_server import tcp_server
 
 from kvorum.storage import StorageError, fetch
-from kvorum.storage.methods.transfer import is_external_address
+from kvorum.storage.download_rights import is_external_address
 
 
 class Server:

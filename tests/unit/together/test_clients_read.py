@@ -26,6 +26,7 @@ Examples = dict[str, list[str]]
 OUT_OF_REACH = re.compile(
     # These contact other servers.
     r".*/(query-url-metadata|scan/(nfs|cifs|iscsi|pbs)|cluster/fingerprint|qdevice/hostkey)"
+    r"|.*/(aplinfo|query-oci-repo-tags)"
     # These ask the programs of a real node, such as systemd, Corosync and apt. The lab's tests call them.
     r"|.*/(services|services/.*/state|journal|syslog|report|apt/(update|changelog)|cluster/links/.*)"
     # These need ZFS or LVM, and a node that has started without the others.

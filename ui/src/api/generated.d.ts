@@ -912,6 +912,7 @@ export interface Answers {
       "registered-tags"?: Array<string>;
       replication?: { [key: string]: string | 0 | 1 } | string;
       "tag-style"?: { [key: string]: string | 0 | 1 } | string;
+      templates?: { [key: string]: string | 0 | 1 } | string;
       u2f?: { [key: string]: string | 0 | 1 } | string;
       "user-tag-access"?: { [key: string]: string | 0 | 1 } | string;
       webauthn?: { [key: string]: string | 0 | 1 } | string;
@@ -1411,6 +1412,8 @@ export interface Answers {
   "POST /kvorum/move-in/plan": { data: string };
   "GET /kvorum/nodes": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/aplinfo": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/aplinfo/update": { data: string };
   "POST /kvorum/nodes/{}/certificates": { data: { renewed: 0 | 1; fingerprint: string; page: string } };
   "GET /kvorum/nodes/{}/copies": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/copies/{}": { data: Array<{ name: string; subdir: string }> };
@@ -1506,6 +1509,7 @@ export interface Answers {
   "DELETE /kvorum/nodes/{}/root-mail": { data: null };
   "GET /kvorum/nodes/{}/root-mail": { data: { enabled: 0 | 1 } };
   "POST /kvorum/nodes/{}/root-mail": { data: string };
+  "DELETE /kvorum/nodes/{}/templates": { data: null };
   "GET /kvorum/nodes/{}/updates": {
     data: {
       refresh: { attempted?: number; succeeded?: number; error?: string };
@@ -1617,6 +1621,23 @@ export interface Answers {
     }>;
   };
   "GET /nodes/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/aplinfo": {
+    data: Array<{
+      template: string;
+      package: string;
+      version: string;
+      os: string;
+      architecture: string;
+      section: string;
+      type: string;
+      headline: string;
+      description: string;
+      location: string;
+      size: number;
+      sha256sum: string;
+    }>;
+  };
+  "POST /nodes/{}/aplinfo": { data: string };
   "GET /nodes/{}/apt": { data: Array<{ name: string; subdir: string }> };
   "GET /nodes/{}/apt/changelog": { data: string };
   "GET /nodes/{}/apt/repositories": {
@@ -2093,6 +2114,7 @@ export interface Answers {
       password?: string;
     };
   };
+  "GET /nodes/{}/query-oci-repo-tags": { data: Array<string> };
   "GET /nodes/{}/query-url-metadata": { data: { filename?: string; mimetype?: string; size?: number } };
   "GET /nodes/{}/replication": {
     data: Array<{
@@ -2302,6 +2324,7 @@ export interface Answers {
       warnings: Array<{ type: string; key?: string }>;
     };
   };
+  "POST /nodes/{}/storage/{}/oci-registry-pull": { data: string };
   "DELETE /nodes/{}/storage/{}/prunebackups": { data: string };
   "GET /nodes/{}/storage/{}/prunebackups": {
     data: Array<{

@@ -21,6 +21,8 @@ _PRINTERS = {
     "qm showcmd": "guests:command_line",
     "qm listsnapshot": "guests:snapshots",
     "qm disk leftovers": "guests:leftovers",
+    "pveam available": "storages:available_templates",
+    "pveam list": "storages:templates",
     "pvesm add": "plain:nothing",
     "pvesm alloc": "storages:allocated",
     "pvesm scan cifs": "storages:scanned",

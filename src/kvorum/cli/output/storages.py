@@ -1,4 +1,4 @@
-"""The output formats of ``pvesm`` commands."""
+"""The output formats of ``pvesm`` and ``pveam`` commands."""
 
 from __future__ import annotations
 
@@ -58,6 +58,19 @@ def content(value: object, presentation: Presentation) -> str:
     if any(tests):
         cells = [[*row, test] for row, test in zip(cells, ["Restore test", *tests], strict=True)]
     return _columns(cells[0 if presentation.header else 1 :], left=3)
+
+
+def available_templates(value: object, presentation: Presentation) -> str:
+    """``pveam available``: the section and the name of each template, without a header."""
+    rows = value if isinstance(value, list) else []
+    return "".join(f"{row['section']:<15} {row['template']}\n" for row in rows)
+
+
+def templates(value: object, presentation: Presentation) -> str:
+    """``pveam list``: the volume and the size of each template on a storage."""
+    rows = value if isinstance(value, list) else []
+    cells = [("NAME", "SIZE"), *((row["volid"], f"{row.get('size', 0) / (1 << 20):.2f}MB") for row in rows)]
+    return "".join(f"{name:<60} {size}\n" for name, size in cells[0 if presentation.header else 1 :])
 
 
 def _restore_test_summary(result: object) -> str:

@@ -9,7 +9,7 @@ from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
-from kvorum.core.features import REPLICA_AGE
+from kvorum.core.features import CONTAINERS, REPLICA_AGE
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import (
     Context,
@@ -131,6 +131,13 @@ class Options(Parameters):
     tag_style: Annotated[str, _Checked("tag-style")] | None = Field(
         None, alias="tag-style", description="Is stored, but has no effect."
     )
+    templates: Annotated[str, _Checked("templates")] | None = Field(
+        None,
+        description=(
+            "The image server for container templates ('url'), and the file with the OpenPGP key that signs "
+            "its index ('key'). Default: https://images.linuxcontainers.org and its key."
+        ),
+    )
     u2f: Annotated[str, _Checked("u2f")] | None = Field(
         None, description="Is stored, but has no effect: use 'webauthn'."
     )
@@ -171,6 +178,8 @@ async def set_options(ctx: Context, p: Options) -> None:
     """Change or remove options that apply to the whole cluster. The others keep their values."""
     if "max_replica_age" in (p.ha or ""):
         await need_feature(ctx.store, REPLICA_AGE)
+    if p.templates:
+        await need_feature(ctx.store, CONTAINERS)
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
     change = option_edit(changes, p.delete, p.description)
     await edit_file(ctx.store, datacenter.FILE, change, who=ctx.identity.name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -41,6 +42,19 @@ class ProgramTimedOut(StorageError):
     """The program's error output up to the deadline."""
 
 
+def require(program: str) -> None:
+    """Raise ``ProgramMissing`` unless a program is installed."""
+    if shutil.which(program) is None:
+        raise _missing(program)
+
+
+def _missing(program: str) -> ProgramMissing:
+    package = PACKAGES.get(program, program)
+    return ProgramMissing(
+        f"the program '{program}' is not installed; run 'apt install {package}' on this node"
+    ).because(ErrorCode.PACKAGE_MISSING, package=package)
+
+
 def run(
     command: Sequence[str], deadline_s: float, stdin: str = "", environment: Mapping[str, str] | None = None
 ) -> str:
@@ -60,10 +74,7 @@ def run(
             env={**os.environ, "LC_ALL": "C", **(environment or {})},
         )
     except FileNotFoundError:
-        package = PACKAGES.get(command[0], command[0])
-        raise ProgramMissing(
-            f"the program '{command[0]}' is not installed; run 'apt install {package}' on this node"
-        ).because(ErrorCode.PACKAGE_MISSING, package=package) from None
+        raise _missing(command[0]) from None
     with process:
         try:
             output, errors = process.communicate(stdin.encode("utf-8", "replace"), deadline_s)

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import ipaddress
 import os
-from collections.abc import Collection
 from typing import Literal, NotRequired, TypedDict
 
-import psutil
 from pydantic import Field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.interface import (
-    ROOT,
     AllOf,
     AnyOf,
     Boolean,
@@ -30,7 +26,8 @@ from kvorum.interface import (
 )
 from kvorum.storage.arrival import IncomingFile, Outcome, destination_of, has_checksum
 from kvorum.storage.claims import Strength
-from kvorum.storage.fetch import AddressFilter, allow_any_address, fetching, query_file_info, redact_url
+from kvorum.storage.download_rights import address_filter
+from kvorum.storage.fetch import fetching, query_file_info, redact_url
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.space import Need
 from kvorum.storage.storages import Storages
@@ -191,7 +188,7 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
     exists = await kind.access(os.path.lexists, path)
     if exists and p.checksum is None:
         raise _taken(volume, "")
-    proxy, is_allowed = _proxy(ctx), _address_filter(ctx)
+    proxy, is_allowed = _proxy(ctx), address_filter(ctx)
 
     async def run(log: TaskLog) -> None:
         if exists and p.checksum_algorithm:
@@ -220,43 +217,13 @@ def _taken(volume: VolumeId, detail: str) -> KvorumError:
 @method("GET", "/nodes/{node}/query-url-metadata", permission=_NETWORK, where=Where.NODE)
 async def metadata(ctx: Context, p: UrlMetadataParameters) -> UrlMetadata:
     """Get the name, MIME type and size in bytes of the file at a URL, without downloading it."""
-    info = await query_file_info(p.url, p.verify_certificates, _proxy(ctx), _address_filter(ctx))
+    info = await query_file_info(p.url, p.verify_certificates, _proxy(ctx), address_filter(ctx))
     result = UrlMetadata(mimetype=info.type)
     if info.name:
         result["filename"] = info.name
     if info.size >= 0:
         result["size"] = info.size
     return result
-
-
-def _address_filter(ctx: Context) -> AddressFilter:
-    """Returns a function that says whether the caller may download from an IP address.
-
-    Root may download from anywhere. Other users may not download from this node, from other cluster members,
-    or from link-local and multicast addresses.
-    """
-    if ctx.identity.user == ROOT:
-        return allow_any_address
-    internal = {member.address for member in ctx.store.membership.members}
-    internal |= {
-        nic_address.address.partition("%")[0]
-        for nic_addresses in psutil.net_if_addrs().values()
-        for nic_address in nic_addresses
-    }
-    return lambda address: is_external_address(address, internal)
-
-
-def is_external_address(address: str, internal: Collection[str]) -> bool:
-    """Returns whether an IP address is external.
-
-    The addresses in ``internal`` count as internal. So do loopback, link-local and multicast addresses, and
-    the unspecified address (``0.0.0.0`` or ``::``).
-    """
-    ip = ipaddress.ip_address(address.partition("%")[0])
-    if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped is not None:
-        ip = ip.ipv4_mapped
-    is_local = ip.is_loopback or ip.is_link_local or ip.is_unspecified or ip.is_multicast
-    return not is_local and str(ip) not in internal
 
 
 def _proxy(ctx: Context) -> str:

@@ -130,7 +130,10 @@ class CopyParameters(VolumePath):
     permission=AUDIT,
     where=Where.NODE,
     protected=True,
-    commands=(Command("pvesm list", "storage", output="storage_content"),),
+    commands=(
+        Command("pvesm list", "storage", output="storage_content"),
+        Command("pveam list", "storage", fixed={"content": "vztmpl"}),
+    ),
 )
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     """List the volumes on a storage. Disks and backups are listed only for VMs that the caller may see."""
