@@ -24,11 +24,12 @@ from kvorum.storage.activated import ActivatedStorage
 from kvorum.storage.disks import numbers
 from kvorum.storage.kind import NodeResources
 from kvorum.storage.model import Setting
+from kvorum.storage.roles.snapshots import Snapshots
 
 _NAME = re.compile(r"vm-\d+-[\w-]+")
 
 
-class VanishingStorage(ActivatedStorage):
+class VanishingStorage(ActivatedStorage, Snapshots):
     """Keeps each disk in a file below ``pool``. An open disk has a link to it in the node's folder ``dev``.
 
     Unless the storage is shared, each node has a pool of its own.

@@ -23,7 +23,7 @@ AUTHKEY = "priv/authkey.key"
 AUTHKEY_PUBLIC = "authkey.pub"
 WWW_KEY = "pve-www.key"
 
-_STORAGE = "dir: local\n\tpath {}\n\tcontent iso,vztmpl,backup,images,import,snippets\n"
+_STORAGE = "dir: local\n\tpath {}\n\tcontent iso,vztmpl,backup,images,rootdir,import,snippets\n"
 _USERS = "user:root@pam:1:0:::::::\n"
 
 

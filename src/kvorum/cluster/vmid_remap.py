@@ -25,6 +25,7 @@ from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.names import owner
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Delete, Expect, Operation, Store, Write
 
 FIRST = 100
@@ -103,7 +104,7 @@ async def draft(storages: Storages, configs: Mapping[str, str], taken: Collectio
     needed = {m["id"].partition(":")[0] for vmid in clashing for m in _VOLUME.finditer(configs[vmid])}
     backends, contents, refusals = {}, {}, []
     for entry in storages.config().entries:
-        if "images" not in entry.content:
+        if not entry.holds_disks:
             continue
         try:
             backends[entry.id] = storages.get(entry.id)
@@ -124,7 +125,7 @@ async def draft(storages: Storages, configs: Mapping[str, str], taken: Collectio
             continue
         try:
             new_volids[volume.volid] = str(
-                backends[id.storage].reassigned_name(id, int(vmids[str(volume.vmid)]))
+                Allocation.of(backends[id.storage]).reassigned_name(id, int(vmids[str(volume.vmid)]))
             )
         except StorageError as error:
             refusals.append(str(error))
@@ -144,7 +145,7 @@ async def carry_out(
     for old, new in renumbering.volumes.items():
         id, new_owner = VolumeId.parse(old), owner(VolumeId.parse(new))
         assert new_owner is not None
-        await storages.of(id).hand_over(id, new_owner)
+        await Allocation.of(storages.of(id)).hand_over(id, new_owner)
     operations: list[Operation] = []
     expect: list[Expect] = []
     folder = f"nodes/{store.node}/qemu-server"

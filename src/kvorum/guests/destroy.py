@@ -19,6 +19,7 @@ from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import Storages
 from kvorum.storage.claims import names_in
 from kvorum.storage.rights import covers_earlier_vms, is_own_disk
+from kvorum.storage.roles.clones import linked_clones
 
 
 class Removal:
@@ -49,7 +50,7 @@ class Removal:
                 f"{vmid} --protection 0' first"
             ).because(ErrorCode.GUEST_PROTECTED, vmid=vmid)
         for volume in own_volumes(config) if config.template else ():
-            if clones := await self._storages.of(volume).clones(volume):
+            if clones := await linked_clones(self._storages.of(volume), volume):
                 raise GuestError(
                     f"can't remove {config.label}: the linked clone '{clones[0]}' needs its disk "
                     f"'{volume}'; remove the clones first"

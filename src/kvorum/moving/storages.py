@@ -140,7 +140,7 @@ def _extend(move: Move, config: StorageConfig, entry: StorageEntry, old: Storage
     changes = {}
     if entry.nodes and move.node not in entry.nodes:
         changes["nodes"] = joined(entry.options["nodes"], [move.node])
-    if content := {*old.content} & {*KINDS[entry.type].supported_content} - {*entry.content, "rootdir"}:
+    if content := {*old.content} & {*KINDS[entry.type].supported_content} - {*entry.content}:
         changes["content"] = ",".join(sorted({*entry.content, *content} - {"none"}))
     if entry.error or (entry.disabled and not old.disabled):
         move.plan.add(Part.NOTE, entry.error or f"storage {entry.id} is disabled here")

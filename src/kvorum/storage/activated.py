@@ -7,13 +7,14 @@ from contextlib import AbstractAsyncContextManager
 from typing import Self
 
 from kvorum.core.ids import VolumeId
+from kvorum.storage.activation import Activation
 from kvorum.storage.disks import DiskStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kind import NodeResources
 from kvorum.storage.opened import OpenVolumes
 
 
-class ActivatedStorage(DiskStorage):
+class ActivatedStorage(Activation, DiskStorage):
     """A storage whose disks must be activated, as logical volumes must.
 
     The code that all kinds share then opens a disk before it writes an image to the disk or inspects it.

@@ -10,13 +10,13 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage import prune
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import StorageKind
 from kvorum.storage.model import Capabilities, InvalidSetting
+from kvorum.storage.roles.backups import Backups
 
 S = TypeVar("S", covariant=True)
 
 
-class BackupStorage(StorageKind, Generic[S]):
+class BackupStorage(Backups, Generic[S]):
     """A storage that holds only backups. A worker process reaches one of them through a value of ``S``."""
 
     supported_content: ClassVar[tuple[str, ...]] = ("backup",)

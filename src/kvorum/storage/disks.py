@@ -23,14 +23,15 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.images.operations import Progress
-from kvorum.storage.kind import OnReserve, StorageKind, ignore_reservation
+from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.model import Part
+from kvorum.storage.roles.allocation import Allocation
 
 MAX_DISKS = 10_000
 _NUMBER = re.compile(r"(?:vm|base)-\d+-disk-(\d+)")
 
 
-class DiskStorage(StorageKind):
+class DiskStorage(Allocation):
     """The base class of storages that hold guests' disks.
 
     By default, a new disk is named ``vm-VMID-disk-N``, with the lowest N that is free.
@@ -107,8 +108,9 @@ class DiskStorage(StorageKind):
         format: str | None = None,
         name: str | None = None,
         on_reserve: OnReserve = ignore_reservation,
+        content: str = "images",
     ) -> VolumeId:
-        new_format = self.check_new(format, self._disk_content)
+        new_format = self.check_new(format, content)
         if size_bytes <= 0:
             raise StorageError(f"storage '{self.id}': can't create a disk of {size_bytes} bytes")
         await self.activate()
@@ -178,11 +180,6 @@ class DiskStorage(StorageKind):
                 f"storage '{self.id}' does not support format '{new_format}'; allowed: {', '.join(formats)}"
             )
         return new_format
-
-    @property
-    def _disk_content(self) -> str:
-        """The content that allows a disk of any guest. Callers who know the guest call ``check_new``."""
-        return "rootdir" if "rootdir" in self.entry.content else "images"
 
     def _preallocation(self, format: str) -> str:
         mode = self.entry.options.get("preallocation", "off")

@@ -1,6 +1,8 @@
-"""Defines ``StorageKind``, the interface that every kind of storage implements.
+"""Defines ``StorageKind``, the part of the interface that every kind of storage implements.
 
-To add a kind, write a subclass and list it in ``kinds.registry``. CONTRIBUTING.md has all steps.
+The package ``roles`` has the other parts. To add a kind, write a subclass of the roles that apply, and list
+it in ``kinds.registry``. CONTRIBUTING.md has all steps.
+
 The module ``model`` defines the values that a kind works with:
 
 - ``Capabilities`` and ``SnapshotBy`` say what a storage can do, so that callers don't depend on its kind.
@@ -19,25 +21,19 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Hashable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage.claims import Claim
 from kvorum.storage.entry import KindDeclaration, StorageEntry
-from kvorum.storage.errors import StorageError
+from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.images import formats
 from kvorum.storage.images.formats import Head, Holds
-from kvorum.storage.images.operations import Progress
 from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
-    Part,
-    Source,
     StorageStatus,
-    Verification,
     Volume,
 )
 from kvorum.storage.mounts import Mounts
@@ -109,6 +105,18 @@ class StorageKind(KindDeclaration, ABC):
     """How long one of the kind's commands may take on a busy storage. Opening a volume may take as long."""
 
     @classmethod
+    def of(cls, kind: StorageKind) -> Self:
+        """Returns a storage in the role ``cls``. Raises ``StorageError`` if it lacks that role."""
+        if not isinstance(kind, cls):
+            raise cls.refusal(kind)
+        return kind
+
+    @classmethod
+    def refusal(cls, kind: StorageKind) -> StorageError:
+        """Returns the error for a storage that lacks the role ``cls``."""
+        return kind._no_disks()
+
+    @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         """Checks the settings specific to this kind; returns the first error or ``None``. Does no I/O."""
         return None
@@ -177,56 +185,6 @@ class StorageKind(KindDeclaration, ABC):
         """
         return lambda: None
 
-    # Only ``OpenVolumes`` calls the next three methods. A kind that keeps files needs none of them.
-
-    async def activate_volume(self, volume: VolumeId) -> None:
-        """Make a volume usable at its ``path``, for instance by waiting for its device.
-
-        This is called for each new user, so the volume may be active already. During a migration, the volume
-        is also active on another node. A missing volume is no error. Raises ``StorageError``.
-        """
-        return
-
-    async def deactivate_volume(self, volume: VolumeId) -> None:
-        """Undo ``activate_volume`` after the last user has closed the volume. Raises ``StorageError``.
-
-        The volume may be inactive already, or missing.
-        """
-        return
-
-    async def active_volumes(self) -> tuple[VolumeId, ...]:
-        """Returns the volumes that ``deactivate_volume`` would deactivate on this node."""
-        return ()
-
-    # A kind whose volumes have no file (``protocol.has_file``) implements the next three methods. The volume
-    # must be open, and closing it undoes what they have made on this node.
-
-    async def path_for_guest(self, volume: VolumeId, vmid: int, give: Callable[[Path], None]) -> Path:
-        """Returns the path at which a guest's QEMU opens a volume. Raises ``StorageError``.
-
-        ``give`` blocks, and makes the guest's user the owner of a file.
-        """
-        await asyncio.to_thread(give, path := self.path(volume))
-        return path
-
-    async def take_from_guest(self, volume: VolumeId, vmid: int) -> None:
-        """End the access that ``path_for_guest`` has given to another guest than the volume's owner."""
-        return
-
-    async def open_file(self, volume: VolumeId, vmid: int) -> tuple[Path, int]:
-        """Returns a file with a guest's volume, and the pid of the process that serves the file, or 0."""
-        return self.path(volume), 0
-
-    # A shared storage that can lock a dead node's programs out implements the next two methods.
-
-    async def record_users(self, volumes: Sequence[VolumeId]) -> None:
-        """Note who has these volumes open. Call this before a guest uses them. Raises ``StorageError``."""
-        return
-
-    async def cut_off_users(self, volumes: Sequence[VolumeId]) -> tuple[str, ...]:
-        """Lock out whoever has or had these volumes open, and return their names. Raises ``StorageError``."""
-        return ()
-
     async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
         """Await ``work`` and return its result. Use this when an external program accesses the storage.
 
@@ -260,10 +218,6 @@ class StorageKind(KindDeclaration, ABC):
             raise StorageError(f"'{volume}' is not a file, because a {self.type} storage keeps only disks")
         return path
 
-    async def lock_path(self, volume: VolumeId) -> Path:
-        """Returns the path through which a volume's locks reach other nodes. Raises ``StorageError``."""
-        return self.path(volume)
-
     def location(self, volume: VolumeId) -> str:
         """Returns a volume's location for display. Unlike ``path``, this also works if it is no file."""
         return str(self.path(volume))
@@ -291,25 +245,8 @@ class StorageKind(KindDeclaration, ABC):
         """Returns the backing file that a qcow2 image should have. Its header names ``found``."""
         return ""
 
-    # Disks. ``DiskStorage`` implements these methods, and every other kind refuses them.
-
     def _no_disks(self) -> StorageError:
         return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
-
-    def volume_for(self, vmid: int, stem: str, format: str) -> VolumeId:
-        """Returns the id that ``allocate`` gives to a disk with the name ``stem``. Does no I/O."""
-        raise self._no_disks()
-
-    async def exists(self, volume: VolumeId) -> bool:
-        """Returns whether a disk exists, even if it is not open. Raises ``StorageError``."""
-        raise self._no_disks()
-
-    def check_new(self, format: str | None = None, content: str = "images") -> str:
-        """Returns the format for a new image: ``format`` if given, else the storage's default. Does no I/O.
-
-        Raises ``StorageError`` if the storage does not allow ``content``, or does not support the format.
-        """
-        raise self._no_disks()
 
     @property
     def is_sparse(self) -> bool:
@@ -324,25 +261,6 @@ class StorageKind(KindDeclaration, ABC):
         """
         return Need(self.id, data_bytes if self.is_sparse else size_bytes, self.is_sparse, replaces)
 
-    async def device_data_bytes(self, volume: VolumeId) -> int:
-        """Returns the allocated data of an open volume that is a block device, or 0 if that is unknown."""
-        return 0
-
-    async def allocate(
-        self,
-        vmid: int,
-        size_bytes: int,
-        format: str | None = None,
-        name: str | None = None,
-        on_reserve: OnReserve = ignore_reservation,
-    ) -> VolumeId:
-        """Create an empty volume for a guest.
-
-        If no ``name`` is given, the volume is named with the first free disk number. Raises ``StorageError``
-        if the name is in use, and ``NoSpace`` if there is not enough space.
-        """
-        raise self._no_disks()
-
     @abstractmethod
     async def free(self, volume: VolumeId) -> bool:
         """Remove a volume and its snapshots. Returns whether the volume existed.
@@ -350,149 +268,12 @@ class StorageKind(KindDeclaration, ABC):
         Raises ``StorageError`` if linked clones depend on the volume, or if a local QEMU is using the volume.
         """
 
-    async def reclaim(self, log: Callable[[str], None]) -> None:  # most kinds need only free()
-        """Free the space of removed backups. Raises ``StorageError``.
-
-        This method may take a long time. When removing several backups, call it only once, at the end.
-        """
-
-    def reassigned_name(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Returns the id that a volume gets when it is reassigned to guest ``vmid``.
-
-        A non-empty ``rest`` replaces the end of the name, such as ``disk-3`` in ``vm-100-disk-3``. Raises
-        ``StorageError`` for a template's disk, because a new name could break linked clones.
-        """
-        raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
-
-    async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Reassign a volume to another guest, and return the volume's new id (see ``reassigned_name``).
-
-        An interrupted call can be repeated, even if the volume already has its new id. Raises
-        ``StorageError`` if the volume is missing, or if another volume has the new id.
-        """
-        raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
-
-    # Snapshots, for the volumes that ``Capabilities.snapshots_of`` allows. An interrupted rollback or removal
-    # can be repeated.
-
-    async def snapshot(self, volume: VolumeId, name: str) -> None:
-        """Create a snapshot of a volume. If a guest is using the volume, follow the rules in ``SnapshotBy``.
-
-        Raises ``StorageError`` on failure, or if the snapshot already exists.
-        """
-        raise self._no_snapshots(volume)
-
-    async def check_rollback(self, volume: VolumeId, name: str) -> None:
-        """Check that a volume can be rolled back to a snapshot. Raises ``StorageError`` with the reason."""
-        if name not in await self.snapshots(volume):
-            raise StorageError(f"'{volume}' has no snapshot '{name}'")
-
-    async def rollback(self, volume: VolumeId, name: str) -> None:
-        """Restore the content and size of a volume from a snapshot. The snapshot is kept.
-
-        The volume must not be in use. Raises ``StorageError`` in the same cases as ``check_rollback``.
-        """
-        raise self._no_snapshots(volume)
-
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
-        """Delete a snapshot, and return whether it existed.
-
-        If a guest is using the volume, follow the rules in ``SnapshotBy``.
-        """
-        raise self._no_snapshots(volume)
-
-    async def snapshots(self, volume: VolumeId) -> frozenset[str]:
-        """Returns the names of a volume's snapshots. This works even while the volume is in use."""
-        raise self._no_snapshots(volume)
-
-    async def own_claims(self, volume: VolumeId) -> Sequence[Claim]:
-        """Returns the reasons to keep a disk that only the storage knows, apart from its linked clones."""
-        return ()
-
-    async def is_marked(self, volume: VolumeId) -> bool:
-        """Returns whether a disk has the mark that Kvorum gives to the disks that it makes, since 0.4.
-
-        The mark is stored with the disk, and survives a rename and a rollback. Raises ``StorageError``.
-        """
-        return False
-
-    def _no_snapshots(self, volume: VolumeId) -> StorageError:
-        formats = ", ".join(sorted(self.capabilities.snapshots)) or "none"
-        return StorageError(
-            f"storage '{self.id}' can't create snapshots of '{volume}' (format {self.format(volume)}); "
-            f"formats with snapshots there: {formats}"
-        )
-
-    # Bases and linked clones, for the formats in ``Capabilities.clones``
-
-    def parent(self, volume: VolumeId) -> VolumeId | None:
-        """Returns the base named in a linked clone's id, or ``None`` for other volumes. Does no I/O."""
-        return None
-
-    def backing_volume(self, volume: VolumeId) -> VolumeId | None:
-        """Returns the base that QEMU opens together with a linked clone, or ``None``. Does no I/O."""
-        return self.parent(volume) if self.format(volume) == "qcow2" else None
-
-    def name_as_base(self, volume: VolumeId) -> VolumeId:
-        """Returns the id that ``make_base`` gives to a volume. Raises ``StorageError``."""
-        raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
-
-    async def make_base(self, volume: VolumeId) -> VolumeId:
-        """Turn a volume into a base, the read-only disk of a template. Returns its new id.
-
-        The volume must not be in use. If it is already a base, it keeps its id. Raises ``StorageError`` for a
-        linked clone.
-        """
-        raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
-
-    async def clone(
-        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
-    ) -> VolumeId:
-        """Create a linked clone of a base, or of a snapshot if the storage supports that.
-
-        Raises ``StorageError`` if the clone can't be made. After an error or a cancellation, no new volume
-        remains.
-        """
-        raise StorageError(f"storage '{self.id}' can't make linked clones of '{volume}'")
-
-    async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
-        """Returns the linked clones that depend on a volume or on one of its snapshots.
-
-        ``free`` refuses to remove a volume that has such clones.
-        """
-        return ()
-
-    def reading(self, volume: VolumeId, snapshot: str | None = None) -> AbstractAsyncContextManager[Source]:
-        """Yields the ``Source`` from which to copy a volume or its snapshot.
-
-        The volume must be open (``Volumes.reading``). To copy the volume itself, the caller must prevent
-        writes until the copy ends. Raises ``StorageError``, for example if the image refers to an
-        unexpected backing file or data file.
-        """
-        raise StorageError(f"storage '{self.id}' can't copy '{volume}'")
-
-    async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
-        """Set the notes and the protection of a backup.
-
-        ``None`` leaves an attribute unchanged, and an empty string removes the notes. Raises ``StorageError``
-        if the volume is not a backup.
-        """
-        raise StorageError(f"storage '{self.id}' does not support notes or protection for '{volume}'")
-
-    async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
-        """Store the result of a backup's restore test. Raises ``StorageError``."""
-        raise StorageError(f"storage '{self.id}' does not support results of restore tests for '{volume}'")
-
     @abstractmethod
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         """Returns the storage's volumes, sorted by id. Blocks, so call it in a thread.
 
         ``vmid`` limits the list to one guest, and ``content`` limits it to the given types of content.
         """
-
-    def owners_blocking(self) -> frozenset[int]:
-        """Returns the guest ids that have disks here. Every node calls this often, so it must be cheap."""
-        return frozenset()
 
     async def details(self, listed: Volume) -> Volume:
         """Returns a volume with what its list leaves out, such as long notes. Raises ``StorageError``."""
@@ -505,34 +286,14 @@ class StorageKind(KindDeclaration, ABC):
         Raises ``StorageError`` if the volume does not exist.
         """
 
-    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        """Enlarge a volume that is not in use.
-
-        Raises ``StorageError`` on failure, or if the volume is already larger than ``size_bytes``.
-        """
-        raise self._no_disks()
-
-    async def before_growing(self, volume: VolumeId, size_bytes: int) -> None:
-        """Prepare a volume that a running QEMU is about to enlarge. Not needed for files."""
-        return
+    async def exists(self, volume: VolumeId) -> bool:
+        """Returns whether a volume exists, even if it is not open. Raises ``StorageError``."""
+        try:
+            await self.size(volume)
+        except NoVolume:
+            return False
+        return True
 
     @abstractmethod
     def status_blocking(self) -> StorageStatus:
         """Returns the free and used space. Call it in a thread. Raises ``StorageError`` or ``OSError``."""
-
-    async def import_disk(
-        self,
-        vmid: int,
-        source: Path | Part,
-        format: str | None = None,
-        progress: Progress = lambda fraction: None,
-        on_reserve: OnReserve = ignore_reservation,
-        rate_bytes_s: int = 0,
-    ) -> VolumeId:
-        """Copy a disk image to a new volume of a guest, and return the volume's id.
-
-        ``rate_bytes_s`` limits the speed of the copy; 0 means no limit. If the source is not an importable
-        image, raises ``NotADiskImage`` before anything is written. After an error or a cancellation, no new
-        volume remains.
-        """
-        raise self._no_disks()

@@ -18,7 +18,7 @@ class SnapshotBy(Enum):
     QEMU = "qemu"
     """QEMU takes the snapshot, inside the image.
 
-    ``StorageKind.snapshot`` works only while no QEMU has the volume open.
+    ``Snapshots.snapshot`` works only while no QEMU has the volume open.
     """
     STORAGE = "storage"
     """The storage takes the snapshot. The caller must first pause and flush the guest's writes."""

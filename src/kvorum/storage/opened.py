@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.storage.activation import Activation
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.model import Source
@@ -36,8 +37,6 @@ class Activator(Protocol):
     def path(self, volume: VolumeId) -> Path: ...
     def format(self, volume: VolumeId) -> str: ...
     async def activate(self) -> None: ...
-    async def activate_volume(self, volume: VolumeId) -> None: ...
-    async def deactivate_volume(self, volume: VolumeId) -> None: ...
     async def check_format(self, volume: VolumeId, holds: Holds) -> None: ...
 
 
@@ -101,7 +100,8 @@ class OpenVolumes:
                 await kind.activate()
                 async with self.lock(path):
                     use = self.count(kind, volume, user)
-                    await kind.activate_volume(volume)
+                    if isinstance(kind, Activation):
+                        await kind.activate_volume(volume)
             if holds is not None:  # without the deadline: a file server may wait for a dead node's lease
                 await kind.check_format(volume, holds)
         except BaseException as error:
@@ -147,7 +147,7 @@ class OpenVolumes:
         path = kind.path(volume)
         try:
             async with asyncio.timeout(DEADLINE_S), self.lock(path):
-                if path not in self._uses:
+                if path not in self._uses and isinstance(kind, Activation):
                     await kind.deactivate_volume(volume)
         except (KvorumError, OSError) as error:
             log.warning("'%s' stays active: %s", volume, str(error) or "its storage does not answer")

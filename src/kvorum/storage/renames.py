@@ -28,6 +28,8 @@ from kvorum.storage.claims import Claim, RecordClaimant, Strength
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.model import Stamp
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.clones import linked_clones
 from kvorum.storage.storages import Storages
 
 
@@ -106,10 +108,10 @@ class Renames:
         for claim in claims:
             if claim.strength is Strength.USES or claim.holder not in agreeing:
                 return f"'{name}' exists, and {claim.reason}"
-        if await kind.clones(name):
+        if await linked_clones(kind, name):
             return f"'{name}' exists, and linked clones need it"
         aside = f"old-{names.rest(name)}-{secrets.token_hex(3)}"
-        await self.rename(name, kind.reassigned_name(name, vmid, aside))
+        await self.rename(name, Allocation.of(kind).reassigned_name(name, vmid, aside))
         return ""
 
     async def rename(self, old: VolumeId, new: VolumeId) -> None:
@@ -146,7 +148,7 @@ class Renames:
         kind = self._storages.of(old)
         if await kind.exists(old) == await kind.exists(new):
             return  # somebody has removed the volume, or has taken its new name
-        await kind.hand_over(old, record.vmid, names.rest(new))
+        await Allocation.of(kind).hand_over(old, record.vmid, names.rest(new))
         await self._on_renamed(old, new)
 
 

@@ -16,6 +16,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.storage import identities, opened
+from kvorum.storage.activation import Activation
 from kvorum.storage.claims import Claimant, frozen
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
@@ -29,6 +30,7 @@ from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.model import Part, StorageStatus, Volume
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.passwords import password_of
+from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Space
 from kvorum.storage.volumes import Volumes
 from kvorum.store import Edit, Operation, Store, edit_files
@@ -231,7 +233,7 @@ class Storages:
             try:
                 kind = self.open(entry)
                 async with asyncio.timeout(STATUS_DEADLINE_S):
-                    active = await kind.active_volumes()
+                    active = await kind.active_volumes() if isinstance(kind, Activation) else ()
             except (StorageError, TimeoutError) as error:
                 log.info("storage '%s' can't list its active volumes: %s", entry.id, error)
                 continue
@@ -294,10 +296,10 @@ class Storages:
             raise StorageError(result.error).because(ErrorCode.STORAGE_UNAVAILABLE, storage=storage)
         return identities.labelled(self._store, result.value)
 
-    def with_disks(self) -> list[StorageEntry]:
-        """Returns the enabled storages of this node that may hold VMs' disks."""
+    def with_disks(self, content: Sequence[str] = ("images",)) -> list[StorageEntry]:
+        """Returns the enabled storages of this node that may hold VMs' disks, or other ``content``."""
         usable = (entry for entry in self.config().entries if entry.available_on(self._store.node))
-        return [entry for entry in usable if "images" in entry.content]
+        return [entry for entry in usable if {*content} & {*entry.content}]
 
     async def disk_owners(self) -> set[int]:
         """Returns the guest ids that have disks on this node's storages, also of containers.
@@ -308,7 +310,7 @@ class Storages:
         for entry in self.config().entries:
             with contextlib.suppress(StorageError):
                 if entry.holds_disks:
-                    probe = Probe(f"storage '{entry.id}'", self.open(entry).owners_blocking)
+                    probe = Probe(f"storage '{entry.id}'", GuestDisks.of(self.open(entry)).owners_blocking)
                     probes[_key(entry)] = self._owner_probes.get(_key(entry), probe)
         self._owner_probes = probes
         results = await asyncio.gather(*(probe.ask(STATUS_DEADLINE_S) for probe in probes.values()))

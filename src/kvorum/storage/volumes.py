@@ -30,6 +30,8 @@ from kvorum.storage.images.protocol import has_file
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.model import Source
 from kvorum.storage.opened import OpenVolume, OpenVolumes
+from kvorum.storage.roles.clones import backing_volume, linked_clones
+from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need
 
 OPEN, OPERATION, CLONE = "open", "operation", "linked-clone"
@@ -74,7 +76,7 @@ class Volumes:
         """
         kind = self._storage(volume.storage)
         async with contextlib.AsyncExitStack() as stack:
-            if (base := kind.backing_volume(volume)) is not None:
+            if (base := backing_volume(kind, volume)) is not None:
                 await stack.enter_async_context(self.opened.using(kind, base, user, None))
             yield await stack.enter_async_context(self.opened.using(kind, volume, user, holds))
 
@@ -89,9 +91,9 @@ class Volumes:
     async def reading(
         self, volume: VolumeId, user: str, snapshot: str | None = None
     ) -> AsyncIterator[Source]:
-        """Open a volume or one of its snapshots for copying; see ``StorageKind.reading``."""
+        """Open a volume or one of its snapshots for copying; see ``GuestDisks.reading``."""
         kind = self._storage(volume.storage)
-        async with self.open(volume, user, None), kind.reading(volume, snapshot) as source:
+        async with self.open(volume, user, None), GuestDisks.of(kind).reading(volume, snapshot) as source:
             yield source
 
     # Measuring
@@ -111,14 +113,18 @@ class Volumes:
             async with self.reading(volume, "a copy", snapshot) as source:
                 found = await kind.access(os.stat, source.path) if has_file(source.path) else None
                 if found is not None and stat.S_ISBLK(found.st_mode):  # a device shows no holes
-                    return 0 if snapshot else min(size_bytes, await kind.device_data_bytes(volume))
+                    return (
+                        0
+                        if snapshot
+                        else min(size_bytes, await GuestDisks.of(kind).device_data_bytes(volume))
+                    )
                 holes = await operations.hole_bytes(source)
         except (StorageError, OSError):
             return 0  # a running guest's QEMU may still be able to read the disk
         data = max(0, size_bytes - holes)
         if found is None:
             return data
-        if not holes and kind.backing_volume(volume) is None:  # a share such as NFS 3 does not show holes
+        if not holes and backing_volume(kind, volume) is None:  # a share such as NFS 3 does not show holes
             data = min(data, found.st_blocks * 512)
         return max(data, found.st_blocks * 512) if with_snapshots and source.format == "qcow2" else data
 
@@ -254,10 +260,10 @@ class Volumes:
                 reason=f"the linked clone '{clone}' needs it",
                 remedy="remove the clones first, or convert them to full clones",
             )
-            for clone in await self._storage(volume.storage).clones(volume)
+            for clone in await linked_clones(self._storage(volume.storage), volume)
         ]  # fmt: skip
-        if not claims and not insist:
-            claims += await self._storage(volume.storage).own_claims(volume)
+        if not claims and not insist and isinstance(kind := self._storage(volume.storage), GuestDisks):
+            claims += await kind.own_claims(volume)
         if claims:
             raise VolumeNeeded(volume, claims)
 

@@ -12,6 +12,7 @@ from kvorum.storage import StorageConfig, StorageError
 from kvorum.storage.kinds.iscsi import initiator
 from kvorum.storage.kinds.iscsi.storage import IscsiStorage
 from kvorum.storage.kinds.registry import entry_of
+from kvorum.storage.roles.allocation import Allocation
 
 VOLUME = VolumeId.parse(LUN)
 
@@ -105,6 +106,8 @@ async def test_a_missing_package_is_named(tmp_path: Path, monkeypatch: pytest.Mo
 
 
 async def test_luns_are_neither_made_nor_grown_nor_freed(target: FakeTarget) -> None:
-    for work in (storage().allocate(100, MIB), storage().grow(VOLUME, 8 * MIB), storage().free(VOLUME)):
+    with pytest.raises(StorageError, match="iSCSI server"):
+        Allocation.of(storage())
+    for work in (storage().grow(VOLUME, 8 * MIB), storage().free(VOLUME)):
         with pytest.raises(StorageError, match="iSCSI server"):
             await work

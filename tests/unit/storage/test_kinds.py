@@ -25,6 +25,7 @@ from file_server import FileServer
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.storage import StorageConfig, StorageError, StorageKind, Storages
+from kvorum.storage.activation import Activation
 from kvorum.storage.disks import DiskStorage
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.images.formats import Holds
@@ -169,7 +170,8 @@ async def test_another_programs_disk_has_no_mark_and_is_no_tpm_state(
     if kind.capabilities.snapshots_of(kind.format(volume), small=True):
         await kind.snapshot(volume, "one")
         await kind.rollback(volume, "one")
-    await kind.activate_volume(volume)
+    if isinstance(kind, Activation):
+        await kind.activate_volume(volume)
     assert not await kind.is_marked(volume)
     with pytest.raises(StorageError, match="no state of a TPM"):
         await kind.check_format(volume, Holds.TPM_STATE)
@@ -309,6 +311,12 @@ async def test_unsupported_content_is_refused(open_kind: Open, source: Path) -> 
         with pytest.raises(StorageError, match="does not allow content 'images'"):
             await attempt
     assert other.list_blocking() == []
+
+
+async def test_a_containers_volume_needs_the_content_rootdir(open_kind: Open) -> None:
+    kind = open_kind(content="rootdir")
+    volume = await kind.allocate(100, MIB, content="rootdir")
+    assert [listed.volid for listed in kind.list_blocking()] == [str(volume)]
 
 
 async def test_a_storage_reports_its_space(kind: StorageKind) -> None:

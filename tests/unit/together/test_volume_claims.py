@@ -38,6 +38,7 @@ from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import IncompleteVolumes, StorageKind, Storages
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim
 from kvorum.storage.renames import Rename, Renames
+from kvorum.storage.roles.disks import GuestDisks
 from kvorum.store import Delete, Write
 from kvorum.store.memory import MemoryStore
 
@@ -329,7 +330,7 @@ async def snapshotted_by_a_tool(case: Case) -> AsyncIterator[None]:
         claim = Claim(name=str(volume), type=FOREIGN_SNAPSHOT, holder="daily", reason="it has sanoid's daily")
         return [claim] if volume == case.volume else []
 
-    with mock.patch.object(StorageKind, "own_claims", own_claims):
+    with mock.patch.object(GuestDisks, "own_claims", own_claims):
         yield
 
 

@@ -44,6 +44,7 @@ from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOper
 from kvorum.interface import TaskLog
 from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storages, has_file
 from kvorum.storage.names import is_own
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
 from kvorum.store import Delete, Write
 
@@ -241,7 +242,7 @@ class Restores:
                 format = archived.format if archived.format in kind.capabilities.formats else None
                 targets[archived.key] = (
                     kind,
-                    kind.check_new("raw" if archived.key == "tpmstate0" else format),
+                    Allocation.of(kind).check_new("raw" if archived.key == "tpmstate0" else format),
                 )
             except StorageError as error:
                 errors.append(f"{archived.key}: {error}")
@@ -262,7 +263,7 @@ class Restores:
         new_disks = {}
         for archived in prepared.plan.disks:
             kind, format = prepared.targets[archived.key]
-            volume = await kind.allocate(
+            volume = await Allocation.of(kind).allocate(
                 prepared.options.vmid, archived.size_bytes, format, on_reserve=operation.record_volume
             )
             log.line(f"new volume ID is '{volume}'")

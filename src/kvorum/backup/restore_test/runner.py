@@ -23,6 +23,7 @@ from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Verification
+from kvorum.storage.roles.backups import Backups
 
 _NAME = "restore-test"
 
@@ -71,7 +72,7 @@ class RestoreTests:
             result = Verification(state="failed" if failed else "ok", time=int(time.time()), text=text)
             try:
                 self._storages.volumes.check_unfrozen(volume, "changed")
-                await self._storages.of(volume).save_verification(volume, result)
+                await Backups.of(self._storages.of(volume)).save_verification(volume, result)
             except KvorumError as error:
                 log.warn(f"can't save the result: {error}")
         if failed:

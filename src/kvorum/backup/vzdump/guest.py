@@ -30,6 +30,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import StorageError, Storages, identities, prune
 from kvorum.storage.kinds.pbs.storage import PbsStorage
+from kvorum.storage.roles.backups import reclaim
 
 log = logging.getLogger(__name__)
 
@@ -154,7 +155,7 @@ class GuestBackups:
         """Free the space of the backups that a job has removed. A failure only causes a warning."""
         try:
             if options.storage:
-                await self._storages.get(options.storage).reclaim(log.line)
+                await reclaim(self._storages.get(options.storage), log.line)
         except KvorumError as error:
             log.warn(f"can't free the space of removed backups: {error}")
 

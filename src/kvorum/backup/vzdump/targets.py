@@ -25,6 +25,7 @@ from kvorum.storage.kinds.pbs.server import Locked
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.kinds.restic.storage import FORMAT, ResticStorage
+from kvorum.storage.roles.backups import Backups
 
 MAX_CLOCK_WAIT_S = 5.0
 """How long a backup waits if its guest's previous backup on a server seems to be from the future."""
@@ -98,7 +99,7 @@ class _File(Target):
     async def complete(self, point: str, packed: Packed, notes: str, identity: str, log: TaskLog) -> None:
         if self.stored is not None and (notes or self.options.protected):
             kind, volume = self.stored
-            await kind.annotate(volume, notes or None, self.options.protected or None)
+            await Backups.of(kind).annotate(volume, notes or None, self.options.protected or None)
 
     async def remove_old_logs(self, vmid: int) -> None:
         if self.stored is not None:

@@ -40,6 +40,9 @@ from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages, convert, has_file
 from kvorum.storage.disks import not_a_base_error
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.clones import Bases, LinkedClones
+from kvorum.storage.roles.remote import RemoteDisks
 from kvorum.storage.space import Room
 from kvorum.store import Expect, Rename, Write
 from kvorum.store import Operation as StoreOperation
@@ -164,7 +167,7 @@ class Clones:
                     f"storage '{source.id}' can't make linked clones {subject} ({key} is '{volume}'); "
                     "make a full clone"
                 )
-            if not options.snapshot and source.name_as_base(volume) != volume:
+            if not options.snapshot and Bases.of(source).name_as_base(volume) != volume:
                 raise not_a_base_error(source.id, volume)
             return _DriveCopy(key, disk, source, source, format)
         small = key in STATE_DISKS
@@ -216,7 +219,7 @@ class Clones:
                 disks[copy.key] = await raw_copy(self._storages, copy.disk, options.newid, operation)
                 log.line(f"{copy.key}: copy '{disks[copy.key].file}'")
                 continue
-            volume = await copy.source.clone(
+            volume = await LinkedClones.of(copy.source).clone(
                 copy.disk.volume, options.snapshot or None, options.newid, operation.record_volume
             )
             log.line(f"{copy.key}: linked clone '{volume}'")
@@ -259,7 +262,7 @@ class Clones:
             new = {}
             for copy in copies:
                 size = sizes[copy.key]
-                volume = await copy.target.allocate(
+                volume = await Allocation.of(copy.target).allocate(
                     options.newid, size, copy.format, on_reserve=operation.record_volume
                 )
                 new[copy.key] = copy.disk.with_volume(volume, size), size
@@ -326,9 +329,12 @@ class Clones:
                 disk, size = new[copy.key]
                 volume = disk.volume
                 assert volume is not None
-                await stack.enter_async_context(self._storages.volumes.writing(volume, "a clone"))
-                path = await copy.target.path_for_guest(volume, options.vmid, give)
-                stack.push_async_callback(copy.target.take_from_guest, volume, options.vmid)
+                opened = await stack.enter_async_context(self._storages.volumes.writing(volume, "a clone"))
+                if isinstance(copy.target, RemoteDisks):
+                    path = await copy.target.path_for_guest(volume, options.vmid, give)
+                    stack.push_async_callback(copy.target.take_from_guest, volume, options.vmid)
+                else:
+                    await asyncio.to_thread(give, path := opened.path)
                 files += [path] if has_file(path) else []
                 targets[copy.key] = (str(path), copy.format, size)
                 seeded += [copy.key] if seeding.is_needed(copy.target, path, size) else []

@@ -31,6 +31,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.settling import MarkedGuests
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
+from kvorum.storage.roles.clones import Bases
 
 
 class Conversion(msgspec.Struct, frozen=True):
@@ -86,7 +87,7 @@ class Templates:
                         f"{key}: storage '{kind.id}' can't convert disks of format "
                         f"{kind.format(drive.volume)} to template disks ('{drive.volume}')"
                     )
-                kind.name_as_base(drive.volume)
+                Bases.of(kind).name_as_base(drive.volume)
         return config
 
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
@@ -161,7 +162,7 @@ class Templates:
         try:
             for key, disk in plan.drives(config, "").items():
                 if disk.volume is not None and only_disk in ("", key) and not is_foreign(config.vmid, disk):
-                    base = await self._storages.of(disk.volume).make_base(disk.volume)
+                    base = await Bases.of(self._storages.of(disk.volume)).make_base(disk.volume)
                     bases[key] = str(Disk(str(base), disk.options))
                     log.line(f"{key}: '{base}' is now a template disk")
         finally:

@@ -41,6 +41,7 @@ from kvorum.guests.volumes.unlisted_snapshots import unlisted_snapshots
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages, convert, make_durable
 from kvorum.storage.names import is_lun
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Room
 
 __all__ = ["DiskMoveOptions", "Mover"]
@@ -105,7 +106,9 @@ class Mover:
                 self._storages.space.reserve([need]) as room,
                 self._unfinished.operation(vmid, "move disk", volumes=to_remove, log=log) as operation,
             ):
-                new = await target.allocate(vmid, size, format, on_reserve=operation.record_volume)
+                new = await Allocation.of(target).allocate(
+                    vmid, size, format, on_reserve=operation.record_volume
+                )
                 log.line(f"moving {key} from '{old}' to '{new}'")
                 after = moved(config, options, new, await target.size(new))
                 if guest:

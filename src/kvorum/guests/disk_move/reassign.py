@@ -25,6 +25,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageKind, Storages
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Expect, Write
 
 MAX_DISKS = 10_000
@@ -163,7 +164,7 @@ class Reassigner:
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:
         """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``."""
         for number in range(MAX_DISKS):
-            new = kind.reassigned_name(volume, vmid, f"disk-{number}")
+            new = Allocation.of(kind).reassigned_name(volume, vmid, f"disk-{number}")
             exists = await kind.exists(new)
             # Check the configurations too: an earlier reassignment may own this id, with its rename pending.
             if not exists and not await guests_naming(self._storages, new):

@@ -20,6 +20,7 @@ from kvorum.guests.volumes.origins import OF_CONTAINER, Maker, maker
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages, Volume
 from kvorum.storage.claims import names_in
+from kvorum.storage.entry import DISK_CONTENT
 from kvorum.storage.volumes import OPEN
 from kvorum.store import Store
 
@@ -74,7 +75,7 @@ async def all_volumes(
     Lists each image once. Skips storages that do not answer, and calls ``on_skip`` with the reason.
     """
     images: list[tuple[Volume, Path]] = []
-    for entry in storages.with_disks():
+    for entry in storages.with_disks(DISK_CONTENT):
         try:
             kind = storages.open(entry)
             volumes = await storages.content(entry.id, vmid, ("images",))
@@ -103,7 +104,7 @@ class Rescan:
                 async with self._manager.gate.hold(Operation(Kind.RESCAN, vmid, Origin.USER)):
                     await self._rescan_guest(vmid, log, who, dry_run)
             except KvorumError as error:
-                log.warn(f"VM {vmid} is unchanged: {error}")
+                log.warn(f"{self._manager.label(vmid)} is unchanged: {error}")
 
     async def _rescan_guest(self, vmid: int, log: TaskLog, who: str, dry_run: bool) -> None:
         config = self._manager.registry.config(vmid)

@@ -31,6 +31,8 @@ from kvorum.guests.qemu.disks import writable_volumes
 from kvorum.guests.registry import Registry, fenced_folder
 from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.storage.images import image_locks, lock_generations
+from kvorum.storage.roles.disks import GuestDisks
+from kvorum.storage.roles.remote import RemoteDisks
 from kvorum.store import Delete, Store
 
 log = logging.getLogger(__name__)
@@ -98,7 +100,7 @@ class StaleLocks:
             if (kind := self._starter.storages.get(storage)).capabilities.files:
                 continue
             own = [volume for volume in volumes if not await self._other_guests(vmid, volume)]
-            if own and (locked_out := await kind.cut_off_users(own)):
+            if own and isinstance(kind, RemoteDisks) and (locked_out := await kind.cut_off_users(own)):
                 log_line(f"storage '{storage}' blocklisted VM {vmid}'s former QEMU: {' '.join(locked_out)}")
             has_asked = True
         return has_asked
@@ -198,7 +200,7 @@ class StaleLocks:
 
     async def _image(self, volume: VolumeId) -> image_locks.Image:
         kind = self._starter.storages.of(volume)
-        return image_locks.Image(kind.file(volume), await kind.lock_path(volume))
+        return image_locks.Image(kind.file(volume), await GuestDisks.of(kind).lock_path(volume))
 
     async def _pass(self, volume: VolumeId) -> None:
         kind = self._starter.storages.of(volume)

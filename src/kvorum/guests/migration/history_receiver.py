@@ -17,6 +17,8 @@ from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.storage import Source, Storages
+from kvorum.storage.roles.disks import GuestDisks
+from kvorum.storage.roles.snapshots import Snapshots
 
 
 async def change(storages: Storages, session: Session, wanted: Change, address: str, run_dir: Path) -> Answer:
@@ -27,13 +29,13 @@ async def change(storages: Storages, session: Session, wanted: Change, address: 
     await stack.aclose()
     kind = storages.of(volume := session.volumes[wanted.key])
     if wanted.take:
-        await kind.snapshot(volume, wanted.take)
+        await Snapshots.of(kind).snapshot(volume, wanted.take)
     if wanted.roll_back:
-        await kind.rollback(volume, wanted.roll_back)
+        await Snapshots.of(kind).rollback(volume, wanted.roll_back)
     if wanted.delete:
-        await kind.delete_snapshot(volume, wanted.delete)
+        await Snapshots.of(kind).delete_snapshot(volume, wanted.delete)
     if wanted.size > await kind.size(volume):
-        await kind.grow(volume, wanted.size)
+        await GuestDisks.of(kind).grow(volume, wanted.size)
     if not wanted.serve:
         return Answer(address=address)
     opened = await stack.enter_async_context(storages.volumes.writing(volume, "a migration"))

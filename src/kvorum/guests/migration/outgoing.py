@@ -31,6 +31,7 @@ from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.names import owner
 from kvorum.storage.renames import stamp_of
+from kvorum.storage.roles.clones import linked_clones
 
 SIZE_DEADLINE_S = 60.0
 MAX_NAMED = 3
@@ -128,7 +129,7 @@ class Outgoing:
         """Raise ``GuestError`` if the guest is a template, and linked clones need one of its local disks."""
         for disk in request.disks:
             volume = VolumeId.parse(disk.volid)
-            if disk.shared or not (clones := await self._storages.of(volume).clones(volume)):
+            if disk.shared or not (clones := await linked_clones(self._storages.of(volume), volume)):
                 continue
             listed = ", ".join(f"'{clone}'" for clone in clones[:MAX_NAMED])
             more = f" and {len(clones) - MAX_NAMED} more" if len(clones) > MAX_NAMED else ""

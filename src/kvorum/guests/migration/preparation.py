@@ -47,6 +47,8 @@ from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.names import claim_name
 from kvorum.storage import StorageError, Storages, convert, names
 from kvorum.storage.renames import Renames
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.clones import Bases
 from kvorum.storage.storages import CONTENT_DEADLINE_S
 from kvorum.store.node_versions import check_peers
 
@@ -173,23 +175,27 @@ class Preparation:
         format = disk.format if disk.format in kind.capabilities.formats else None
         if session.request.keeps_names and disk.storage == volume.storage and names.is_own(vmid, volume):
             try:
-                name = await claim_name(self._renames, kind, vmid, volume, kind.check_new(format), disk.stamp)
+                name = await claim_name(
+                    self._renames, kind, vmid, volume, Allocation.of(kind).check_new(format), disk.stamp
+                )
             except KvorumError as error:
                 session.warnings.append(f"{disk.key} can't keep the name '{volume}': {error}")
             else:
-                return await kind.allocate(vmid, size, format, names.file_name(name), on_reserve)
+                return await Allocation.of(kind).allocate(
+                    vmid, size, format, names.file_name(name), on_reserve
+                )
         try:
             # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
             same_name = None
             if disk.history and names.is_own(vmid, volume):
                 same_name = names.file_name(
-                    kind.volume_for(vmid, f"vm-{vmid}-{names.rest(volume)}", disk.format)
+                    Allocation.of(kind).volume_for(vmid, f"vm-{vmid}-{names.rest(volume)}", disk.format)
                 )
             elif format == disk.format and not names.is_base(volume):
                 same_name = names.file_name(volume)
-            return await kind.allocate(vmid, size, format, same_name, on_reserve)
+            return await Allocation.of(kind).allocate(vmid, size, format, same_name, on_reserve)
         except StorageError:
-            return await kind.allocate(vmid, size, format, on_reserve=on_reserve)
+            return await Allocation.of(kind).allocate(vmid, size, format, on_reserve=on_reserve)
 
     async def listen(self, session: Session) -> Answer:
         """Start the QEMU that receives the guest's memory and disks. Returns where that QEMU listens."""
@@ -199,7 +205,9 @@ class Preparation:
         template = config.template
         if template:  # QEMU only serves the disks; they become base volumes when they are complete
             config = config.edit({}, frozenset({"template"}))
-            volumes = {key: str(self._storages.of(v).name_as_base(v)) for key, v in session.volumes.items()}
+            volumes = {
+                key: str(Bases.of(self._storages.of(v)).name_as_base(v)) for key, v in session.volumes.items()
+            }
         starter = self._manager.starter
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):

@@ -46,6 +46,8 @@ from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine import announce
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.clones import Bases
 from kvorum.storage.space import Statuses
 from kvorum.store import Expect, Write
 
@@ -457,7 +459,7 @@ class Incoming:
                 await self._manager.end(guest.vmid, "its disks were transferred")
             if VmConfig.parse(session.request.vmid, session.request.config).template:
                 for volume in session.volumes.values():
-                    await self._storages.of(volume).make_base(volume)
+                    await Bases.of(self._storages.of(volume)).make_base(volume)
         await self._end(session)
 
     # Handling a failed migration
@@ -512,7 +514,7 @@ class Incoming:
             volume = session.volumes.get(key)
             if volume is not None and await (kind := self._storages.of(volume)).exists(volume):
                 rest = f"incomplete-{names.rest(volume)}-{session.request.token[:6]}"
-                aside = kind.reassigned_name(volume, session.request.vmid, rest)
+                aside = Allocation.of(kind).reassigned_name(volume, session.request.vmid, rest)
                 await self._renames.rename(volume, aside)
                 session.volumes[key] = aside
 

@@ -34,6 +34,7 @@ from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
+from kvorum.storage.roles.disks import GuestDisks
 
 log = logging.getLogger(__name__)
 
@@ -365,7 +366,7 @@ class PointsInTime(Participant):
         tpm_state = None
         if tpm is not None:
             await active.cleanup.enter_async_context(self._storages.volumes.open(tpm, _USER, None))
-            tpm_state, _ = await self._storages.of(tpm).open_file(tpm, guest.vmid)
+            tpm_state, _ = await GuestDisks.of(self._storages.of(tpm)).open_file(tpm, guest.vmid)
         active.cleanup.push_async_callback(self._end, guest)
         async with Quiesce(self._manager, guest, task_log) as quiesce:
             await running.begin(

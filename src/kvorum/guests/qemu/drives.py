@@ -17,6 +17,8 @@ from kvorum.guests.qemu.host_resources import HostResources
 from kvorum.guests.qemu.open_volumes import GuestVolumes
 from kvorum.storage import OpenVolume, Storages, has_file, supports_guest_direct_io
 from kvorum.storage.names import is_base, owner
+from kvorum.storage.roles.clones import backing_volume
+from kvorum.storage.roles.remote import RemoteDisks
 
 
 class Drives:
@@ -54,11 +56,11 @@ class Drives:
         volume, kind = opened.id, self._storages.of(opened.id)
         if not has_file(opened.path):
             give = partial(self._resources.chown_to_guest, vmid)
-            return Drive(str(await kind.path_for_guest(volume, vmid, give)), "raw")
+            return Drive(str(await RemoteDisks.of(kind).path_for_guest(volume, vmid, give)), "raw")
         pass_fd = owner(volume) != vmid or not kind.capabilities.owners
         if not pass_fd:
             await asyncio.to_thread(self._resources.chown_volume_to_guest, vmid, volume, opened.path)
-        base = kind.backing_volume(volume)
+        base = backing_volume(kind, volume)
         backing = None if base is None else await self._of_base(vmid, key, base)
         drive = Drive(str(opened.path), opened.format, direct, backing, pass_fd)
         if kind.capabilities.shared and kind.capabilities.files:
@@ -68,7 +70,8 @@ class Drives:
     async def record_use(self, disks: Iterable[Disk]) -> None:
         """Let the storages note that a QEMU has opened these disks, so that a failover can lock it out."""
         for storage, volumes in writable_volumes(disks).items():
-            await self._storages.get(storage).record_users(volumes)
+            if isinstance(kind := self._storages.get(storage), RemoteDisks):
+                await kind.record_users(volumes)
 
     async def _of_base(self, vmid: int, key: str, base: VolumeId) -> Drive:
         """Prepare the read-only base volume of a linked clone's disk."""

@@ -20,6 +20,7 @@ from kvorum.guests.qemu.disks import Drive, is_read_only, lock_fd_set
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.storage import StorageKind
 from kvorum.storage.images import image_locks
+from kvorum.storage.roles.disks import GuestDisks
 
 
 async def with_lock(
@@ -31,7 +32,7 @@ async def with_lock(
         return replace(drive, locking=not await asyncio.to_thread(image_locks.has_passed_lock, path))
     try:
         lock = await asyncio.to_thread(
-            image_locks.inspect, image_locks.Image(path, await kind.lock_path(volume))
+            image_locks.inspect, image_locks.Image(path, await GuestDisks.of(kind).lock_path(volume))
         )
     except OSError as error:
         raise _lock_error(vmid, key, disk, error) from error

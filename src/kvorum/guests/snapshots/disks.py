@@ -20,6 +20,7 @@ from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.interface import TaskLog
 from kvorum.storage import SnapshotBy, StorageKind, Storages
+from kvorum.storage.roles.snapshots import Snapshots
 
 STORAGE_DEADLINE_S = 30.0
 QEMU_DEADLINE_S = 600.0
@@ -62,7 +63,7 @@ class Disks:
         The clean-up after a failed attempt would delete that snapshot.
         """
         for kind, volume in self._volumes(disks):
-            if await kind.exists(volume) and name in await kind.snapshots(volume):
+            if await kind.exists(volume) and name in await Snapshots.of(kind).snapshots(volume):
                 raise GuestError(
                     f"VM {self._vmid}: '{volume}' already has a snapshot '{name}', which the VM does not "
                     "list; choose another name. If it is from before a failover, "
@@ -74,7 +75,7 @@ class Disks:
         self.check(disks)
         for kind, volume in self._volumes(disks):
             async with asyncio.timeout(STORAGE_DEADLINE_S):
-                await kind.check_rollback(volume, name)
+                await Snapshots.of(kind).check_rollback(volume, name)
 
     def needs_quiesce(self, disks: Mapping[str, Disk]) -> bool:
         """Returns whether the guest must be paused while its disks are snapshotted.
@@ -92,7 +93,7 @@ class Disks:
         for kind, volume in self._volumes(disks):
             key = self._qemu_drive_key(kind, volume)
             if key is None or self._guest is None:
-                await kind.snapshot(volume, name)
+                await Snapshots.of(kind).snapshot(volume, name)
             else:
                 data = {"device": await block_nodes.uncovered(self._guest.monitor, key), "name": name}
                 actions.append({"type": "blockdev-snapshot-internal-sync", "data": data})
@@ -106,7 +107,7 @@ class Disks:
         """
         for kind, volume in self._volumes(disks):
             log.line(f"rolling back to '{name}': '{volume}'")
-            await kind.rollback(volume, name)
+            await Snapshots.of(kind).rollback(volume, name)
 
     async def delete(
         self, disks: Mapping[str, Disk], name: str, log: TaskLog, *, force: bool = False
@@ -130,7 +131,7 @@ class Disks:
         kind = self._storages.of(volume)
         key = self._qemu_drive_key(kind, volume)
         if key is None or self._guest is None:
-            await kind.delete_snapshot(volume, name)
+            await Snapshots.of(kind).delete_snapshot(volume, name)
             return
         monitor = self._guest.monitor
         node, nodes = await block_nodes.uncovered(monitor, key), await block_nodes.query_nodes(monitor)

@@ -20,6 +20,7 @@ from kvorum.guests.volumes.settling import run_to_completion, warn_on_error
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.kind import OnReserve
+from kvorum.storage.roles.allocation import Allocation
 
 SPARE_MIB = 256
 """The extra space in a memory volume, for the state of the guest's devices and display."""
@@ -47,7 +48,9 @@ async def make_state(
             "--vmstatestorage STORAGE"
         )
     size_bytes = (config.memory_mib + SPARE_MIB) << 20
-    volume = await kind.allocate(vmid, size_bytes, "raw", f"vm-{vmid}-state-{name}.raw", on_reserve)
+    volume = await Allocation.of(kind).allocate(
+        vmid, size_bytes, "raw", f"vm-{vmid}-state-{name}.raw", on_reserve
+    )
     log.line(f"saving the memory of VM {vmid} to '{volume}'")
     async with (
         storages.volumes.writing(volume, f"VM {vmid}") as state,

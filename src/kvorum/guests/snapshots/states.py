@@ -14,6 +14,8 @@ from kvorum.guests import storage_daemon
 from kvorum.guests.snapshots.tree import CURRENT
 from kvorum.storage import Source, StorageError, Storages, convert, inspect
 from kvorum.storage.images import qcow2_snapshots
+from kvorum.storage.roles.clones import backing_volume
+from kvorum.storage.roles.snapshots import Snapshots
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +48,7 @@ async def open_state(storages: Storages, volume: VolumeId, name: str, user: str)
         if not source.snapshot:
             yield State(source)
             return
-        if (base := storages.of(volume).backing_volume(volume)) is not None:
+        if (base := backing_volume(storages.of(volume), volume)) is not None:
             async with volumes.reading(base, user) as base_source:  # ``volume`` keeps it open
                 backing = storage_daemon.node(base_source)
         try:
@@ -66,7 +68,7 @@ async def copy_snapshots(
             storages.volumes.writing(target, user) as written,
         ):
             await convert(source.path, source.format, written.as_target(), snapshot=source.snapshot)
-        await storages.of(target).snapshot(target, name)
+        await Snapshots.of(storages.of(target)).snapshot(target, name)
 
 
 def known_changes(first: State | None, second: State | None) -> Iterable[tuple[int, int]] | None:

@@ -48,6 +48,7 @@ from kvorum.guests.vm.machine.hotplug import ApplyMode, Hotplug, apply_mode
 from kvorum.guests.volumes.creation import VolumeCreator
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import Storages, names
+from kvorum.storage.roles.disks import GuestDisks
 
 log = logging.getLogger(__name__)
 
@@ -165,7 +166,8 @@ class Changes:
             volume, new_size = growth.volume, growth.new_bytes
             kind, guest = self._storages.of(volume), self._manager.qemu(vmid)
             if new_size > growth.old_bytes:
-                await (kind.grow if guest is None else kind.before_growing)(volume, new_size)
+                disks = GuestDisks.of(kind)
+                await (disks.grow if guest is None else disks.before_growing)(volume, new_size)
                 if not kind.capabilities.files:  # a device grows in whole extents
                     new_size = max(new_size, await kind.size(volume))
                 if guest is not None:

@@ -18,6 +18,7 @@ from kvorum.guests.vm.cloudinit.drive import new_drive_storage
 from kvorum.guests.volumes.creation import check_image
 from kvorum.storage import Storages
 from kvorum.storage.names import is_partial_import
+from kvorum.storage.roles.allocation import Allocation
 
 STORAGE_DEADLINE_S = 10.0
 """Seconds that a check waits for a storage to answer.
@@ -67,6 +68,6 @@ async def _check_drive(storages: Storages, disk: Disk) -> None:
     if disk.is_cdrom or (source is None and disk.new_size_gib is None):
         await kind.size(volume)
         return
-    kind.check_new(disk.options.get("format"))
+    Allocation.of(kind).check_new(disk.options.get("format"))
     if source is not None:
         await check_image(storages, source, disk.options.get("format"))

@@ -19,6 +19,7 @@ from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.storage import Storages, names
 from kvorum.storage.errors import UnknownContent
 from kvorum.storage.images.formats import TPM_MAGIC, Holds
+from kvorum.storage.roles.allocation import Allocation
 
 KEY = "tpmstate0"
 _USER = "the conversion of a TPM's state"
@@ -65,6 +66,6 @@ async def raw_copy(storages: Storages, disk: Disk, vmid: int, operation: VolumeO
         head = await kind.head(disk.volume, Holds.TPM_STATE)
     # Kvorum 0.3 has let swtpm replace an image with its state.
     as_raw = head is not None and head.data.startswith(TPM_MAGIC)
-    new = await kind.allocate(vmid, TPM_BYTES, "raw", on_reserve=operation.record_volume)
+    new = await Allocation.of(kind).allocate(vmid, TPM_BYTES, "raw", on_reserve=operation.record_volume)
     await fill(storages, disk.volume, new, _USER, as_raw=as_raw)
     return disk.with_volume(new, TPM_BYTES)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from kvorum.core.ids import VolumeId
 from kvorum.storage import Progress, Source, Storages
 from kvorum.storage.images import operations
+from kvorum.storage.roles.snapshots import Snapshots
 
 
 async def fill(
@@ -34,4 +35,4 @@ async def fill(
                 rate_bytes_s=rate_bytes_s, progress=progress,
             )  # fmt: skip
         if snapshot is not None:
-            await storages.of(new).snapshot(new, snapshot)
+            await Snapshots.of(storages.of(new)).snapshot(new, snapshot)

@@ -37,6 +37,8 @@ from kvorum.storage import Part, StorageKind, Storages, check_importable, conver
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.operations import Progress
 from kvorum.storage.imports.vmware.sources import open_disk
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need, Room
 
 _SIZE_DEADLINE_S = 20.0
@@ -161,7 +163,9 @@ class VolumeCreator:
             return await self._create_state_disk(key, disk, kind)
         elif size_gib is not None:
             size_bytes = whole_kib(size_gib * (1 << 30))
-            new_volume = await kind.allocate(self._vmid, size_bytes, format, on_reserve=on_reserve)
+            new_volume = await Allocation.of(kind).allocate(
+                self._vmid, size_bytes, format, on_reserve=on_reserve
+            )
         else:
             async with asyncio.timeout(_SIZE_DEADLINE_S):
                 size = await kind.size(volume)
@@ -183,7 +187,7 @@ class VolumeCreator:
             return await room.guard(self._import(name, kind, format, rate_bytes_s, progress))
 
     async def _need(self, name: str, kind: StorageKind, format: str | None) -> Need:
-        new_format = kind.check_new(format)
+        new_format = Allocation.of(kind).check_new(format)
         if (raw := _raw_disk(self._storages, name)) is not None:
             size = await self._storages.of(raw).size(raw)
             return await self._storages.volumes.need_of_copy(raw, size, kind, new_format)
@@ -207,14 +211,18 @@ class VolumeCreator:
         on_reserve = self._operation.record_volume
         if (raw := _raw_disk(self._storages, name)) is not None:
             size = await self._storages.of(raw).size(raw)
-            volume = await kind.allocate(self._vmid, size, format, on_reserve=on_reserve)
+            volume = await Allocation.of(kind).allocate(self._vmid, size, format, on_reserve=on_reserve)
             await fill(self._storages, raw, volume, "an import", rate_bytes_s=rate_bytes_s, progress=progress)
             return volume
         if (source := await open_disk(name, self._storages.get)) is None:
             async with source_of(self._storages, name) as image:
-                return await kind.import_disk(self._vmid, image, format, progress, on_reserve, rate_bytes_s)
+                return await Allocation.of(kind).import_disk(
+                    self._vmid, image, format, progress, on_reserve, rate_bytes_s
+                )
         disk = await source.disk()
-        volume = await kind.allocate(self._vmid, whole_kib(disk.size), format, on_reserve=on_reserve)
+        volume = await Allocation.of(kind).allocate(
+            self._vmid, whole_kib(disk.size), format, on_reserve=on_reserve
+        )
         async with self._storages.volumes.writing(volume, "an import") as target:
             await copy_disk(source, disk, target, self._log, rate_bytes_s, progress)
         return volume
@@ -243,7 +251,7 @@ class VolumeCreator:
             raise GuestError(
                 f"tpmstate0: format={format}: swtpm can only use raw volumes; leave the format out"
             )
-        new_volume = await kind.allocate(
+        new_volume = await Allocation.of(kind).allocate(
             self._vmid, TPM_BYTES, "raw", on_reserve=self._operation.record_volume
         )
         version = disk.options.get("version", "v2.0")
@@ -251,7 +259,7 @@ class VolumeCreator:
             async with self._storages.volumes.open(
                 new_volume, "the creation of a TPM", Holds.TPM_STATE
             ) as state:
-                file, _ = await kind.open_file(state.id, self._vmid)
+                file, _ = await GuestDisks.of(kind).open_file(state.id, self._vmid)
                 warning = await endorse(file, self._storages.node_folder / "tpm-authority")
             if warning:
                 self._log(f"tpmstate0: {warning}")
@@ -263,7 +271,7 @@ class VolumeCreator:
     ) -> Disk:
         """Create a volume with these variables of the 4 MiB firmware. Returns ``disk`` with that volume."""
         size, on_reserve = VARIABLES_BYTES, self._operation.record_volume
-        new_volume = await kind.allocate(self._vmid, size, format, on_reserve=on_reserve)
+        new_volume = await Allocation.of(kind).allocate(self._vmid, size, format, on_reserve=on_reserve)
         with tempfile.NamedTemporaryFile() as file:
             await asyncio.to_thread(Path(file.name).write_bytes, variables)
             async with self._storages.volumes.writing(new_volume, "the creation of an EFI disk") as target:

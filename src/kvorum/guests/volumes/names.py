@@ -11,6 +11,8 @@ from kvorum.storage import StorageKind, names
 from kvorum.storage.claims import Claim
 from kvorum.storage.model import Stamp
 from kvorum.storage.renames import Renames
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.clones import Bases
 
 _FOLLOWING = frozenset({"last-state", "replica"})
 """The types of the claims whose records follow a volume that is moved aside."""
@@ -34,12 +36,13 @@ async def claim_name(
     if not names.is_own(vmid, disk):
         raise GuestError(f"its name does not begin with 'vm-{vmid}-'")
     format = copy if isinstance(copy, str) else kind.format(copy)
-    name = plain = kind.volume_for(vmid, f"vm-{vmid}-{names.rest(disk)}", format)
+    name = plain = Allocation.of(kind).volume_for(vmid, f"vm-{vmid}-{names.rest(disk)}", format)
     if isinstance(copy, VolumeId):
-        name = kind.reassigned_name(copy, vmid, names.rest(disk))  # a linked clone goes on naming its base
+        # A linked clone goes on naming its base.
+        name = Allocation.of(kind).reassigned_name(copy, vmid, names.rest(disk))
     if name == copy:
         return name
-    if names.is_base(disk) and await kind.exists(base := kind.name_as_base(plain)):
+    if names.is_base(disk) and await kind.exists(base := Bases.of(kind).name_as_base(plain)):
         raise GuestError(f"'{base}' exists, and linked clones may need it")
     if obstacle := await renames.make_room(plain, stamp, may_move):
         raise GuestError(obstacle)

@@ -10,6 +10,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage import Storages, names, stray_ids
 from kvorum.storage.images.formats import Holds, may_be_of_container
+from kvorum.storage.roles.disks import GuestDisks
 from kvorum.store import Store
 
 DEADLINE_S = 30.0
@@ -22,7 +23,7 @@ class Maker(Enum):
 
     KVORUM = auto()
     UNKNOWN = auto()
-    """The volume lacks Kvorum's mark (``StorageKind.is_marked``), or its storage can't tell."""
+    """The volume lacks Kvorum's mark (``GuestDisks.is_marked``), or its storage can't tell."""
     CONTAINER = auto()
     """Like ``UNKNOWN``, and the volume looks like a container's."""
 
@@ -32,7 +33,7 @@ async def maker(storages: Storages, volume: VolumeId) -> Maker:
     with contextlib.suppress(KvorumError, TimeoutError):
         async with asyncio.timeout(DEADLINE_S):
             kind = storages.of(volume)
-            if await kind.is_marked(volume):
+            if await GuestDisks.of(kind).is_marked(volume):
                 return Maker.KVORUM
             if kind.format(volume) == "raw":
                 async with storages.volumes.open(volume, "a look at its content", None):

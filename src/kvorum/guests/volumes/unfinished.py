@@ -43,6 +43,7 @@ from kvorum.interface import TaskLog
 from kvorum.storage import Storages, names
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, RecordClaimant, VolumeNeeded
 from kvorum.storage.names import is_own
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Revision
 
 log = logging.getLogger(__name__)
@@ -557,7 +558,7 @@ class Unfinished:
         try:
             volume = VolumeId.parse(old)
             async with asyncio.timeout(FREE_DEADLINE_S):
-                await self._storages.of(volume).hand_over(
+                await Allocation.of(self._storages.of(volume)).hand_over(
                     volume, vmid, names.suffix(VolumeId.parse(new), vmid)
                 )
         except (KvorumError, TimeoutError) as error:

@@ -7,6 +7,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.references import volume_references
 from kvorum.storage import Storages, inspect
+from kvorum.storage.roles.snapshots import Snapshots
 
 _OF_REPLICATION = "replica-"
 """Begins the names of restore points. Replication itself says what becomes of them."""
@@ -22,7 +23,7 @@ async def unlisted_snapshots(storages: Storages, config: GuestConfig, volume: Vo
             info = await kind.run_with_watchdog(inspect(opened.path, "qcow2"))
         found = frozenset(snapshot.name for snapshot in info.snapshots)
     elif kind.capabilities.snapshots_of(kind.format(volume), small=is_small):
-        found = await kind.snapshots(volume)
+        found = await Snapshots.of(kind).snapshots(volume)
     else:
         return ""
     listed = {ref.snapshot for ref in references}

@@ -133,7 +133,7 @@ async def make_directory(ctx: Context, p: NewDirectory) -> Work:
     async def make(changes: Changes, devices: list[str], log: TaskLog) -> None:
         await changes.make_directory(p.name, devices[0], p.filesystem, log)
 
-    options = {"path": str(path), "is_mountpoint": "1", "content": "images,iso,backup,import,snippets"}
+    options = {"path": str(path), "is_mountpoint": "1", "content": "images,rootdir,vztmpl,iso,backup,import,snippets"}
     disks = [(p.device, p.serial)]
     return await _work(
         ctx, p, "dircreate", disks, ("dir", options), lambda: asyncio.to_thread(is_taken), make
@@ -177,7 +177,7 @@ async def make_pool(ctx: Context, p: NewPool) -> Work:
     async def make(changes: Changes, devices: list[str], log: TaskLog) -> None:
         await changes.make_pool(p.name, p.raidlevel, p.draid_config, devices, p.ashift, p.compression, log)
 
-    disks, storage = list(zip(p.devices, serials, strict=True)), {"pool": p.name, "content": "images"}
+    disks, storage = list(zip(p.devices, serials, strict=True)), {"pool": p.name, "content": "images,rootdir"}
     return await _work(ctx, p, "zfscreate", disks, ("zfspool", storage), is_taken, make)
 
 
@@ -188,7 +188,7 @@ async def _group_work(ctx: Context, p: OnOneDisk, kind: str, options: Mapping[st
     async def make(changes: Changes, devices: list[str], log: TaskLog) -> None:
         await changes.make_group(p.name, devices[0], log, thin=kind == "lvmthin")
 
-    storage = kind, {**options, "content": "images"}
+    storage = kind, {**options, "content": "images,rootdir"}
     return await _work(ctx, p, f"{kind}create", [(p.device, p.serial)], storage, is_taken, make)
 
 

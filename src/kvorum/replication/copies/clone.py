@@ -21,6 +21,7 @@ from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages, convert
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need
 
 _NOT_REVIVED = re.compile(r"boot|lock|parent|template|vmgenid|vmstate|running.*|snap(state|time)|unused\d+")
@@ -151,7 +152,9 @@ async def copy_volume(
     """
     kind = storages.of(source)
     format = "raw" if key == "tpmstate0" else kind.format(source)
-    volume = await kind.allocate(vmid, await kind.size(source), format, name, operation.record_volume)
+    volume = await Allocation.of(kind).allocate(
+        vmid, await kind.size(source), format, name, operation.record_volume
+    )
     log.line(f"{key}: copying '{source}' to '{volume}'")
     async with (
         storages.volumes.reading(source, "a clone", snapshot or None) as reading,

@@ -46,6 +46,8 @@ from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, UnreadableImage, names
 from kvorum.storage.claims import Claim, Claimant, RecordClaimant, VolumeNeeded, names_in
 from kvorum.storage.images.inspection import inspect
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.storage.storages import CONTENT_DEADLINE_S
 from kvorum.store import Store
 
@@ -244,10 +246,10 @@ class LastStates(Keeper):
         for key, volume in point.disks.items():
             id = VolumeId.parse(volume)
             kind = self._storages.of(id)
-            found = await kind.snapshots(id) if await self._exists(id) else frozenset()
+            found = await Snapshots.of(kind).snapshots(id) if await self._exists(id) else frozenset()
             if name not in found and point.snapshot in found:
                 await replicas.roll_back_volume(replica, volume, point)
-                await kind.snapshot(id, name)
+                await Snapshots.of(kind).snapshot(id, name)
             volumes |= {key: volume} if found & {name, point.snapshot} else {}
         if volumes:
             await durable.in_thread(
@@ -332,7 +334,7 @@ class LastStates(Keeper):
             kept = tuple(snapshots)
             for key, old, new in reusable:
                 if key in to_snapshot and (labels := record.kept_snapshots.get(str(old))):
-                    found = await self._storages.of(new).snapshots(new)
+                    found = await Snapshots.of(self._storages.of(new)).snapshots(new)
                     snapshots[str(new)] = {name: label for name, label in labels.items() if name in found}
             replica = msgspec.structs.replace(
                 replica, volumes=sized_volumes, all_volumes=(*volumes.values(), *kept), kept=kept,
@@ -348,8 +350,8 @@ class LastStates(Keeper):
             with contextlib.suppress(StorageError):  # the memory is then sent again
                 kind = self._storages.of(old)
                 if carried.is_memory(labels) and await kind.exists(old):
-                    await kind.hand_over(old, record.vmid, rest)
-                if await kind.exists(new := kind.reassigned_name(old, record.vmid, rest)):
+                    await Allocation.of(kind).hand_over(old, record.vmid, rest)
+                if await kind.exists(new := Allocation.of(kind).reassigned_name(old, record.vmid, rest)):
                     reused[str(new)] = labels
         return reused
 
@@ -378,7 +380,9 @@ class LastStates(Keeper):
             old = VolumeId.parse(name)
             kind = self._storages.of(old)
             try:
-                new = kind.reassigned_name(old, record.vmid, f"{PREFIX}{number}-{key}-{suffix}")
+                new = Allocation.of(kind).reassigned_name(
+                    old, record.vmid, f"{PREFIX}{number}-{key}-{suffix}"
+                )
             except StorageError:
                 continue  # a volume that can't be renamed is not reused
             if await self._is_damaged(old):
@@ -392,9 +396,9 @@ class LastStates(Keeper):
         """Take a snapshot of the volume ``old``, then rename the volume to ``new``. Skips completed steps."""
         kind = self._storages.of(old)
         if await self._exists(old):
-            if snapshot not in await kind.snapshots(old):
-                await kind.snapshot(old, snapshot)
-            await kind.hand_over(old, vmid, names.suffix(new, vmid))
+            if snapshot not in await Snapshots.of(kind).snapshots(old):
+                await Snapshots.of(kind).snapshot(old, snapshot)
+            await Allocation.of(kind).hand_over(old, vmid, names.suffix(new, vmid))
         # The volume may also have the last state of an earlier failure.
         await durable.in_thread(self.record_rename, str(old), str(new))
 
@@ -411,7 +415,7 @@ class LastStates(Keeper):
         format, name = snapshot_format(kind), f"vm-{replica.vmid}-{names.suffix(new, replica.vmid)}"
         needs = await conversion_needs(self._storages, old, size, replaces=False)
         async with self._storages.space.reserve(needs) as room:
-            made = await kind.allocate(replica.vmid, size, format, name, on_reserve)
+            made = await Allocation.of(kind).allocate(replica.vmid, size, format, name, on_reserve)
             await room.guard(fill(self._storages, old, made, "a replication"))
         return str(made)
 
@@ -538,7 +542,7 @@ class LastStates(Keeper):
             elif await self._release(state, volume):
                 try:
                     for snapshot in (each for each in snapshots if each not in newer):
-                        await self._storages.of(volume).delete_snapshot(volume, snapshot)
+                        await Snapshots.of(self._storages.of(volume)).delete_snapshot(volume, snapshot)
                 except StorageError:
                     if not await self._is_damaged(volume):
                         raise

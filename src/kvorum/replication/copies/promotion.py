@@ -55,6 +55,8 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.clones import Bases
 from kvorum.store import Edit, File, Store, edit_files
 
 
@@ -228,7 +230,7 @@ class Promoter:
             assert disk.volume is not None
             kind = self._storages.of(disk.volume)
             if kind.format(disk.volume) in kind.capabilities.clones:
-                bases[disk.file] = str(await kind.make_base(disk.volume))
+                bases[disk.file] = str(await Bases.of(kind).make_base(disk.volume))
         await self._manager.registry.replace(config, renamed(config, bases), who="root@pam", moved=bases)
 
     async def release_replica(self, job: str, log: TaskLog) -> bool:
@@ -344,6 +346,6 @@ async def raw_tpm_state(
     if kind.format(volume) == "raw":
         return volume
     size = max(await kind.size(volume), TPM_BYTES if snapshots else 0)  # swtpm truncates its file
-    new = await kind.allocate(vmid, size, "raw", name, operation.record_volume)
+    new = await Allocation.of(kind).allocate(vmid, size, "raw", name, operation.record_volume)
     await fill(storages, volume, new, "a failover", snapshots=snapshots)
     return new

@@ -45,6 +45,7 @@ from kvorum.replication.transfer.replica import PREFIX
 from kvorum.replication.transfer.replicas import ReplicationError, name_suffix
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, names
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Edit, Expect, File, Rename, edit_files
 
 CONFIRM_S = 5.0
@@ -207,10 +208,10 @@ class Recoveries:
             if disk is None or str(volume) not in made:
                 continue
             kind = self._storages.of(volume)
-            name = kind.reassigned_name(volume, config.vmid, names.rest(disk))
+            name = Allocation.of(kind).reassigned_name(volume, config.vmid, names.rest(disk))
             if not await kind.exists(name):
                 await durable.in_thread(operation.record_volume, name)
-                await kind.hand_over(volume, config.vmid, names.rest(disk))
+                await Allocation.of(kind).hand_over(volume, config.vmid, names.rest(disk))
                 disks[key] = ReplicaDisk(str(name), await kind.size(name))
         return replace(local, disks=disks)
 

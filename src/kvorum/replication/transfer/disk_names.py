@@ -22,6 +22,7 @@ from kvorum.replication.transfer.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import KEPT, Replicas, ReplicationError, name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
+from kvorum.storage.roles.allocation import Allocation
 
 
 class DiskNames:
@@ -97,7 +98,7 @@ class DiskNames:
             kind = self._storages.of(volume)
             if await kind.exists(volume):
                 await self._renames.rename(
-                    volume, kind.reassigned_name(volume, replica.vmid, name_suffix(job, key))
+                    volume, Allocation.of(kind).reassigned_name(volume, replica.vmid, name_suffix(job, key))
                 )
         await self._replicas.set_lent(job, False)
 

@@ -28,6 +28,7 @@ from kvorum.replication.transfer.replicas import name_suffix
 from kvorum.replication.transfer.storages import StorageVolumes, conversion_needs
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, convert
+from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.store import Store
 
 _USER = "a replication"
@@ -145,7 +146,11 @@ async def _held(
         volume, labels = disks.get(key) or VolumeId.parse(key), wanted.get(key, {})
         if (key in disks and str(volume) not in reused) or not await storages.of(volume).exists(volume):
             continue
-        found = labels.keys() if carried.is_memory(labels) else await storages.of(volume).snapshots(volume)
+        found = (
+            labels.keys()
+            if carried.is_memory(labels)
+            else await Snapshots.of(storages.of(volume)).snapshots(volume)
+        )
         held[str(volume)] = {name: labels.get(name, "") for name in sorted(listed) if name in found}
     return held
 

@@ -26,6 +26,9 @@ from kvorum.replication.transfer.serving import serve_locally
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import NotADiskImage, NoVolume, Source, StorageError, StorageKind, Storages
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.disks import GuestDisks
+from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.storage.space import Need
 from kvorum.storage.volumes import MEASURED_FROM_BYTES
 from kvorum.store import Store
@@ -78,7 +81,9 @@ class StorageVolumes(Volumes):
                 reserve(str(volume))
 
         format = format or snapshot_format(kind)
-        return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve))
+        return str(
+            await Allocation.of(kind).allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve)
+        )
 
     async def exists(self, volume: str) -> bool:
         return await self._storage_of(volume).exists(VolumeId.parse(volume))
@@ -92,7 +97,7 @@ class StorageVolumes(Volumes):
     async def grow(self, volume: str, size_bytes: int) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         if await kind.size(id) < size_bytes:
-            await kind.grow(id, size_bytes)
+            await GuestDisks.of(kind).grow(id, size_bytes)
 
     async def free(self, volume: str, job: str) -> None:
         id = VolumeId.parse(volume)
@@ -113,19 +118,19 @@ class StorageVolumes(Volumes):
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         if kind.format(id) not in kind.capabilities.snapshots:
             with contextlib.suppress(StorageError):  # only a small volume may have some, such as a TPM's
-                return await kind.snapshots(id)
+                return await Snapshots.of(kind).snapshots(id)
             return frozenset()
         try:
-            return await kind.snapshots(id)
+            return await Snapshots.of(kind).snapshots(id)
         except (NoVolume, NotADiskImage):
             return frozenset()  # the name was reserved, but the volume was never fully created
 
     async def snapshot(self, volume: str, name: str) -> None:
-        await self._storage_of(volume).snapshot(VolumeId.parse(volume), name)
+        await Snapshots.of(self._storage_of(volume)).snapshot(VolumeId.parse(volume), name)
 
     async def can_roll_back(self, volume: str, name: str) -> bool:
         try:
-            await self._storage_of(volume).check_rollback(VolumeId.parse(volume), name)
+            await Snapshots.of(self._storage_of(volume)).check_rollback(VolumeId.parse(volume), name)
         except StorageError:
             return False
         return True
@@ -133,13 +138,13 @@ class StorageVolumes(Volumes):
     async def roll_back(self, volume: str, name: str) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         try:
-            await kind.check_rollback(id, name)
+            await Snapshots.of(kind).check_rollback(id, name)
         except StorageError:
-            if kind.capabilities.any_rollback or name not in await kind.snapshots(id):
+            if kind.capabilities.any_rollback or name not in await Snapshots.of(kind).snapshots(id):
                 raise
             await self._copy_back(id, name)
         else:
-            await kind.rollback(id, name)
+            await Snapshots.of(kind).rollback(id, name)
 
     async def _copy_back(self, volume: VolumeId, name: str) -> None:
         """Give a volume a snapshot's content, where another program's newer snapshot forbids a rollback."""
@@ -156,7 +161,7 @@ class StorageVolumes(Volumes):
             await asyncio.to_thread(differences.copy, point, disk, disk, size, None, RateLimiter(0), progress)
 
     async def delete_snapshot(self, volume: str, name: str) -> None:
-        await self._storage_of(volume).delete_snapshot(VolumeId.parse(volume), name)
+        await Snapshots.of(self._storage_of(volume)).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
         """Remove the replication snapshots from a former replica, which is now a guest's disk.

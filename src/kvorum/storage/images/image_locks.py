@@ -51,7 +51,7 @@ class Image:
 
     path: Path
     lock_path: Path
-    """The same file in a mount that sends locks to the server (``StorageKind.lock_path``)."""
+    """The same file in a mount that sends locks to the server (``GuestDisks.lock_path``)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ from kvorum.storage import prune, rights
 from kvorum.storage.errors import StorageConfigError, StorageError
 from kvorum.storage.methods.models import AUDIT
 from kvorum.storage.prune import Backup
+from kvorum.storage.roles.backups import reclaim
 from kvorum.storage.storages import Storages
 
 _PATH = "/nodes/{node}/storage/{storage}/prunebackups"
@@ -96,7 +97,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
                 await ctx.service(Storages).volumes.remove(VolumeId.parse(backup.volid))
             except StorageError as error:
                 log.warn(f"could not remove '{backup.volid}': {error}")
-        await kind.reclaim(log.line)
+        await reclaim(kind, log.line)
 
     return Work("prunebackups", p.storage, run)
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 import re
 from typing import Annotated
 
+import msgspec
 from pydantic import Field
 
 from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.interface import (
     Boolean,
@@ -42,6 +44,8 @@ from kvorum.storage.methods.models import (
     volume_id,
 )
 from kvorum.storage.model import Volume
+from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.roles.backups import Backups, reclaim
 from kvorum.storage.storages import Storages
 
 _CONTENT = "/nodes/{node}/storage/{storage}/content"
@@ -136,9 +140,22 @@ class CopyParameters(VolumePath):
     ),
 )
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
-    """List the volumes on a storage. Disks and backups are listed only for VMs that the caller may see."""
-    volumes = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
-    return [volume for volume in volumes if rights.may_use(ctx, volume, "VM.Audit")]
+    """List the volumes on a storage. Disks and backups are listed only for guests that the caller may see.
+
+    A container's volume has the content ``rootdir``.
+    """
+    storages, wanted = ctx.service(Storages), split_list(p.content or "")
+    asked = ["images" if each == "rootdir" else each for each in wanted]
+    volumes = await storages.content(p.storage, p.vmid, asked)
+    allowed, paths = storages.config().get(p.storage).content, ctx.store.guests()
+
+    def labelled(volume: Volume) -> Volume:
+        is_containers = GuestType.of_path(paths.get(str(volume.vmid), "")) is GuestType.CONTAINER
+        is_rootdir = volume.content == "images" and (is_containers or "images" not in allowed)
+        return msgspec.structs.replace(volume, content="rootdir") if is_rootdir else volume
+
+    visible = (labelled(volume) for volume in volumes if rights.may_use(ctx, volume, "VM.Audit"))
+    return [volume for volume in visible if not wanted or volume.content in wanted]
 
 
 @method(
@@ -170,7 +187,7 @@ async def allocate(ctx: Context, p: AllocateParameters) -> str:
         )
     format = p.format or (suffix if suffix in kind.capabilities.formats else None)
     async with ctx.service(IncompleteVolumes).tracking() as on_reserve:
-        volume = await kind.allocate(p.vmid, size, format, p.filename or None, on_reserve)
+        volume = await Allocation.of(kind).allocate(p.vmid, size, format, p.filename or None, on_reserve)
         # A program such as the Kubernetes CSI plugin only borrows an id, which a tenant may have taken since.
         if names.is_generated(volume) or not is_administrator:
             await identities.note_allocated(
@@ -215,7 +232,7 @@ async def update(ctx: Context, p: AttributeParameters) -> None:
     await rights.require_backup(ctx, volume)
     storages = ctx.service(Storages)
     storages.volumes.check_unfrozen(volume, "changed")
-    await storages.of(volume).annotate(volume, p.notes, p.protected)
+    await Backups.of(storages.of(volume)).annotate(volume, p.notes, p.protected)
 
 
 @method("POST", _VOLUME, permission=RootOnly(), where=Where.NODE, protected=True, task=True)
@@ -248,7 +265,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
             storages.volumes.reading(source, "a copy") as image,
             incomplete.tracking() as on_reserve,
         ):
-            new_volume = await target_storage.allocate(vmid, size, format, name, on_reserve)
+            new_volume = await Allocation.of(target_storage).allocate(vmid, size, format, name, on_reserve)
             async with storages.volumes.writing(new_volume, "a copy") as written:
                 to = written.as_target(is_zero=True)
                 await room.guard(operations.convert(image.path, image.format, to, progress=log.progress))
@@ -297,7 +314,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
                 ) from error
             raise
         log.line(f"Removed volume '{volume}'" if existed else f"Volume '{volume}' does not exist")
-        await kind.reclaim(log.line)
+        await reclaim(kind, log.line)
 
     return Work("imgdel", str(volume), run)
 

@@ -37,6 +37,7 @@ from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.running import LogLine
 from kvorum.storage import OpenVolume, Storages, has_file
 from kvorum.storage.host.own_thread import in_own_thread
+from kvorum.storage.roles.disks import GuestDisks
 
 RECORD = "json"
 PATIENCE_S = 60.0
@@ -232,7 +233,7 @@ class Attachment:
         """Enlarge a volume and its block device. The volume's way must not be ``Way.FUSE``."""
         entry = self.entries[key]
         kind = self._node.storages.of(volume := VolumeId.parse(entry.volume))
-        await kind.before_growing(volume, size_bytes)
+        await GuestDisks.of(kind).before_growing(volume, size_bytes)
         with self.explaining(key, entry.volume):
             if entry.way is Way.LOOP:
                 async with self._node.storages.volumes.open(volume, "a resize") as opened:

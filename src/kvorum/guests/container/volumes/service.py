@@ -32,6 +32,7 @@ from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.running import LogLine
 from kvorum.storage import Storages
 from kvorum.storage.kind import OnReserve
+from kvorum.storage.roles.allocation import Allocation
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +80,7 @@ class ContainerVolumes:
 
     def check_new(self, storage: str, size_bytes: int, format: str | None = None) -> str:
         """Returns the format of a new volume, if the storage can have it. Does no I/O."""
-        chosen = self._storages.get(storage).check_new(format, "rootdir")
+        chosen = Allocation.of(self._storages.get(storage)).check_new(format, "rootdir")
         if size_bytes < ext4.MIN_BYTES:
             raise GuestError(
                 f"'{storage}' can't have a container's volume of size {render_size(size_bytes)}, because "
@@ -94,7 +95,7 @@ class ContainerVolumes:
         """Make a volume with an empty file system. After an error, the caller's operation removes it."""
         format, kind = self.check_new(storage, size_bytes, format), self._storages.get(storage)
         async with self._storages.space.reserve([kind.need(size_bytes, _EMPTY_BYTES)]):
-            volume = await kind.allocate(vmid, size_bytes, format, on_reserve=on_reserve)
+            volume = await Allocation.of(kind).allocate(vmid, size_bytes, format, None, on_reserve, "rootdir")
             async with self._storages.volumes.writing(volume, "the creation of a file system") as target:
                 try:
                     await kind.run_with_watchdog(ext4.make(target, size_bytes))

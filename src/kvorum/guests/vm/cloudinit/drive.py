@@ -44,6 +44,7 @@ from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.image_locks import SMB_TYPES
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.names import extension, file_name, owner
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Store
 
 _MAX_SNIPPET_BYTES = 1 << 20
@@ -77,7 +78,9 @@ async def _ensure_volume(
             await durable.in_thread(on_reserve, volume)
             return volume
     name = file_name(volume)
-    return await kind.allocate(owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, on_reserve)
+    return await Allocation.of(kind).allocate(
+        owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, on_reserve
+    )
 
 
 class CloudInit:
@@ -249,7 +252,9 @@ def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
     if not (formats := kind.capabilities.formats):
         raise GuestError(f"storage '{kind.id}' can't store a cloud-init drive; choose another storage")
     preferred = extension(like) if like is not None else ""
-    return kind.volume_for(vmid, f"vm-{vmid}-cloudinit", preferred if preferred in formats else "raw")
+    return Allocation.of(kind).volume_for(
+        vmid, f"vm-{vmid}-cloudinit", preferred if preferred in formats else "raw"
+    )
 
 
 def check_type(config: VmConfig) -> None:

@@ -33,6 +33,7 @@ from kvorum.storage import NoSpace, Storages
 from kvorum.storage.imports.vmware import vmdk
 from kvorum.storage.imports.vmware.plan import SourceVm
 from kvorum.storage.imports.vmware.sources import Source
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need
 
 AT_ONCE = 4
@@ -144,10 +145,12 @@ class _Copy:
         for target in self._job.targets:
             kind = self._storages.get(target.storage)
             for rest in (f"disk-{number}" for number in itertools.count()):
-                if not await kind.exists(volume := kind.reassigned_name(copies[target.slot], vmid, rest)):
+                if not await kind.exists(
+                    volume := Allocation.of(kind).reassigned_name(copies[target.slot], vmid, rest)
+                ):
                     break
             await durable.in_thread(operation.record_volume, volume)
-            await kind.hand_over(copies[target.slot], vmid, rest)
+            await Allocation.of(kind).hand_over(copies[target.slot], vmid, rest)
             options = {"discard": "on"} if kind.capabilities.thin else {}
             drives[target.key] = str(Disk("", options).with_volume(volume, await kind.size(volume)))
             self._log.line(f"{target.key}: imported as '{volume}'")
@@ -206,9 +209,11 @@ class _Copy:
                 return part
             await self._copies.remove_disk(self._record.source, part, self._log.line)
         name = f"vm-{vmid}-import-{secrets.token_hex(6)}"
-        part = PartialDisk(volume=str(kind.volume_for(vmid, name, target.format)), size=target.disk.size)
+        part = PartialDisk(
+            volume=str(Allocation.of(kind).volume_for(vmid, name, target.format)), size=target.disk.size
+        )
         await self._note(target.slot, part)
-        await kind.allocate(vmid, whole_kib(part.size), target.format, name)
+        await Allocation.of(kind).allocate(vmid, whole_kib(part.size), target.format, name)
         return part
 
     async def _note(self, slot: str, part: PartialDisk) -> None:

@@ -62,6 +62,7 @@ from kvorum.storage.errors import UnknownContent
 from kvorum.storage.images.delegations import open_to_read
 from kvorum.storage.images.formats import Holds, check_path
 from kvorum.storage.names import owner
+from kvorum.storage.roles.disks import GuestDisks
 
 log = logging.getLogger(__name__)
 
@@ -468,7 +469,7 @@ class QemuStarter:
         if key != "tpmstate0" or has_file(opened.path):
             return await self.drives.prepare(vmid, key, disk, opened)
         await self.drives.check(vmid, key, disk, opened)
-        file, pid = await self.storages.of(opened.id).open_file(opened.id, vmid)
+        file, pid = await GuestDisks.of(self.storages.of(opened.id)).open_file(opened.id, vmid)
         await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, opened.id, file)
         return Drive(str(file), "raw", direct_io=False, locking=False, server_pid=pid)
 

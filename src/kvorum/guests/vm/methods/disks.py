@@ -36,6 +36,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.storage import Storages
+from kvorum.storage.roles.allocation import Allocation
 
 _BASE = "/nodes/{node}/qemu/{vmid}"
 
@@ -286,7 +287,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
     if target_key:
         _ask_about(ctx, Kind.IMPORT_DISK, p.vmid, {target_key: f"{p.storage}:0"})
     rate = rate_kib_s(ctx, "restore", p.bwlimit, [p.storage])
-    kind.check_new(p.format)
+    Allocation.of(kind).check_new(p.format)
     try:
         await check_image(storages, p.source, p.format)
     except ValueError:

@@ -52,6 +52,7 @@ from kvorum.interface import (
 )
 from kvorum.storage import Storages
 from kvorum.storage.imports.vmware import plan, sources
+from kvorum.storage.roles.allocation import Allocation
 
 _SOURCE = "A VM of an esxi storage, or a VMX file such as nas:import/web/web.vmx. Root may give a path."
 
@@ -352,7 +353,7 @@ def _targets(ctx: Context, p: ImportBase, source: sources.Source, new: plan.Plan
     for key, (slot, disk) in new.disks.items():
         storage = chosen.get(slot, chosen.get(source.place_of(disk), p.storage))
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
-        format = ctx.service(Storages).get(storage).check_new(p.format)
+        format = Allocation.of(ctx.service(Storages).get(storage)).check_new(p.format)
         rate = rate_kib_s(ctx, "restore", p.bwlimit, [storage, *from_storage])
         targets.append(Target(key, slot, disk, storage, format, rate))
     return tuple(targets)

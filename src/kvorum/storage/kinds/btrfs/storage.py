@@ -25,6 +25,7 @@ from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory.disk_names import DiskName
 from kvorum.storage.kinds.directory.storage import FOLDER_SETTINGS, PATH, DirectoryStorage
 from kvorum.storage.model import Capabilities, Setting, SnapshotBy, Source, snapshot_name
+from kvorum.storage.roles.snapshots import no_snapshots
 
 _DISK_FILE = "disk.raw"
 
@@ -111,7 +112,7 @@ class BtrfsStorage(DirectoryStorage):
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         if not _is_subvolume(volume):
-            raise self._no_snapshots(volume)
+            raise no_snapshots(self, volume)
         await self._must_exist(volume)
         paths = await asyncio.to_thread(_snapshot_paths, self._subvolume_path(volume))
         return frozenset(path.name.partition("@")[2] for path in paths)

@@ -50,6 +50,9 @@ from kvorum.storage.model import (
     Volume,
     snapshot_name,
 )
+from kvorum.storage.roles.backups import Backups
+from kvorum.storage.roles.clones import LinkedClones
+from kvorum.storage.roles.snapshots import Snapshots, no_snapshots
 
 PATH = Setting(
     "path", fixed=True, required=True, label="Directory", description="The absolute path on the node.",
@@ -113,7 +116,7 @@ _FOLDERS = {
 }
 
 
-class DirectoryStorage(DiskStorage):
+class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
     """A storage that keeps its volumes as files in a directory."""
 
     type = "dir"
@@ -268,7 +271,7 @@ class DirectoryStorage(DiskStorage):
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         path = self.path(volume)
         if self.capabilities.snapshots_of(self.format(volume), small=True) is None:
-            raise self._no_snapshots(volume)
+            raise no_snapshots(self, volume)
         await self._must_exist(volume)
         if self._snapshots_by_copy(volume):
             return await asyncio.to_thread(copied_snapshots.names, path)

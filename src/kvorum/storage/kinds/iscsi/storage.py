@@ -18,21 +18,23 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
+from kvorum.storage.activation import Activation
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramMissing, ProgramTimedOut
-from kvorum.storage.kind import StorageKind
 from kvorum.storage.kinds.iscsi import devices, initiator
 from kvorum.storage.kinds.iscsi.devices import Lun
 from kvorum.storage.model import Capabilities, InvalidSetting, Scan, Setting, Source, StorageStatus, Volume
+from kvorum.storage.roles.disks import GuestDisks
+from kvorum.storage.roles.snapshots import no_snapshots
 
 _TARGET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{0,222}")
 _EXAMPLE = "iqn.2005-10.org.example:vms"
 _SCSI_ID = ("/usr/lib/udev/scsi_id", "--whitelisted", "--replace-whitespace", "--device")
 
 
-class IscsiStorage(StorageKind):
+class IscsiStorage(GuestDisks, Activation):
     """An iSCSI target. Its sessions stay up, so a volume needs no deactivation."""
 
     type = "iscsi"
@@ -106,13 +108,6 @@ class IscsiStorage(StorageKind):
     def format(self, volume: VolumeId) -> str:
         return "raw"
 
-    async def exists(self, volume: VolumeId) -> bool:
-        try:
-            await self.size(volume)
-        except NoVolume:
-            return False
-        return True
-
     async def size(self, volume: VolumeId) -> int:
         self._wwid(volume)
         await self.activate()
@@ -123,7 +118,7 @@ class IscsiStorage(StorageKind):
     @contextlib.asynccontextmanager
     async def reading(self, volume: VolumeId, snapshot: str | None = None) -> AsyncIterator[Source]:
         if snapshot is not None:
-            raise self._no_snapshots(volume)
+            raise no_snapshots(self, volume)
         await self.size(volume)
         yield Source(self.path(volume), "raw")
 

@@ -11,6 +11,7 @@ from typing import Self, TypeVar
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
+from kvorum.storage.activation import Activation
 from kvorum.storage.disks import DiskStorage, base_reassign_error, numbers
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError
@@ -22,6 +23,7 @@ from kvorum.storage.kinds.lvm.group import Group
 from kvorum.storage.kinds.lvm.locator import Ambiguous, Locator, NoGroup
 from kvorum.storage.kinds.lvm.report import DISK, GROWTH, ROLLBACK, Logical, Report, snapshot_volume
 from kvorum.storage.model import InvalidSetting, Scan, Setting, Source, Volume
+from kvorum.storage.roles.clones import Bases
 
 T = TypeVar("T")
 
@@ -51,7 +53,7 @@ def tag_options(name: str, *, marked: bool = True) -> tuple[str, ...]:
     return ("--addtag", owner_tag(name), *(("--addtag", MARK) if marked else ()))
 
 
-class LogicalStorage(DiskStorage):
+class LogicalStorage(DiskStorage, Activation, Bases):
     """A storage whose disks are the logical volumes of a volume group.
 
     A local disk stays active after its use, so that scripts find it at ``pvesm path``.

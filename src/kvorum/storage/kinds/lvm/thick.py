@@ -13,6 +13,7 @@ import contextlib
 from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
+from kvorum.storage.activation import Activation
 from kvorum.storage.disks import DiskStorage
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
@@ -97,7 +98,8 @@ class LvmStorage(LogicalStorage):
         if not names.is_lun(lun) or isinstance(kind := self._resources.storage(lun.storage), DiskStorage):
             raise self._unavailable(f"its base '{lun}' is not a LUN")
         await kind.activate()
-        await kind.activate_volume(lun)
+        if isinstance(kind, Activation):
+            await kind.activate_volume(lun)
         return kind
 
     def status_blocking(self) -> StorageStatus:

@@ -26,12 +26,14 @@ from kvorum.storage.model import (
     StorageStatus,
     snapshot_name,
 )
+from kvorum.storage.roles.clones import LinkedClones
+from kvorum.storage.roles.snapshots import Snapshots
 
 METADATA_LIMIT_PERCENT = 90
 """From this usage of its metadata, a pool gets no new disks or snapshots. Full metadata stops all writes."""
 
 
-class LvmThinStorage(LogicalStorage):
+class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
     """A thin pool."""
 
     type = "lvmthin"

@@ -100,9 +100,12 @@ class NetworkStorage(DirectoryStorage):
         format: str | None = None,
         name: str | None = None,
         on_reserve: OnReserve = ignore_reservation,
+        content: str = "images",
     ) -> VolumeId:
-        self.check_new(format, self._disk_content)
-        volume = await self._call("allocate", vmid, size_bytes, format, name, on_reserve=on_reserve)
+        self.check_new(format, content)
+        volume = await self._call(
+            "allocate_as", content, vmid, size_bytes, format, name, on_reserve=on_reserve
+        )
         return cast(VolumeId, volume)
 
     async def import_disk(

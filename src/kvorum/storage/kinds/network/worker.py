@@ -139,6 +139,13 @@ class MountedDirectory(DirectoryStorage):
         """
         return await self.import_disk(vmid, source, format, progress, on_reserve, rate_bytes_s)
 
+    async def allocate_as(
+        self, content: str, vmid: int, size_bytes: int, format: str | None, name: str | None,
+        on_reserve: kind.OnReserve,
+    ) -> VolumeId:  # fmt: skip
+        """Call ``allocate``, whose parameters have another order; see ``import_limited``."""
+        return await self.allocate(vmid, size_bytes, format, name, on_reserve, content)
+
     async def read_source(self, volume: VolumeId, snapshot: str | None) -> Source:
         """Returns the ``Source`` from which to copy a volume or its snapshot.
 

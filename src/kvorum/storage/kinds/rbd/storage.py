@@ -22,6 +22,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
+from kvorum.storage.activation import Activation
 from kvorum.storage.disks import (
     DiskStorage,
     base_reassign_error,
@@ -49,6 +50,9 @@ from kvorum.storage.model import (
     Volume,
     snapshot_name,
 )
+from kvorum.storage.roles.clones import LinkedClones
+from kvorum.storage.roles.remote import RemoteDisks
+from kvorum.storage.roles.snapshots import Snapshots
 
 OWN_CONF = "priv/ceph/{name}.conf"
 """The file in /etc/pve with further options for a storage's connections."""
@@ -62,7 +66,7 @@ _CLAIMS = ThreadPoolExecutor(4, "ceph")
 """Creates images. A silent cluster must not occupy the threads that all other work shares."""
 
 
-class RbdStorage(DiskStorage):
+class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     """A pool, or a namespace in a pool."""
 
     type = "rbd"

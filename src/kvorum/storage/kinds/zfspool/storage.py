@@ -20,6 +20,7 @@ from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
+from kvorum.storage.activation import Activation
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim
 from kvorum.storage.disks import (
     DiskStorage,
@@ -52,6 +53,8 @@ from kvorum.storage.model import (
     Volume,
     snapshot_name,
 )
+from kvorum.storage.roles.clones import LinkedClones
+from kvorum.storage.roles.snapshots import Snapshots
 
 CONTROL_DEVICE = Path("/dev/zfs")
 """The control device of the ZFS kernel module. It does not exist with zfs-fuse."""
@@ -75,7 +78,7 @@ ZFS requires the size to be a multiple of the block size, and every allowed bloc
 """
 
 
-class ZfsPoolStorage(DiskStorage):
+class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
     """A ZFS pool, or a dataset in one."""
 
     type = "zfspool"
