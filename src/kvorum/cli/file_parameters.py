@@ -67,6 +67,8 @@ def resolve_files(program: str, parameters: Mapping[str, str | list[str]]) -> di
             if not content and name == "encryption-key":  # an empty value would switch encryption off
                 raise UsageFailure(f"400 {name}: the file '{value}' is empty")
             result[name] = quote(content) if (program, name) in _ENCODED else content
+        elif (program, name) == ("pct", "file"):
+            result[name] = _file_or_descriptor(value)
         elif (program, name) in _FILES:
             result[name] = _absolute(value)
         elif (program, name) in _FILES_OR_VOLUMES:
@@ -92,6 +94,13 @@ def _content(name: str, value: str) -> str:
 
 def _absolute(name: str) -> str:
     return os.path.abspath(os.path.expanduser(name))  # noqa: PTH100, PTH111  # don't follow links
+
+
+def _file_or_descriptor(name: str) -> str:
+    """Returns a path by which the daemon reaches a file, also one that is open only here, like /dev/stdin."""
+    path = _absolute(name)
+    path = {"/dev/stdin": "/dev/fd/0", "/dev/stdout": "/dev/fd/1"}.get(path, path)
+    return re.sub(r"^/(?:dev|proc/self)/fd/", f"/proc/{os.getpid()}/fd/", path)
 
 
 def _file_or_volume(name: str) -> str:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from kvorum.core import comments, property_string
 from kvorum.core.entry_checks import Known
 from kvorum.core.plain_text import lines, stripped, with_newlines
 from kvorum.core.sections import Problem
 from kvorum.guests.config import GuestConfig
-from kvorum.store import Store
+from kvorum.store import Delete, Store, Write
 
 GUEST_FILE = "firewall/{vmid}.fw"
 """A guest's firewall rules. Kvorum only backs them up and restores them."""
@@ -22,6 +22,18 @@ def start_warning(store: Store, config: GuestConfig) -> str:
     if file is None or not _enabling_line(file.text, default=False):
         return ""
     return f"{config.label} starts unprotected: Kvorum has no firewall, so /etc/pve/{file.path} has no effect"
+
+
+async def restore(
+    store: Store, vmid: int, rules: str, overwrites: bool, who: str, log_line: Callable[[str], None]
+) -> None:
+    """Give a restored guest the rules in its backup. An overwritten guest loses its own."""
+    path = GUEST_FILE.format(vmid=vmid)
+    if rules:
+        await store.transact([Write.of(path, rules)], who=who)
+    elif overwrites and store.read(path) is not None:
+        await store.transact([Delete(path)], who=who)
+        log_line(f"removed '{path}', because the backup has no firewall rules")
 
 
 def problems(text: str, known: Known, *, default: bool = False) -> Iterator[Problem]:

@@ -21,6 +21,7 @@ from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.gate.kinds import Disks
+from kvorum.guests.registry import Registry
 from kvorum.storage import names, prune
 from kvorum.storage.claims import Claim, Claimant
 from kvorum.store import File, Store
@@ -92,11 +93,13 @@ class Hold(Participant, Claimant):
     def check(self, operation: Operation) -> None:
         for held in self._all():
             if operation.vmid in held.move.guests and _touches_volumes(operation):
-                raise Conflict(f"VM {operation.vmid} is on hold, because {held.reason}")
+                raise Conflict(f"{self._label(operation)} is on hold, because {held.reason}")
         if operation.kind in _IN_PLACE and any(self._all()):
             for volume in self._attached(operation.vmid):
                 if reason := self.frozen(volume):
-                    raise Conflict(f"VM {operation.vmid} has '{volume}', which must not change: {reason}")
+                    raise Conflict(
+                        f"{self._label(operation)} has '{volume}', which must not change: {reason}"
+                    )
 
     def frozen(self, volume: VolumeId) -> str:
         for held in self._all():
@@ -137,6 +140,9 @@ class Hold(Participant, Claimant):
             for held in self._all()
             if held.node == self._store.node
         ]
+
+    def _label(self, operation: Operation) -> str:
+        return Registry(self._store).label(operation.vmid)
 
     def _attached(self, vmid: int) -> list[VolumeId]:
         """Returns the volumes in a guest's configuration, which may be those of another guest."""

@@ -1,4 +1,4 @@
-"""Implements ``pvenode move-in``. The methods work on the node that gets the request."""
+"""Implements ``pvenode move-in``, on the node that gets the request, and ``pct convert``."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import MOVING_IN
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.next_start import with_instance_id
+from kvorum.guests.parameters import ContainerPath
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
@@ -20,7 +22,9 @@ from kvorum.interface import (
     NoParameters,
     Parameters,
     RootOnly,
+    StorageName,
     TaskLog,
+    Where,
     Work,
     method,
 )
@@ -28,6 +32,7 @@ from kvorum.moving import adoption, archive, hold, snippets
 from kvorum.moving.archive import Archive
 from kvorum.moving.before_move import Saved
 from kvorum.moving.plan import Move, Part
+from kvorum.moving.subvolumes import Conversion
 from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.cluster_files import ClusterFiles
@@ -37,8 +42,8 @@ _PATH = "/kvorum/move-in"
 _OWN = "."
 _NEXT = (
     "The guests are on hold: they can't start, and their volumes don't change.",
-    "'pvenode problems' names the VMs that lack something. Make sure that the old server no longer runs the "
-    "guests, then run 'pvenode move-in confirm'.",
+    "'pvenode problems' names the guests that lack something. Make sure that the old server no longer runs "
+    "them, then run 'pvenode move-in confirm'.",
 )
 
 
@@ -83,6 +88,21 @@ class Confirm(Parameters):
                 "accepted": "1",
             }
         },
+    )
+
+
+class Convert(ContainerPath):
+    disk: str | None = Field(
+        None, pattern=r"^(rootfs|mp\d+)$", description="The mount point to copy. By default, all subvolumes."
+    )
+    storage: StorageName | None = Field(
+        None, description="The storage for the new volumes. By default, that of each subvolume."
+    )
+    size: float | None = Field(
+        None,
+        gt=0,
+        le=1 << 20,
+        description="The size of each new volume in GiB. By default, the old size, or what the files need.",
     )
 
 
@@ -158,7 +178,7 @@ async def confirm(ctx: Context, p: Confirm) -> Work:
         for line in (await edit_files(ctx.store, adoption.confirm, who=ctx.identity.name)).render():
             log.line(line)
         ctx.services.checks.run_soon(hold.CHECK)
-        log.line("'pvenode startall' starts the VMs that have 'onboot'.")
+        log.line("'pvenode startall' starts the guests that have 'onboot'.")
 
     return Work("moveinconfirm", "", run)
 
@@ -167,7 +187,7 @@ async def _keep_instance_ids(ctx: Context, log: TaskLog) -> None:
     """Read the ids from the cloud-init drives now, because a failover or a backup takes no such drive."""
     manager, file = ctx.service(GuestManager), ctx.store.read(hold.RECORD.format(node=ctx.store.node))
     move, registry = hold.decode(file) if file else None, manager.registry
-    for vmid in filter(registry.exists, sorted(move.guests if move else ())):
+    for vmid in sorted({*registry.vmids_of(GuestType.VM)} & (move.guests if move else set())):
         try:
             async with manager.gate.hold(Operation(Kind.CONFIGURE, vmid, Origin.USER, skiplock=True)):
                 await with_instance_id(registry, ctx.service(Storages), registry.vm_config(vmid))
@@ -186,3 +206,14 @@ async def cancel(ctx: Context, p: NoParameters) -> str:
     lines = await edit_files(ctx.store, lambda edit: adoption.cancel(edit, files), who=ctx.identity.name)
     ctx.services.checks.run_soon(hold.CHECK)
     return "\n".join(lines)
+
+
+@method("POST", "/kvorum/nodes/{node}/lxc/{vmid}/convert", permission=RootOnly(), where=Where.NODE,
+        protected=True, task=True, commands=(Command("pct convert", "vmid"),))  # fmt: skip
+async def convert(ctx: Context, p: Convert) -> Work:
+    """Copy a container's subvolumes from Proxmox VE (subvol-…) into new volumes, so that it can start.
+    Owners, ACLs and attributes are kept. The originals stay, with their snapshots.
+    """
+    conversion = Conversion(ctx, p.vmid, p.disk or "", p.storage or "", int((p.size or 0) * 1024) << 20)
+    conversion.check()
+    return Work("vzconvert", str(p.vmid), conversion.run)

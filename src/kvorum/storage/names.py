@@ -109,6 +109,11 @@ def is_base(volume: VolumeId) -> bool:
     return owner(volume) is not None and file_name(volume).startswith("base-")
 
 
+def is_subvolume(volume: VolumeId) -> bool:
+    """Returns whether a volume is a container's folder, as Proxmox VE makes on ZFS and for the size 0."""
+    return file_name(volume).startswith(("subvol-", "basevol-"))
+
+
 def wwid_of(lun: VolumeId) -> str:
     """Returns the world-wide id in a LUN's name. Several names may lead to one LUN."""
     return lun.name.partition(".scsi-")[2]

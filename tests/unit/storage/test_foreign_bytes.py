@@ -27,6 +27,7 @@ from kvorum.backup.archive.reader import ArchiveReader
 from kvorum.backup.restore.plan import CONFIG, NodeResources, plan_of
 from kvorum.core import connection_errors
 from kvorum.core.errors import KvorumError
+from kvorum.guests.container.inside import backups
 from kvorum.guests.vm.cloudinit import disc
 from kvorum.guests.vm.machine import agent, uefi_variables
 from kvorum.metrics import otlp
@@ -191,6 +192,9 @@ WORST: dict[str, tuple[Reader, Callable[[], bytes]]] = {
     "OVA: a long name": (read_ova, lambda: tar_header(tarfile.GNUTYPE_LONGNAME, 1 << 30)),
     "OVA: a long extended header": (read_ova, lambda: tar_header(tarfile.XHDTYPE, MIB) + b"1" * MIB),
     "OVA: a chain of headers": (read_ova, lambda: tar_header(tarfile.GNUTYPE_LONGNAME, 0) * 3000),
+    "pct.conf: a long name": (backups.texts_in, lambda: tar_header(tarfile.GNUTYPE_LONGNAME, 1 << 30)),
+    "pct.conf: a long header": (backups.texts_in, lambda: tar_header(tarfile.XHDTYPE, 1 << 19) + b"1" * MIB),
+    "pct.conf: a chain": (backups.texts_in, lambda: tar_header(tarfile.GNUTYPE_LONGNAME, 0) * 1500),
     "VMA: scattered clusters": (read_vma, scattered_vma),
     "VMA: a frame that lies": (read_vma, zstd_bomb),
     "cloud-init: a loop of folders": (read_disc, disc_with_a_loop),

@@ -1478,6 +1478,7 @@ export interface Answers {
   "POST /kvorum/nodes/{}/leftovers": { data: string };
   "GET /kvorum/nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/lxc/{}/convert": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/unlock": { data: null };
   "GET /kvorum/nodes/{}/network": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/network/bridge": { data: string };

@@ -6,6 +6,7 @@ import asyncio
 import os
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import cast
 
 from pydantic import Field
@@ -23,9 +24,11 @@ from kvorum.backup.vzdump.notice import Recipients
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
+from kvorum.core import plain_text
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.sections import Section
 from kvorum.guests import owners
+from kvorum.guests.container.inside import backups
 from kvorum.guests.vm.cloudinit.settings import MASK
 from kvorum.interface import (
     Authority,
@@ -178,7 +181,10 @@ async def extract_config(ctx: Context, p: ExtractParameters) -> str:
     """Get the guest's configuration that is saved in a backup, as text.
     ``cipassword`` is masked, except for root.
     """
-    content = await client.inspect_backup(await find_archive(ctx, p.volume))
+    archive = await find_archive(ctx, p.volume)
+    if isinstance(archive, str) and backups.is_tar(archive):
+        return plain_text.readable((await backups.read_saved(Path(archive))).config)
+    content = await client.inspect_backup(archive)
     text = content.configs.get(CONFIG, "")
     return text if ctx.identity.is_root else _PASSWORD.sub(rf"\g<1>{MASK}", text)
 

@@ -27,12 +27,11 @@ from kvorum.backup.worker.jobs import Disk as ArchivedDisk
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestError, GuestManager, storage_daemon
+from kvorum.guests import GuestError, GuestManager, firewall, storage_daemon
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.destroy import Removal
-from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.restoring import RestoreOptions
@@ -46,7 +45,6 @@ from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storag
 from kvorum.storage.names import is_own
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
-from kvorum.store import Delete, Write
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,14 +170,10 @@ class Restores:
                 else:
                     await room.guard(self._extract(prepared, new_disks, rate_kib_s, log))
                     await self._manager.gate.commit_new_disks(restoring, before, after)
-            store, rules = self._registry.store, FIREWALL_FILE.format(vmid=vmid)
+            store = self._registry.store
             if secrets := windows_passwords.following(store, after, prepared.plan.passwords):
                 await store.transact(secrets, who=who)
-            if prepared.plan.firewall:
-                await store.transact([Write.of(rules, prepared.plan.firewall)], who=who)
-            elif existing is not None and store.read(rules) is not None:
-                await store.transact([Delete(rules)], who=who)
-                log.line(f"removed '{rules}', because the backup has no firewall rules")
+            await firewall.restore(store, vmid, prepared.plan.firewall, existing is not None, who, log.line)
         pool = read_users(self._registry.store).pools.get(options.pool)
         if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)

@@ -15,6 +15,7 @@ from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.core.errors import ParameterError
 from kvorum.core.features import CONTAINERS
 from kvorum.core.guest_types import GuestType
+from kvorum.guests import firewall
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container import inside
@@ -59,6 +60,8 @@ class Plan:
     """The existing container that the backup is of (see ``Request.source``)."""
     identity: str = ""
     """The former identity of a container that returns from its backup."""
+    firewall: str = ""
+    """The firewall rules in the backup."""
 
 
 def with_macs(
@@ -112,6 +115,10 @@ class Creation:
             async with self._manager.gate.hold(operation):
                 await self._check_id(plan, operation)
                 await self._create(plan, operation, new, log)
+                if plan.is_restore:
+                    await firewall.restore(
+                        ctx.store, vmid, plan.firewall, plan.replaces is not None, who, log.line
+                    )
             if plan.pool and vmid not in read_users(ctx.store).pools[plan.pool].vms:
                 await put_in_pool(ctx.store, plan.pool, vmid, who=who)
             if plan.start:

@@ -133,7 +133,7 @@ class Kind(Enum):
         "start", disks=Disks.USE_AT_ONCE, passes_lock=_any_lock, anywhere=True, types=_ALL
     )
     RESIZE = Rules("resize", queues=True, types=_ALL)
-    MOVE_DISK = Rules("move disk")
+    MOVE_DISK = Rules("move disk", types=_ALL)
     REASSIGN_DISK = Rules("reassign disk")
     IMPORT_DISK = Rules("import disk")
     RESCAN = Rules("rescan", types=_ALL)

@@ -9,11 +9,11 @@ A process in a jail does the work (``jail``). The modules ``system``, ``identity
 they get what the jail has found, and return the changes.
 """
 
-from kvorum.guests.container.inside.archives import copy, unpack
-from kvorum.guests.container.inside.jail import SHIFTED, UNSHIFTED, Owners, Tree, Volume
+from kvorum.guests.container.inside.archives import copy, unpack, used_bytes
+from kvorum.guests.container.inside.jail import SHIFTED, UNSHIFTED, Owners, Tree, Volume, tree_of
 from kvorum.guests.container.inside.setup import Found, check_credentials, personalise, set_up
 
 __all__ = [
     "SHIFTED", "UNSHIFTED", "Found", "Owners", "Tree", "Volume", "check_credentials", "copy", "personalise",
-    "set_up", "unpack",
+    "set_up", "tree_of", "unpack", "used_bytes",
 ]  # fmt: skip

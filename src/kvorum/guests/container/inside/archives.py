@@ -10,11 +10,13 @@ import contextlib
 import fcntl
 import os
 import shutil
-from collections.abc import AsyncIterator, Callable, Sequence
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
-from subprocess import DEVNULL
+from subprocess import DEVNULL, PIPE
 
 from kvorum.core.errors import Failure
+from kvorum.core.limited import read_start
 from kvorum.core.recovery import Log
 from kvorum.core.sandbox import Sandbox
 from kvorum.guests.container.inside import jail
@@ -52,6 +54,7 @@ _CREATE = (
     "--warning=no-file-ignored",
 )
 _REPORT_S = 0.5
+START_DEADLINE_S = 30.0
 
 
 def _tar(*arguments: str) -> list[str]:
@@ -59,12 +62,19 @@ def _tar(*arguments: str) -> list[str]:
 
 
 async def unpack(
-    tree: Tree, archive: Path, log: Log, *, ignore_errors: bool = False, without: Sequence[str] = ()
+    tree: Tree,
+    archive: Path,
+    log: Log,
+    *,
+    ignore_errors: bool = False,
+    without: Sequence[str] = (),
+    pace: Callable[[int], None] | None = None,
 ) -> None:
     """Unpack a tar archive into a tree. Device nodes are skipped. Raises ``GuestError``.
 
     ``without`` lists folders to leave out, such as ``/etc/vzdump``. With ``ignore_errors``, a damaged archive
-    gives warnings. A full volume is always an error.
+    gives warnings. A full volume is always an error. ``pace`` gets the size of each piece that is read, and
+    may block to limit the speed.
     """
     what = f"'{archive.name}' can't be unpacked"
     excluded = [f"--exclude={start}{path.strip('/')}" for path in without for start in ("./", "")]
@@ -74,9 +84,10 @@ async def unpack(
         reader = _sandboxed(decompressor, processor_s, what)
         program = _tar(*_EXTRACT, "--anchored", "--no-wildcards", *excluded)
         writer = jail.command(tree, program, processor_s=processor_s)
-        messages, failure = await _run(
-            descriptor, reader, writer, lambda: log.progress(_position(descriptor) / max(size_bytes, 1))
-        )
+        with _paced(descriptor, pace) as source:
+            messages, failure = await _run(
+                source, reader, writer, lambda: log.progress(_position(descriptor) / max(size_bytes, 1))
+            )
     _conclude(messages, failure, what, log, ignore_errors)
 
 
@@ -96,15 +107,50 @@ async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0) -> Non
     _conclude(messages, failure, "the files can't be copied", log, ignore_errors=False)
 
 
-@contextlib.asynccontextmanager
-async def decompressed(archive: Path) -> AsyncIterator[asyncio.StreamReader]:
-    """Yield the start of an archive's tar stream. The stream ends early if the archive is damaged."""
+async def used_bytes(tree: Tree) -> int:
+    """Returns the space that a tree's files take on their disk. Raises ``GuestError``."""
+    command = jail.command(tree, ["/usr/bin/du", "--summarize", "--block-size=1", "."], read_only=True)
+    async with jail.started(command, DEVNULL, PIPE) as process:
+        assert process.stdout
+        status = await _listen(process, messages := Messages())
+        if failure := messages.failure(status):
+            raise GuestError(f"the files in '{tree.root.path}' can't be read: {failure}")
+        return int((await process.stdout.read()).split()[0])
+
+
+async def start_of(archive: Path, size_bytes: int) -> bytes:
+    """Returns the first bytes of an archive's tar stream; fewer if it is damaged. Raises ``GuestError``."""
     what = f"'{archive.name}' can't be read"
-    async with _opened(archive, what) as (descriptor, _, decompressor):
-        command = _sandboxed(decompressor or ("coreutils", "cat"), 60, what)
-        async with jail.started(command, descriptor, asyncio.subprocess.PIPE) as process:
-            assert process.stdout
-            yield process.stdout
+    try:
+        async with asyncio.timeout(START_DEADLINE_S), _opened(archive, what) as (descriptor, _, decompressor):
+            command = _sandboxed(decompressor or ("coreutils", "cat"), int(START_DEADLINE_S), what)
+            async with jail.started(command, descriptor, PIPE) as process:
+                assert process.stdout
+                return await read_start(process.stdout, size_bytes)
+    except TimeoutError:
+        raise GuestError(f"{what} within {START_DEADLINE_S:.0f} s; check its storage") from None
+
+
+@contextlib.contextmanager
+def _paced(source: int, pace: Callable[[int], None] | None) -> Iterator[int]:
+    """Yield a descriptor with the content of ``source``."""
+    if pace is None:
+        yield source
+        return
+    own, (output, into) = os.dup(source), os.pipe()
+
+    def feed() -> None:
+        # After an error, the reader reports that the archive ends too early.
+        with contextlib.suppress(OSError), os.fdopen(own, "rb") as file, os.fdopen(into, "wb") as pipe:
+            while data := file.read(1 << 16):
+                pace(len(data))
+                pipe.write(data)
+
+    threading.Thread(target=feed, name="restore", daemon=True).start()
+    try:
+        yield output
+    finally:
+        os.close(output)
 
 
 def _sandboxed(decompressor: Sequence[str], processor_s: int, what: str) -> list[str]:

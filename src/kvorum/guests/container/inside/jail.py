@@ -19,11 +19,15 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import PIPE
+from typing import Protocol
+
+from kvorum.guests.container.config import DEFAULT_ID_MAP, ContainerConfig, IdMap
 
 _MAIN = Path(__file__).with_name("jail_main.py")
 _MEMORY_BYTES = 2 << 30
 _END_S = 10.0
-MAX_LINE_BYTES = 32 << 20
+MAX_LINE_BYTES = 8 << 20
+"""The limit for an answer from the jail, and so for all files that it has read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,9 +40,17 @@ class Owners:
     uids: tuple[tuple[int, int, int], ...] = ()
     gids: tuple[tuple[int, int, int], ...] = ()
 
+    @classmethod
+    def shifted(cls, id_map: IdMap) -> Owners:
+        """Returns the owners of a volume that stores the ids which a container's users have on the node."""
+        ranges = (id_map or DEFAULT_ID_MAP).ranges
+        return cls(
+            *(tuple((r.inside, r.outside, r.count) for r in ranges if r.kind == kind) for kind in "ug")
+        )
+
 
 UNSHIFTED = Owners()
-SHIFTED = Owners(((0, 100_000, 65_536),), ((0, 100_000, 65_536),))
+SHIFTED = Owners.shifted(DEFAULT_ID_MAP)
 """The owners in the volume of an unprivileged container from Proxmox VE."""
 
 
@@ -56,6 +68,26 @@ class Tree:
 
     root: Volume
     others: Mapping[str, Volume] = field(default_factory=dict)
+
+
+class Mounted(Protocol):
+    """A volume that ``ContainerVolumes`` has mounted."""
+
+    @property
+    def path(self) -> Path: ...
+    @property
+    def target(self) -> str: ...
+    @property
+    def shifted(self) -> bool: ...
+
+
+def tree_of(config: ContainerConfig, mounted: Mapping[str, Mounted]) -> Tree:
+    """Returns the tree of a container's mounted volumes, among which is its root volume."""
+    shifted = Owners.shifted(config.id_map)
+    volumes = {
+        each.target: Volume(each.path, shifted if each.shifted else UNSHIFTED) for each in mounted.values()
+    }
+    return Tree(volumes.pop("/"), volumes)
 
 
 def command(

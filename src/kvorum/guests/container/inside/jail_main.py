@@ -108,8 +108,11 @@ def _enter_volumes(order: dict[str, Any]) -> None:
     os.chdir(_TREE)
     for path, mount in sorted(mounts.items()):
         how = (ctypes.c_uint64 * 3)(os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC, 0, _RESOLVE_IN_ROOT)
-        place = call("syscall", _OPENAT2, root, os.fsencode(path), how, 24, about=path)
-        launcher.attach(mount, place)
+        try:
+            launcher.attach(mount, call("syscall", _OPENAT2, root, os.fsencode(path), how, 24, about=path))
+        except OSError:  # before a container's first start, a new mount point has no folder
+            if order["command"]:
+                raise
     if not order["command"]:
         os.chroot(".")
     launcher.continue_in_child(lambda: _become_root(users))
@@ -222,16 +225,25 @@ def _pour(source: int, target: int, size_bytes: int) -> None:
 def _push(request: dict[str, Any]) -> None:
     is_new = not os.path.exists(request["path"])
     target = _open_regular(request["path"], os.O_WRONLY | os.O_CREAT)
-    mode = stat.S_IMODE(os.fstat(target).st_mode) if not is_new else 0o644
-    os.fchown(target, request["uid"], request["gid"])
-    os.fchmod(target, mode if request["mode"] is None else request["mode"])
+    usual = 0o644 if is_new else stat.S_IMODE(os.fstat(target).st_mode) & 0o777
     os.ftruncate(target, 0)
+    os.fchown(target, request["uid"], request["gid"])
+    mode = usual if request["mode"] is None else request["mode"]
+    os.fchmod(target, mode & 0o777)  # at once, because the content may be secret
     _pour(request["descriptor"], target, -1)
+    os.fchmod(target, mode)  # writing clears the set-user-id bit
+    os.fsync(target)
 
 
 def _pull(request: dict[str, Any]) -> None:
-    source = _open_regular(request["path"], os.O_RDONLY)
-    _pour(source, request["descriptor"], os.fstat(source).st_size)  # the container may append forever
+    source, target = _open_regular(request["path"], os.O_RDONLY), request["descriptor"]
+    size_bytes = os.fstat(source).st_size  # the container may append forever
+    if stat.S_ISREG(os.fstat(target).st_mode):
+        space = os.fstatvfs(target)
+        if size_bytes > space.f_bavail * space.f_frsize + os.fstat(target).st_size:
+            raise OSError(errno.ENOSPC, f"its {size_bytes} bytes don't fit there")
+        os.ftruncate(target, 0)
+    _pour(source, target, size_bytes)
 
 
 _REQUESTS: dict[str, Callable[[Any], object]] = {

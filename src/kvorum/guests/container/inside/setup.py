@@ -48,18 +48,19 @@ def check_credentials(password: str, ssh_keys: str) -> None:
 
 
 async def personalise(
-    tree: Tree, log: Log, *, password: str = "", ssh_keys: str = "", ostype: str = ""
+    tree: Tree, log: Log, *, password: str = "", ssh_keys: str = "", ostype: str = "", is_new: bool = True
 ) -> Found:
     """Give a new container root's password and keys, and its own machine id and SSH host keys.
 
-    ``ostype`` is the user's choice, if any. Raises ``GuestError``.
+    ``ostype`` is the user's choice, if any. A container that is not new keeps its ids. Raises ``GuestError``.
     """
     async with session.opened(tree) as jail:
         plan = Plan(files := await jail.look(identity.READ, identity.SEEN, identity.HEADS))
-        if ostype != _UNMANAGED:
+        if ostype != _UNMANAGED and is_new:
             kinds = identity.host_key_types(files)
             host_keys = {kind: await asyncio.to_thread(_host_key, kind) for kind in kinds}
             identity.plan_unique(plan, secrets.token_hex(16), host_keys)
+        if ostype != _UNMANAGED:
             if password:
                 identity.plan_password(plan, credentials.password_hash(password), int(time.time() // _DAY_S))
             if keys := credentials.public_keys(ssh_keys):
@@ -78,12 +79,13 @@ async def set_up(tree: Tree, config: ContainerConfig, log: Log) -> None:
 
     A file that can't be written gives a warning, so that a container with a full volume still starts.
     """
-    if config.ostype == _UNMANAGED:
+    if config.ostype == _UNMANAGED or any(m.read_only for m in config.mounts.values() if m.path == "/"):
         return
     async with session.opened(tree) as jail:
         node, zone = await asyncio.to_thread(lambda: (node_dns(), _zone(config.timezone)))
         seen = (*system.SEEN, *network.SEEN, _INIT, *([f"{system.ZONES}/{zone.name}"] if zone else ()))
-        plan = plan_start(await jail.look((*system.READ, *network.READ), seen), config, node, zone)
+        files = await jail.look((*system.READ, *network.READ), seen)
+        plan = await asyncio.to_thread(plan_start, files, config, node, zone)
         failures = await jail.change(plan.changes) if plan.changes else []
     if config.timezone and not zone:
         log.warn(f"The time zone is not set, because the node does not know '{config.timezone}'.")

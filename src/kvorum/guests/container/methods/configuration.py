@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from typing import TYPE_CHECKING, Annotated, ClassVar
 
@@ -13,7 +14,7 @@ from kvorum.core.recovery import DaemonLog
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config.changes import ConfigChange
-from kvorum.guests.container import inside
+from kvorum.guests.container import inside, restore
 from kvorum.guests.container.change import ContainerChanges
 from kvorum.guests.container.config import ROOT, ContainerConfig
 from kvorum.guests.container.config.meanings import meaning
@@ -35,6 +36,7 @@ from kvorum.guests.parameters import (
     with_settings,
     words,
 )
+from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.rights import Request, check_rights, check_target
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
@@ -74,7 +76,8 @@ class ContainerCreateBase(WithSettings):
         description="The volume id of the template, or of the backup. Root may also use the path of a file.",
     )
     storage: StorageName | None = Field(
-        None, description="The storage for the volumes, unless 'rootfs' names one. Default: local."
+        None,
+        description="The storage for the volumes, unless 'rootfs' names one. Default: local or the old one.",
     )
     password: str | None = Field(None, min_length=5, repr=False, description="The password of root inside.")
     ssh_public_keys: str | None = Field(
@@ -136,16 +139,20 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     if re.fullmatch(r"[0-9.]+(,.*)?", size := getattr(p, ROOT) or ""):  # only the size is given
         p = p.model_copy(update={ROOT: f"{storage}:{size}"})
     given = with_macs(settings_of(p, _CREATE_OWN, SCHEMA), mac_prefix(ctx))
+    password, keys = p.password or "", p.ssh_public_keys or ""
+    inside.check_credentials(password, keys)
     if p.restore:
-        raise ParameterError({"restore": "containers can't be restored yet"})
+        options = RestoreOptions(
+            p.vmid, p.ostemplate, p.storage or "", p.unique, p.force, p.start, pool=p.pool or "",
+            rate_kib_s=None if p.bwlimit is None else math.ceil(p.bwlimit), changes=given,
+        )  # fmt: skip
+        return await restore.work(ctx, options, p.ignore_unpack_errors, password, keys)
     check_target(ctx, Request(Kind.CREATE, p.vmid, pool=p.pool or "", type=GuestType.CONTAINER))
     registry = ctx.service(GuestManager).registry
     if p.force and registry.owner(p.vmid):
         raise ParameterError(
             {"force": f"only a restore can replace {registry.label(p.vmid)}; destroy it first"}
         )
-    password, keys = p.password or "", p.ssh_public_keys or ""
-    inside.check_credentials(password, keys)
     empty = ContainerConfig.parse(p.vmid, "", GuestType.CONTAINER.config_path(ctx.store.node, p.vmid))
     defaults = {
         "hostname": empty.hostname, "memory": str(empty.memory_mib), "swap": str(empty.swap_mib),

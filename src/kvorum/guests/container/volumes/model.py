@@ -149,11 +149,10 @@ def can_reconnect(entries: tuple[Entry, ...], status: int | None) -> bool:
 
 def check_is_disk(vmid: int, key: str, volume: VolumeId) -> None:
     """Raise ``GuestError`` if a volume is a folder, as Proxmox VE makes them on ZFS and for the size 0."""
-    if names.file_name(volume).startswith(("subvol-", "basevol-")):
+    if names.is_subvolume(volume):
         raise GuestError(
             f"CT {vmid}: {key}: '{volume}' is a folder, but Kvorum keeps a container's files in volumes with "
-            "ext4; back the container up on Proxmox VE and run 'pct restore' here, or give it the folder's "
-            "path as a bind mount"
+            f"ext4; copy it into one with 'pct convert {vmid}', or use the folder's path as a bind mount"
         )
     if names.content(volume) != "images":
         raise GuestError(f"CT {vmid}: {key}: '{volume}' is not a guest's volume; choose another one")

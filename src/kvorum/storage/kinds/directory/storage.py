@@ -200,9 +200,9 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     def path(self, volume: VolumeId) -> Path:
         if disk := DiskName.parse(volume.name):
-            return self._images / disk.file
+            return self.images / disk.file
         if _VMDK.fullmatch(volume.name):
-            return self._images / volume.name
+            return self.images / volume.name
         content, _, name = volume.name.partition("/")
         if content in _FOLDERS and name and "/" not in name:
             return self._folder(content) / name
@@ -356,7 +356,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     def owners_blocking(self) -> frozenset[int]:
         # Any file counts, such as a container's subvolume.
-        folders = (path.parent.name for path in self._images.glob("[0-9]*/[!.]*"))
+        folders = (path.parent.name for path in self.images.glob("[0-9]*/[!.]*"))
         return frozenset(int(name) for name in folders if name.isdecimal())
 
     async def is_marked(self, volume: VolumeId) -> bool:
@@ -367,7 +367,8 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         return StorageStatus.of(self.root)
 
     @property
-    def _images(self) -> Path:
+    def images(self) -> Path:
+        """The folder that has a folder with the disks of each guest."""
         return self._folder("images")
 
     def _folder(self, content: str) -> Path:
@@ -383,7 +384,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
     def _find_linked_clones(self, base: DiskName) -> list[VolumeId]:
         """Returns the linked clones of a base: the qcow2 images that have the base as their backing file."""
         clones = []
-        for path in sorted(self._images.glob("[0-9]*/*.qcow2")):
+        for path in sorted(self.images.glob("[0-9]*/*.qcow2")):
             disk = DiskName.parse(f"{path.parent.name}/{path.name}")
             with contextlib.suppress(OSError):  # the file was just removed
                 if disk and disk.with_backing_file(qcow2.backing_file(path)).parent == base.file:
@@ -397,7 +398,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         return f"{vmid}/{stem}{suffix}"
 
     def _used_numbers(self, vmid: int) -> frozenset[int]:
-        folder = self._images / str(vmid)
+        folder = self.images / str(vmid)
         return numbers(entry.name for entry in folder.iterdir()) if folder.is_dir() else frozenset()
 
     def _claim(self, volume: VolumeId, size_bytes: int) -> None:
@@ -456,7 +457,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     def _image_files(self, vmid: int | None) -> Iterable[Path]:
         """Returns the paths of the disk images of guest ``vmid``, or of all guests if it is ``None``."""
-        return self._images.glob(f"{'[0-9]*' if vmid is None else vmid}/*")
+        return self.images.glob(f"{'[0-9]*' if vmid is None else vmid}/*")
 
     def _image_name(self, path: Path) -> str:
         """Returns the name of the disk at a path."""
