@@ -34,6 +34,8 @@ class Kind:
     deleted_at: str = ""
     listed_at: str = ""
     """The list that shows the object, if ``path`` has no GET."""
+    file: tuple[str, ...] = ()
+    """The path and the text of a file that stands in for the creation, because that would mount a volume."""
 
 
 def _base64(text: str) -> str:
@@ -82,6 +84,22 @@ KINDS = (
         {"snapname": "first"},
         {"description": ("first", "second")},
         deleted_at="/nodes/n1/qemu/2#/snapshot/first",
+    ),
+    Kind(
+        "/nodes/n1/lxc/3#/config",
+        "PUT /nodes/n1/lxc/3#/config",
+        {},
+        {
+            "hostname": ("a#", "b#"),
+            "memory": (32, 48),
+            "cpulimit": (1.5, 0),
+            "description": ("one\ntwo", "three"),
+            "features": ("nesting=1", "keyctl=1"),
+            "net0": ("name=eth0,bridge=vmbr0,ip=dhcp", "name=eth0,bridge=vmbr0,tag=5"),
+            "mp0": ("/tank,mp=/a", "/tank,mp=/b"),
+        },
+        deleted_at="/nodes/n1/lxc/3#",
+        file=("nodes/n1/lxc/3#.conf", "rootfs: local:3#/vm-3#-disk-0.raw,size=1G\nlxc.cap.drop:\n"),
     ),
     Kind("/access/groups/g#", "POST /access/groups", {"groupid": "g#"}, _COMMENT),
     Kind("/access/groups/h#", "POST /access/groups", {"groupid": "h#"}, _COMMENT),
@@ -383,6 +401,8 @@ class Client:
     async def create(self, kind: Kind) -> None:
         first = {name: values[0] for name, values in kind.settings.items()}
         verb, path = kind.created_by.split()
+        if kind.file:
+            await self.cluster.store.write(*self.filled(kind.file))
         await self.call(verb, path, kind.identity | kind.required | first)
 
     async def read(self, kind: Kind) -> Values:

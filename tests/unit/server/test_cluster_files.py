@@ -87,7 +87,7 @@ RECORDS = (
 
 
 def path_of(file: ClusterFile) -> str:
-    return file.path.format(node="n1", vmid=100, name="pdu")
+    return file.path.format(node="n1", vmid=300 if "/lxc/" in file.path else 100, name="pdu")
 
 
 def follows_its_path(file: ClusterFile) -> bool:

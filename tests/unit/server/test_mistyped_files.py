@@ -119,7 +119,7 @@ _SPELLINGS = {"0": ("False", "NO", "Off"), "1": ("True", "YES", "On")}
 
 
 def path_of(template: str) -> str:
-    return template.format(node="alpha", vmid=100)
+    return template.format(node="alpha", vmid=300 if template == CONTAINER else 100)
 
 
 def _options(options: Mapping[str, str]) -> dict[str, object]:

@@ -25,6 +25,9 @@ NO_SETTINGS = {
     "/nodes/{node}/network", "/nodes/{node}/time", "/nodes/{node}/qemu/{vmid}/cloudinit",
     "/nodes/{node}/qemu/{vmid}/resize", "/nodes/{node}/qemu/{vmid}/sendkey",
     "/nodes/{node}/qemu/{vmid}/unlink",
+    "/nodes/{node}/lxc/{vmid}/resize",
+    # Containers have no snapshots yet.
+    "/nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config",
     # This method has no 'delete', so clients remove a name server by leaving it out.
     "/nodes/{node}/dns",
     # This is PUT /pools/{poolid} under another path.
@@ -49,6 +52,7 @@ READ_ONLY = {
         "address",
         "netmask",
     },
+    "/nodes/{node}/lxc/{vmid}/config": {"lxc"},
     "/nodes/{node}/qemu/{vmid}/config": {"meta", "parent"},
     "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}/config": {
         "meta",

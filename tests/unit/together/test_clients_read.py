@@ -33,6 +33,8 @@ OUT_OF_REACH = re.compile(
     r"|.*/scan/(zfs|lvmthin)|.*/disks/zfs/.*|/kvorum/cluster/adopt"
     # This needs a move that waits for its confirmation. test_move_in.py calls it.
     r"|/kvorum/move-in/confirm"
+    # Containers don't have these yet.
+    r"|.*/lxc/{vmid}/(snapshot.*|migrate)"
     # These need a guest with an agent, or answer with something other than JSON.
     r"|.*/agent/.*|.*/(vncwebsocket|spicesocket|screenshot|rrd)|/kvorum/metrics"
 )
@@ -56,14 +58,15 @@ BEGINNINGS = {
 """Telmate's library recognizes a missing object by these words. Other clients look for "does not exist"."""
 MISSING = {
     "qemu": "999", "resources": "vm:999", "users": "nobody@pve", "tfa": "nobody@pve", "tokens": "abcdef",
-    "replication": "999-0", "replicas": "999-0", "history": "999999", "copies": "999",
+    "replication": "999-0", "replicas": "999-0", "history": "999999", "copies": "999", "lxc": "999",
     "content": "shared:backup/vzdump-qemu-999-2020_01_01-00_00_00.vma",
     "tasks": "UPID:n1:00000001:00000001:00000001:qmstart:999:root@pam:",
 }  # fmt: skip
 """The names of missing objects, by their folder in the path. The default is ``nothing``."""
 NO_LOOKUP = re.compile(
     # Lists of subpaths, and lists that are empty for an unknown VM.
-    r"GET .*(qemu/{vmid}(/agent|/status|/firewall.*)?|{snapname}|{service}|{upid}|/rrddata|copies/{vmid})"
+    r"GET .*((qemu|lxc)/{vmid}(/agent|/status|/firewall.*)?|{snapname}|{service}|{upid}|/rrddata)"
+    r"|GET .*/copies/{vmid}"
     r"|GET .*/{pci-id-or-mapping}"
     r"|GET /nodes/{node}/(replication/{id}|storage/{storage})"
     # This PUT creates the device, and removing a missing volume succeeds.
@@ -136,7 +139,8 @@ def query(method: Method, examples: Examples) -> Values:
             ),
             {},
         )
-        values |= {"disk": "scsi0", "size": "+1M", "key": "a", "idlist": "scsi0"}
+        values |= {"disk": "rootfs" if "/lxc/" in method.path else "scsi0"}
+        values |= {"size": "+1M", "key": "a", "idlist": "scsi0"}
     required = [
         name for name, field in fields.items() if field.is_required() and f"{{{name}}}" not in method.path
     ]

@@ -24,6 +24,7 @@ from kvorum.store.file_checks import FileChecks
 ANN = "ann@pve"
 REMOVED = {
     "/vms/*": ("/nodes/n1/qemu/#/config", "/vms/#"),
+    "/vms/* of a container": ("/nodes/n1/lxc/3#/config", "/vms/3#"),
     "/storage/*": ("/storage/dir#", "/storage/dir#"),
     "/mapping/*": ("/cluster/mapping/pci/m#", "/mapping/pci/m#"),
     "/mapping/*/*": ("/cluster/mapping/usb/m#", "/mapping/usb/m#"),
@@ -39,7 +40,7 @@ OTHER_PATHS = {
 }
 DELETIONS = {
     "have an ACL path in the tables above": """
-        /nodes/{node}/qemu/{vmid} /storage/{storage} /cluster/mapping/dir/{id} /cluster/mapping/pci/{id}
+        /nodes/{node}/(qemu|lxc)/{vmid} /storage/{storage} /cluster/mapping/dir/{id} /cluster/mapping/pci/{id}
         /cluster/mapping/usb/{id} /pools /pools/{poolid} /access/groups/{groupid} /access/domains/{realm}
         /cluster/config/nodes/{node} /nodes/{node}/network/{iface} /kvorum/move-in""",
     "are named in ACL entries, which go with them": """
@@ -53,7 +54,7 @@ DELETIONS = {
         /cluster/notifications/matchers/{name} /kvorum/cluster/(links/.*|qdevice|nodes/.*/page-certificate)
         /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail)
         /nodes/{node}/(certificates/custom|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
-        /nodes/{node}/qemu/{vmid}/snapshot/{snapname}""",
+        /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}""",
 }
 """The patterns for the paths of all DELETE methods, by what becomes of their objects' names."""
 

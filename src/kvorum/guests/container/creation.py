@@ -43,7 +43,7 @@ class Plan:
     """A container that is to be created or restored."""
 
     config: ContainerConfig
-    """The whole configuration, not yet saved. A volume to create has the form ``STORAGE:GIB``."""
+    """The unsaved configuration, without sections. A volume to create has the form ``STORAGE:GIB``."""
     fill: Fill
     source: str = ""
     """The name of the template or the backup, for the log."""
@@ -92,6 +92,8 @@ class Creation:
         """Check a plan and the caller's rights, and return the task. Raises ``KvorumError``."""
         ctx, config, vmid = self._ctx, plan.config, plan.config.vmid
         kind, who = Kind.RESTORE if plan.is_restore else Kind.CREATE, ctx.identity.name
+        if config.document.sections:  # no check of rights would see their settings
+            raise GuestError(f"{config.label} can't be created with pending changes or snapshots")
         request = Request(
             kind, vmid, plan.replaces, chosen=plan.chosen if plan.is_restore else config.settings,
             inherited=config.settings, raw=config.raw, source=plan.source_vmid, pool=plan.pool,

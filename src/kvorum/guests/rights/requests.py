@@ -100,7 +100,9 @@ def kept_for_root(ctx: Context, new: Mapping[str, str], config: GuestConfig) -> 
     """
     if ctx.identity.is_root:
         return {}
-    return (containers if config.type is GuestType.CONTAINER else settings).only_root_removes(new, config)
+    if config.type is GuestType.CONTAINER:
+        return containers.only_root_removes(new, config)
+    return settings.only_root_removes(new, config)
 
 
 def _create(ctx: Context, request: Request) -> None:
@@ -133,7 +135,8 @@ def _restore(ctx: Context, request: Request) -> None:
         check_target(ctx, request)
     config, path = request.config, request.path
     if config is not None and not ctx.allowed(path, "VM.Allocate"):
-        (containers if request.is_container else settings).check_change(ctx, request.chosen, (), config)
+        check_change = containers.check_change if request.is_container else settings.check_change
+        check_change(ctx, request.chosen, (), config)
         if request.start:
             ctx.require(path, "VM.PowerMgmt")
     _bring(ctx, request, {**request.inherited, **request.chosen})

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -19,8 +20,10 @@ from kvorum.access import read_users
 from kvorum.cli.missing_commands import unsupported_message
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
+from kvorum.guests.config.pending import Pending
 from kvorum.guests.container import inside
 from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.creation import Creation, Plan
 from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.errors import GuestError
 from kvorum.interface import Context, Identity, Work
@@ -247,6 +250,20 @@ async def test_a_tenant_creates_a_container_and_reaches_nothing_of_the_node(worl
         with pytest.raises(ParameterError) as raised:
             await world.set(**parameters)
         assert "read-only option" in raised.value.errors["unprivileged"]
+
+
+async def test_a_restore_replaces_the_volumes_only_when_it_has_succeeded(world: World) -> None:
+    await world.create()
+    old, fill = world.config, AsyncMock(side_effect=[GuestError("damaged"), {}])
+    plan = Plan(old.edit({"rootfs": f"local:{SIZE}", "cores": "3"}), fill, replaces=old, is_restore=True)
+    pending = plan.config.with_pending(Pending({"mp0": "/,mp=/a"}))
+    with pytest.raises(GuestError, match="pending changes"):
+        await Creation(world.context()).work(replace(plan, config=pending))
+    with pytest.raises(GuestError, match="damaged"):
+        await (await Creation(world.context()).work(plan)).run(Lines())
+    assert (world.config, world.volumes) == (old, ["vm-500-disk-0"])
+    await (await Creation(world.context()).work(plan)).run(Lines())
+    assert (world.config.cpus, world.volumes) == (3, ["vm-500-disk-1"])
 
 
 async def test_a_deleted_mount_point_keeps_its_volume_until_that_is_deleted_too(world: World) -> None:

@@ -20,7 +20,7 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.parameters import VmPath, settings_of, with_settings
+from kvorum.guests.parameters import VmPath, WithSettings, settings_of, with_settings
 from kvorum.guests.rate import import_rates_kib_s, rate_kib_s
 from kvorum.guests.registry import config_path, owners
 from kvorum.guests.rights import Request, check_rights, check_target
@@ -32,7 +32,7 @@ from kvorum.guests.vm.importing.imports import Imports, Job, Target
 from kvorum.guests.vm.importing.partial import PartialCopies
 from kvorum.guests.vm.methods import appliance, configuration
 from kvorum.guests.vm.methods.configuration import hardware_for
-from kvorum.guests.vm.methods.settings import CREATE_OWN, ConfigParameters, CreateParameters, WithSettings
+from kvorum.guests.vm.methods.settings import CREATE_OWN, ConfigParameters, CreateParameters
 from kvorum.guests.vm.preconditions import check_drives
 from kvorum.guests.volumes.creation import new_identity, with_generated_values
 from kvorum.interface import (
