@@ -49,6 +49,14 @@ class Qemu:
         self._final_status = ends
         self._subscriptions: set[Subscription] = set()
 
+    @property
+    def is_incoming(self) -> bool:
+        return self.record.incoming
+
+    @property
+    def hang(self) -> str:
+        return "" if self.responsive.is_set() else "QEMU does not answer"
+
     # The interface of Monitor
 
     async def execute(

@@ -17,6 +17,7 @@ from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
 
 from kvorum.core.errors import NoQuorum
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import host_boot, ordered
 from kvorum.guests.lifecycle.host_boot import HostGuests
@@ -317,7 +318,7 @@ async def test_a_guest_suspended_to_disk_wakes_at_boot(world: World, monkeypatch
     async def wake(config: VmConfig, log: object) -> None:
         woken.append(config.vmid)
 
-    monkeypatch.setattr(world.node.hibernator, "wake", wake)
+    monkeypatch.setattr(world.manager.runner(GuestType.VM), "_wake", wake)
     await world.guest(100, f"onboot: 1\nlock: {SUSPENDED}\n")
     await world.guest(101, f"lock: {SUSPENDED}\n")
     await world.up()

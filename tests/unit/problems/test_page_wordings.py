@@ -20,8 +20,8 @@ def test_the_page_knows_each_sentence_of_has_warnings() -> None:
 
 def test_each_german_cause_of_missing_kvm_exists() -> None:
     causes = re.findall(r'"no-kvm/([\w-]+)"', (ROOT / "ui/src/i18n/deProblems.ts").read_text())
-    folder = ROOT / "src/kvorum/guests/qemu"
-    source = (folder / "kvm_host.py").read_text() + (folder / "accelerator.py").read_text()
+    folder = ROOT / "src/kvorum/guests"
+    source = (folder / "qemu/kvm_host.py").read_text() + (folder / "vm/machine/accelerator.py").read_text()
     assert causes and [cause for cause in causes if f'"{cause}"' not in source] == []
 
 

@@ -202,8 +202,8 @@ class Restores:
             )
         if not options.force:
             raise GuestError(
-                f"unable to restore VM {vmid} - VM {vmid} already exists on node '{owner}'; "
-                "choose another id, or overwrite it with --force"
+                f"unable to restore VM {vmid} - {self._manager.label(vmid)} already exists on node "
+                f"'{owner}'; choose another id, or overwrite it with --force"
             ).because(ErrorCode.GUEST_ID_TAKEN, vmid=vmid, node=owner)
         removal = Removal(self._manager, self._storages, self._unfinished)
         await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER))

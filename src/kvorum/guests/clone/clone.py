@@ -86,7 +86,8 @@ class Clones:
         options.check(config)
         if owner := self._registry.owner(options.newid):
             raise Conflict(
-                f"unable to create VM {options.newid}: VM {options.newid} already exists on node '{owner}'"
+                f"unable to create VM {options.newid}: {self._registry.label(options.newid)} already exists "
+                f"on node '{owner}'"
             ).because(ErrorCode.GUEST_ID_TAKEN, vmid=options.newid, node=owner)
         self._manager.check_unused(options.newid)
         copies = [
