@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
+from depth import soak_only
 from lab_cluster import SHARED
 from restic_repository import PASSWORD, create_repository
 from test_migration import GUEST_OS, boot, qmp_status, wait_count
@@ -34,7 +35,7 @@ def read_counts(cluster: Cluster, vmid: int, disk: int, offset: int, folder: Pat
     return sequence
 
 
-@pytest.mark.parametrize("mode", ["snapshot", "stop"])
+@pytest.mark.parametrize("mode", ["snapshot", pytest.param("stop", marks=soak_only("a second mode"))])
 def test_a_restored_guest_has_its_data_from_the_time_of_the_backup(
     cluster: Cluster, guest: GuestFactory, tmp_path: Path, mode: str
 ) -> None:
@@ -82,6 +83,7 @@ def test_a_backup_passes_its_restore_test(cluster: Cluster, guest: GuestFactory)
     cluster.run_ok("n1", "rm", "-f", match[1], f"{match[1]}.verified")
 
 
+@soak_only("CI restores an incremental backup live")
 def test_a_guest_runs_during_its_live_restore(cluster: Cluster, guest: GuestFactory, tmp_path: Path) -> None:
     vmid = guest("n1", *GUEST_OS, "--virtio1", f"{SHARED}:0.0625,format=qcow2")
     boot(cluster, vmid)

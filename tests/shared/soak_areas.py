@@ -82,7 +82,7 @@ AREAS: dict[str, dict[str, list[str]]] = {
         "guest_zvols": [],
         "iscsi": [],
         "local_storages": [],
-        "lvm": ["logical_volumes"],
+        "lvm": [],
     },
 }
 """Maps each area to its files in ``tests/lab``, and each file to the tests of which CI still runs one case.

@@ -27,7 +27,7 @@ _CASES = """
 import pytest
 
 @pytest.mark.parametrize("case", [pytest.param(0, marks=pytest.mark.skipif(True, reason="own")), 1, 2])
-def test_logical_volumes(case):
+def test_a_bridge_is_created_and_removed_through_the_api(case):
     pass
 
 def test_other():
@@ -39,16 +39,16 @@ def test_other():
 @pytest.mark.parametrize(
     ("argument", "soak", "expected"),
     [
-        ("tests/lab", "", ["1 passed, 3 skipped", "make test-area AREA=storage"]),
+        ("tests/lab", "", ["1 passed, 3 skipped", "make test-area AREA=network"]),
         ("tests/lab", "1", ["3 passed, 1 skipped"]),
-        ("tests/lab/test_lvm.py", "", ["3 passed, 1 skipped"]),
+        ("tests/lab/test_node_network.py", "", ["3 passed, 1 skipped"]),
         ("tests/unit", "", ["5 passed, 3 skipped", "pytest tests/unit/together/test_x.py"]),
     ],
 )
 def test_a_folder_runs_the_samples_and_says_how_to_run_the_rest(
     tmp_path: Path, argument: str, soak: str, expected: list[str]
 ) -> None:
-    for name in ("lab/test_lvm.py", "unit/together/test_x.py", "unit/together/test_operations.py"):
+    for name in ("lab/test_node_network.py", "unit/together/test_x.py", "unit/together/test_operations.py"):
         (tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "tests" / name).write_text(_CASES)
     shutil.copy(ROOT / "tests/conftest.py", tmp_path / "tests")

@@ -11,7 +11,12 @@ from kvorum.guests.fit import Code, Guest, Node, Offer, Way, judge
 from kvorum.server import packages
 
 PATH = "nodes/n1/lxc/200.conf"
-TEXT = "hostname: dns\nmemory: 256\nnet0: name=eth0,bridge=vmbr7\nrootfs: local:200/vm-200-disk-0.raw,size=1G\ntags: a\n"
+TEXT = """hostname: dns
+memory: 256
+net0: name=eth0,bridge=vmbr7
+rootfs: local:200/vm-200-disk-0.raw,size=1G
+tags: a
+"""
 
 
 async def with_container(cluster: ThreeNodes) -> GuestManager:
