@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.lab.cgroup import hierarchy
+from kvorum.core.cgroup import hierarchy
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

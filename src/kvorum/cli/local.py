@@ -26,7 +26,37 @@ class LocalCommand(NamedTuple):
     """The command's parameters, in the format of ``commands.json``."""
 
 
+_CONTAINER = {"type": "integer", "required": True, "description": "The id of a container on this node."}
+_KEEP_ENV = {"type": "boolean", "default": 1, "description": "Pass your environment variables on."}
 LOCAL: tuple[LocalCommand, ...] = (
+    LocalCommand(
+        "pct console",
+        "Open a running container's console, as its setting 'cmode' says. Ctrl+A and then Q ends it.",
+        "kvorum.cli.containers:console",
+        ("vmid",),
+        {
+            "vmid": _CONTAINER,
+            "escape": {"description": "The control character before Q. Default: ^a (Ctrl+A)."},
+        },
+    ),
+    LocalCommand(
+        "pct enter",
+        "Start root's shell in a running container.",
+        "kvorum.cli.containers:enter",
+        ("vmid",),
+        {"vmid": _CONTAINER, "keep-env": _KEEP_ENV},
+    ),
+    LocalCommand(
+        "pct exec",
+        "Run a command as root in a running container, with your input and output, and return its exit code.",
+        "kvorum.cli.containers:execute",
+        ("vmid", "extra-args..."),
+        {
+            "vmid": _CONTAINER,
+            "extra-args": {"type": "array", "required": True, "description": "The command and its words."},
+            "keep-env": _KEEP_ENV,
+        },
+    ),
     LocalCommand(
         "pvecm nodes",
         "List the nodes that this node's Corosync sees, with their ids and votes.",
@@ -89,5 +119,5 @@ def text(source: str, parameters: Mapping[str, object]) -> str:
 
     module, _, function = source.partition(":")
     run: Callable[..., str] = getattr(import_module(module), function)
-    output = run(**parameters).rstrip("\n")
+    output = run(**{name.replace("-", "_"): value for name, value in parameters.items()}).rstrip("\n")
     return f"{output}\n" if output else ""

@@ -144,6 +144,10 @@ class _Run:
     def _command(self, table: Table) -> int:
         """Look up the command in the table, parse its arguments, and run it."""
         entry, rest = table.find(self._program, self._words)
+        if (entry.program, entry.name) == ("pct", "exec"):
+            from kvorum.cli.containers import with_dashes
+
+            rest = with_dashes(rest)
         before_dashes = rest[: rest.index("--")] if "--" in rest else rest
         if {"--help", "-h", "-help"} & set(before_dashes):
             self._print_usage(usage.command_help(entry))

@@ -20,9 +20,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import IO
 
+from kvorum.core.cgroup import Cgroup, hierarchy
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.lab import enter, needs, plan
-from kvorum.lab.cgroup import Cgroup, hierarchy
 from kvorum.lab.server.setup import ssh_argv
 
 _UP_S = 180.0

@@ -23,8 +23,8 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from kvorum.core.cgroup import Cgroup
 from kvorum.lab import kernel
-from kvorum.lab.cgroup import Cgroup
 
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",

@@ -16,12 +16,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.lab import kernel, kvm, machine_files, machine_setup, plan
-from kvorum.lab.cgroup import Cgroup
 from kvorum.lab.watchdog import SimulatedWatchdog
 
-_DEVICES = ("/dev/fuse", "/dev/net/tun")
+_DEVICES = ("/dev/fuse", "/dev/loop-control", "/dev/net/tun")
 _BOOT_S = 60.0
 _KILL_S = 15.0
 _TOOL_TIMEOUT_S = 60.0

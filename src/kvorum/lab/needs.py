@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.lab.cgroup import hierarchy
+from kvorum.core.cgroup import hierarchy
 
 _TOOLS = {
     "systemd-nspawn": "systemd-container",

@@ -24,9 +24,9 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.core.background import start_task
+from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.lab import cache, faults, kernel, machine_setup, plan, power_switch, relay
-from kvorum.lab.cgroup import Cgroup
 from kvorum.lab.machine import MachineRuntime, run
 from kvorum.lab.server import setup as server_setup
 from kvorum.lab.server.clocks import SharedClock

@@ -69,6 +69,7 @@ from kvorum.guests import service as guests_service
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
+from kvorum.guests.container.runner import ContainerRunner
 from kvorum.guests.container.templates.catalogue import Catalogue
 from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.destroy import Removal
@@ -249,6 +250,10 @@ class _Base:
     def warn(self, text: str) -> None:
         """Write a warning to the cluster's log."""
         self.cluster_log.note(ROOT, text, Severity.WARNING)
+
+    def report(self, text: str) -> None:
+        """Write an error to the cluster's log."""
+        self.cluster_log.note(ROOT, text, Severity.ERROR)
 
 
 @dataclass(frozen=True, slots=True)
@@ -453,7 +458,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         base.store,
         starter,
         CLUSTER_FILES,
-        report_crash=lambda text: base.cluster_log.note(ROOT, text, Severity.ERROR),
+        report_crash=base.report,
         participants=lambda: [*participants(), points, arrivals],
         runners=lambda: runners,
     )
@@ -469,7 +474,10 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
     hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
     vms = add(VmRunner, VmRunner(manager, hibernator.wake, partial(_convert_disks, base.services)))
-    runners: Mapping[GuestType, GuestRunner[Any, Any]] = {GuestType.VM: vms}
+    containers = add(
+        ContainerRunner, ContainerRunner(manager, container_volumes, machine.systemd, base.report)
+    )
+    runners: Mapping[GuestType, GuestRunner[Any, Any]] = {GuestType.VM: vms, GuestType.CONTAINER: containers}
     add(EfiDisks, EfiDisks(manager, storages, unfinished))
     add(TpmStates, TpmStates(manager.registry, storages, unfinished))
     add(Clones, Clones(manager, storages, unfinished))

@@ -42,6 +42,8 @@ class Machine:
     find_accelerator: Callable[[bool], Awaitable[Accelerator]]
     root: Path
     """The folder with the host's ``sys``, ``dev``, ``proc`` and ``usr``."""
+    systemd: Systemd | None = None
+    """``None`` unless the daemon runs as root on an installed node."""
 
 
 @asynccontextmanager
@@ -53,14 +55,22 @@ async def this_machine(node: str, paths: Paths, realms: Sequence[Realm]) -> Asyn
     """
     async with AsyncExitStack() as stack:
         installed = paths == Paths.system()
-        resources: HostResources = PlainHostResources()
-        if installed and os.geteuid() == 0:
-            resources = SystemHostResources(await stack.enter_async_context(Systemd()))
+        systemd = await stack.enter_async_context(Systemd()) if installed and os.geteuid() == 0 else None
+        resources = SystemHostResources(systemd) if systemd else PlainHostResources()
         kvm_test = KvmTest(BINARY, paths.run / "accelerator.json")
         name = await asyncio.to_thread(full_name, node)
         facts = await _facts(kvm_test)
         yield Machine(
-            installed, name, realms, SENDMAIL, HostFiles(), resources, facts, kvm_test.find, Path("/")
+            installed,
+            name,
+            realms,
+            SENDMAIL,
+            HostFiles(),
+            resources,
+            facts,
+            kvm_test.find,
+            Path("/"),
+            systemd,
         )
 
 

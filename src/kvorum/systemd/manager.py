@@ -195,8 +195,12 @@ class Systemd:
         """
         from dbus_fast import Variant
 
-        values = [["PIDs", Variant("au", list(pids))], ["Description", Variant("s", description)]]
-        values += [[key, value] for key, value in (properties or {}).items()]
+        own = {"PIDs": Variant("au", list(pids)), "Description": Variant("s", description)}
+        await self.start_transient(name, {**own, **(properties or {})}, timeout=timeout)
+
+    async def start_transient(self, name: str, properties: Mapping[str, Variant], *, timeout: float) -> None:
+        """Start a unit that has no file, and wait until it has started. Raises ``SystemdError``."""
+        values = [[key, value] for key, value in properties.items()]
         await self._run_job(
             name, "StartTransientUnit", "ssa(sv)a(sa(sv))", [name, "fail", values, []], timeout
         )

@@ -5,8 +5,8 @@ import io
 
 import pytest
 
+from kvorum.core.cgroup import Cgroup
 from kvorum.lab import fence_lab, plan, power_switch
-from kvorum.lab.cgroup import Cgroup
 from kvorum.lab.supervisor import Supervisor
 
 

@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.core.cgroup import hierarchy
 from kvorum.lab import needs
-from kvorum.lab.cgroup import hierarchy
 
 HYBRID = (
     "27 1 254:0 / / rw,relatime - ext4 /dev/vda rw\n"

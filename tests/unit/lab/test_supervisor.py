@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import DeadlineExceeded
 from kvorum.lab import machine, plan, supervisor
-from kvorum.lab.cgroup import Cgroup
 
 PARTITION = {"op": "partition", "sides": "n1>n2"}
 OTHER_PARTITION = {"op": "partition", "sides": "n2>n3"}

@@ -26,7 +26,7 @@ from kvorum.store import Edit, Member, Membership, edit_files
 from kvorum.store.file_checks import FileChecks
 from kvorum.store.memory import MemoryStore
 
-DEFAULT = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl,backup,images,import,snippets\n"
+DEFAULT = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl,backup,images,rootdir,import,snippets\n"
 WITH_OLD_RULES = {"firewall/100.fw"}
 
 

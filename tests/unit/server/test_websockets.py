@@ -14,8 +14,8 @@ from kvorum.access import AccessAuthority
 from kvorum.access.sessions import end_sessions
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Context, Identity
+from kvorum.node import terminal as session
 from kvorum.node.methods import terminal
-from kvorum.node.terminal import session
 from kvorum.tasks import TaskRunner, consoles
 from kvorum.tasks.consoles import Consoles, ConsoleSettings
 

@@ -1814,7 +1814,6 @@ export interface Answers {
   };
   "POST /nodes/{}/hosts": { data: null };
   "GET /nodes/{}/journal": { data: Array<string> };
-  "GET /nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
   "POST /nodes/{}/lxc": { data: string };
   "DELETE /nodes/{}/lxc/{}": { data: string };
   "POST /nodes/{}/lxc/{}/clone": { data: null };
@@ -1829,6 +1828,16 @@ export interface Answers {
   };
   "PUT /nodes/{}/lxc/{}/config": { data: null };
   "GET /nodes/{}/lxc/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/lxc/{}/interfaces": {
+    data: Array<{
+      name: string;
+      hwaddr: string;
+      "hardware-address": string;
+      inet?: string;
+      inet6?: string;
+      "ip-addresses": Array<{ "ip-address": string; "ip-address-type": string; prefix: number }>;
+    }>;
+  };
   "GET /nodes/{}/lxc/{}/migrate": { data: null };
   "POST /nodes/{}/lxc/{}/migrate": { data: null };
   "POST /nodes/{}/lxc/{}/move_volume": { data: null };
@@ -1863,7 +1872,43 @@ export interface Answers {
   "GET /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
   "PUT /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
   "POST /nodes/{}/lxc/{}/snapshot/{}/rollback": { data: null };
+  "GET /nodes/{}/lxc/{}/status/current": {
+    data: {
+      vmid: number;
+      type: "lxc";
+      name: string;
+      status: "running" | "stopped";
+      qmpstatus: string;
+      cpu: number;
+      cpus: number;
+      mem: number;
+      maxmem: number;
+      swap: number;
+      maxswap: number;
+      disk: number;
+      maxdisk: number;
+      diskread: number;
+      diskwrite: number;
+      netin: number;
+      netout: number;
+      uptime: number;
+      pid?: number;
+      template?: 0 | 1;
+      lock?: string;
+      tags?: string;
+      "kvorum-trouble"?: string;
+      "kvorum-limits"?: string;
+      ha?: { managed: 0 | 1; state?: string };
+    };
+  };
+  "POST /nodes/{}/lxc/{}/status/reboot": { data: string };
+  "POST /nodes/{}/lxc/{}/status/resume": { data: string };
+  "POST /nodes/{}/lxc/{}/status/shutdown": { data: string };
+  "POST /nodes/{}/lxc/{}/status/start": { data: string };
+  "POST /nodes/{}/lxc/{}/status/stop": { data: string };
+  "POST /nodes/{}/lxc/{}/status/suspend": { data: string };
   "POST /nodes/{}/lxc/{}/template": { data: null };
+  "POST /nodes/{}/lxc/{}/termproxy": { data: { port: number; ticket: string; upid: string; user: string } };
   "POST /nodes/{}/migrateall": { data: string };
   "DELETE /nodes/{}/network": { data: null };
   "GET /nodes/{}/network": {

@@ -10,6 +10,7 @@ from kvorum.cli.output.human import moment
 from kvorum.cli.output.plain import key_value
 
 _LIST = "%10s %-20s %-10s %-10s %12s %-10s\n"
+_CONTAINERS = "%-10s %-10s %-12s %-20s\n"
 _MIB, _GIB = 1 << 20, 1 << 30
 
 
@@ -29,6 +30,14 @@ def listing(value: object, presentation: Presentation) -> str:
             row.get("pid") or 0,
         )
     return text
+
+
+def containers(value: object, presentation: Presentation) -> str:
+    """``pct list``: one line per container, sorted by id. The output is empty if there are none."""
+    rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
+    lines = [("VMID", "Status", "Lock", "Name")] if rows and presentation.header else []
+    lines += [(row["vmid"], row["status"], row.get("lock", ""), row["name"]) for row in rows]
+    return "".join(_CONTAINERS % line for line in lines)
 
 
 def status(value: object, presentation: Presentation) -> str:

@@ -134,7 +134,7 @@ def _as_guest_error(error: Exception, summary: str) -> Exception:
     if code == errno.EOPNOTSUPP:
         return GuestError(
             f"{summary}: this node's kernel does not support VLANs (8021q, BRIDGE_VLAN_FILTERING), so the "
-            "VM would be connected to the wrong network; remove 'tag' and 'trunks' to connect it without "
+            "guest would be connected to the wrong network; remove 'tag' and 'trunks' to connect it without "
             "VLAN"
         )
     return GuestError(f"{summary}: {error}")

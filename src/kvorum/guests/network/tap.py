@@ -84,9 +84,13 @@ async def change_tap(vmid: int, key: str, old: Nic, new: Nic) -> bool:
 
     Returns true if the new rate limit applies in only one direction (see ``OpenTap.one_way``).
     """
+    return await change_port(tap_name(vmid, int(key[3:])), key, old, new)
+
+
+async def change_port(name: str, key: str, old: Nic, new: Nic) -> bool:
+    """Like ``change_tap``, for any device that is the host's side of a card."""
     if _network(old) == _network(new) and old.rate_bytes_s == new.rate_bytes_s:
         return False
-    name = tap_name(vmid, int(key[3:]))
     try:
         async with asyncio.timeout(DEADLINE_S):
             return await asyncio.to_thread(_change, name, key, old, new)
@@ -109,7 +113,7 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
     if not (folder / "bridge").is_dir():
         raise GuestError(
             f"bridge '{name}' does not exist on this node; create it with 'pvenode network bridge"
-            f"{'' if name == 'vmbr0' else f' --bridge {name}'}', or choose another bridge for the VM's "
+            f"{'' if name == 'vmbr0' else f' --bridge {name}'}', or choose another bridge for the guest's "
             "network card"
         ).because(ErrorCode.BRIDGE_MISSING, bridge=name)
     try:
@@ -126,7 +130,7 @@ def _open(name: str, key: str, nic: Nic, bridge: str) -> OpenTap:
     try:
         for _ in range(plan.queues):
             descriptors.append(_open_queue(name, plan.queues > 1))
-        one_way = _plug(name, key, plan)
+        one_way = plug(name, key, plan)
     except BaseException as error:
         for descriptor in descriptors:
             os.close(descriptor)
@@ -171,7 +175,7 @@ def _network(nic: Nic) -> tuple[object, ...]:
 
 
 def _change_rate(name: str, key: str, plan: Cable) -> bool:
-    """Replace a tap's rate limit without interrupting its traffic. Returns and raises like ``_plug``."""
+    """Replace a tap's rate limit without interrupting its traffic. Returns and raises like ``plug``."""
     with _netlink(name, plan) as route:
         tap = socket.if_nametoindex(name)
         wiring.remove_rate(route, tap)
@@ -179,16 +183,21 @@ def _change_rate(name: str, key: str, plan: Cable) -> bool:
 
 
 def _replug(name: str, key: str, plan: Cable) -> bool:
-    """Detach a tap from its bridge, and attach it as ``plan`` says. Returns and raises like ``_plug``."""
+    """Detach a tap from its bridge, and attach it as ``plan`` says. Returns and raises like ``plug``."""
     with _netlink(name, plan) as route:
-        tap = socket.if_nametoindex(name)
-        route.link("set", index=tap, state="down")
-        route.link("set", index=tap, master=0)  # the kernel also drops the port's VLANs
-        wiring.remove_rate(route, tap)
-    return _plug(name, key, plan)
+        unplug(route, name)
+    return plug(name, key, plan)
 
 
-def _plug(name: str, key: str, plan: Cable) -> bool:
+def unplug(route: wiring.Route, name: str) -> None:
+    """Take a tap down, and remove it from its bridge, with its VLANs and its rate limit."""
+    tap = socket.if_nametoindex(name)
+    route.link("set", index=tap, state="down")
+    route.link("set", index=tap, master=0)  # the kernel also drops the port's VLANs
+    wiring.remove_rate(route, tap)
+
+
+def plug(name: str, key: str, plan: Cable) -> bool:
     """Attach a tap to its bridge, set its VLANs and rate limit from ``plan``, and bring it up.
 
     Returns true if the rate limit applies in only one direction. Raises ``GuestError`` with the kernel's
@@ -207,9 +216,13 @@ def _plug(name: str, key: str, plan: Cable) -> bool:
     return one_way
 
 
+def _netlink(name: str, plan: Cable) -> contextlib.AbstractContextManager[wiring.Route]:
+    return netlink_socket(f"'{name}' can't be connected to '{plan.bridge}'")
+
+
 @contextlib.contextmanager
-def _netlink(name: str, plan: Cable) -> Iterator[wiring.Route]:
-    """Open a netlink socket for work on the tap ``name``. Converts the kernel's errors to ``GuestError``."""
+def netlink_socket(failure: str) -> Iterator[wiring.Route]:
+    """Open a netlink socket. The kernel's errors become a ``GuestError`` that begins with ``failure``."""
     # Imported here, because pveproxy imports this module but creates no taps. This saves 9 MB of its memory.
     from pyroute2 import IPRoute  # type: ignore[import-untyped]  # it has no types
     from pyroute2.netlink.exceptions import NetlinkError  # type: ignore[import-untyped]
@@ -218,4 +231,4 @@ def _netlink(name: str, plan: Cable) -> Iterator[wiring.Route]:
         with IPRoute() as route:
             yield route
     except (NetlinkError, OSError) as error:
-        raise GuestError(f"'{name}' can't be connected to '{plan.bridge}': {error}") from error
+        raise GuestError(f"{failure}: {error}") from error

@@ -1,6 +1,8 @@
-"""Builds a guest's row for ``/nodes/N/qemu`` and ``status/current``."""
+"""Builds a guest's row for ``/nodes/N/qemu``, ``/nodes/N/lxc`` and ``status/current``."""
 
 from __future__ import annotations
+
+from typing import NotRequired, TypedDict
 
 import msgspec
 
@@ -9,6 +11,13 @@ from kvorum.guests.status.statistics import GuestRecord
 from kvorum.interface import plain, to_json
 
 Row = dict[str, object]
+
+
+class HaState(TypedDict):
+    """Whether HA manages a guest, and the guest's state there."""
+
+    managed: bool
+    state: NotRequired[str]
 
 
 def guest_row(record: GuestRecord) -> Row:
@@ -26,6 +35,8 @@ def guest_row(record: GuestRecord) -> Row:
             del row[key]
     if record.status != "running":
         del row["pid"]
+        return row
+    if record.type != GuestType.VM.api:
         return row
     return {**row, "running-machine": machine, "running-qemu": version, "memhost": record.mem}
 

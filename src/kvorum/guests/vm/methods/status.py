@@ -12,15 +12,16 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.guests import power_requests
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import SkipLock, VmPath, refused
 from kvorum.guests.snapshots.state_volume import default_state_storage as place_of_memory
-from kvorum.guests.status.row import Row, guest_row
+from kvorum.guests.status.row import HaState, Row, guest_row
 from kvorum.guests.vm.hibernate.hibernation import Hibernator
 from kvorum.interface import (
     Boolean,
@@ -39,7 +40,6 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.tasks import TaskRunner, may_access_task
 
 _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
 _POWER = Privilege("/vms/{vmid}", "VM.PowerMgmt")
@@ -148,13 +148,6 @@ class SuspendParameters(_PowerParameters):
 
 class ResumeParameters(_PowerParameters):
     nocheck: Boolean = Field(False, description="Has no effect.")
-
-
-class HaState(TypedDict):
-    """Whether HA manages a VM, and the VM's state there."""
-
-    managed: bool
-    state: NotRequired[str]
 
 
 class BalloonInfo(TypedDict):
@@ -303,26 +296,8 @@ async def start(ctx: Context, p: StartParameters) -> Work:
 )  # fmt: skip
 async def stop(ctx: Context, p: StopParameters) -> Work:
     """Switch a VM off at once, without letting its operating system shut down."""
-    _check_may_end(ctx, p, "stop")
     operation = dataclasses.replace(_operation(ctx, Kind.STOP, p), without_quorum=p.without_quorum)
-    work = power.submit(ctx.service(GuestManager), operation)
-
-    async def overrule_first(log: TaskLog) -> None:
-        await _cancel_shutdowns(ctx, p, log)
-        await work.run(log)
-
-    return dataclasses.replace(work, run=overrule_first) if p.overrule_shutdown else work
-
-
-async def _cancel_shutdowns(ctx: Context, p: StopParameters, log: TaskLog) -> None:
-    """Cancel the guest's shutdown and reboot tasks. Skips tasks that the caller has no permission to stop."""
-    tasks = ctx.service(TaskRunner)
-    for upid in [record.upid for record in tasks.running()]:
-        if upid.type not in ("qmshutdown", "qmreboot") or upid.id != str(p.vmid):
-            continue
-        if may_access_task(ctx, p.node, upid, "Sys.Modify"):
-            log.line(f"cancelling task {upid}")
-            await tasks.stop(str(upid), ctx.identity.name)
+    return power_requests.end(ctx, operation, overrule_shutdown=p.overrule_shutdown)
 
 
 @method(
@@ -336,14 +311,13 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     the power button is pressed. With ``forceStop``, the VM is switched off if it still runs after the
     timeout.
     """
-    _check_may_end(ctx, p, "shutdown")
     operation = dataclasses.replace(
         _operation(ctx, Kind.SHUTDOWN, p),
         timeout=p.timeout,
         force=p.forceStop,
         without_quorum=p.without_quorum,
     )
-    return power.submit(ctx.service(GuestManager), operation)
+    return power_requests.end(ctx, operation)
 
 
 @method(
@@ -388,15 +362,6 @@ async def resume(ctx: Context, p: ResumeParameters) -> Work:
 
 def _operation(ctx: Context, kind: Kind, p: _PowerParameters) -> Operation:
     return Operation(kind, p.vmid, Origin.USER, who=ctx.identity.name, skiplock=p.skiplock)
-
-
-def _check_may_end(ctx: Context, p: StopParameters | ShutdownParameters, command: str) -> None:
-    """Raise ``PermissionDenied`` if anybody but root on this node wants to end a guest without quorum."""
-    if p.without_quorum and not ctx.identity.is_local_root:
-        raise PermissionDenied(
-            f"only root on node '{ctx.store.node}' can stop a VM without quorum; run there: 'qm "
-            f"{command} {p.vmid} --without-quorum 1'"
-        )
 
 
 def require_suspend_to_disk(

@@ -1,4 +1,4 @@
-"""Kills or freezes all processes of a simulated machine at once, through the machine's control group.
+"""Kills or freezes all processes of a container or a lab machine at once, through its control group.
 
 This module uses only cgroup v2. Freezing needs Linux 5.2, and killing needs Linux 5.14. Neither needs a
 cgroup controller, so both also work on hosts that mount v2 next to v1. See the kernel's

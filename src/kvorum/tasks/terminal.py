@@ -1,51 +1,36 @@
-"""Runs a shell of this node over a websocket."""
+"""Runs a program in a terminal whose client is connected by a websocket."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Sequence
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.terminal_frames import Resized, Typed
 from kvorum.core.waiting import until_first
-from kvorum.interface import ROOT, WebSocket
-from kvorum.node.terminal.pty import Pty
+from kvorum.interface import WebSocket
 from kvorum.tasks.consoles import read_frames
+from kvorum.tasks.pty import Pty
 
 
-def command(user: str) -> list[str]:
-    """Returns the command that starts a shell for ``user``.
-
-    Root is logged in directly (``login -f``), and other users get a login prompt. A daemon that does not run
-    as root can't use ``login``, so it starts a shell under its own account.
-    """
-    if os.geteuid() != 0:
-        return ["/bin/sh", "-i"]
-    return ["/bin/login", "-f", "root"] if user == ROOT else ["/bin/login"]
-
-
-async def shell(socket: WebSocket, user: str) -> str:
-    """Run a shell for a user until the shell exits or the websocket closes.
-
-    Always returns "", so the client is not told why the console ended. Raises ``KvorumError`` if the shell
-    does not start.
-    """
+async def run_in_terminal(socket: WebSocket, command: Sequence[str]) -> None:
+    """Run a program until it exits or the websocket closes. Raises ``KvorumError`` if it does not start."""
     home = {"HOME": os.environ["HOME"]} if "HOME" in os.environ else {}
     environment = {"TERM": "xterm-256color", "LANG": "C.UTF-8", "PATH": os.defpath, **home}
     try:
-        pty = await Pty.start(command(user), environment)
+        pty = await Pty.start(command, environment)
     except OSError as error:
         raise KvorumError(f"can't start the shell: {error}") from error
     try:
         done = await until_first(
-            asyncio.create_task(_forward_output(socket, pty), name=f"show {user}"),
-            asyncio.create_task(_forward_input(socket, pty), name=f"type {user}"),
+            asyncio.create_task(_forward_output(socket, pty), name=f"show {command[0]}"),
+            asyncio.create_task(_forward_input(socket, pty), name=f"type {command[0]}"),
         )
         for task in done:
             task.result()  # re-raises the task's exception, if it had one
     finally:
         await pty.close()
-    return ""
 
 
 async def _forward_output(socket: WebSocket, pty: Pty) -> None:

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from kvorum.node.terminal import pty
-from kvorum.node.terminal.pty import Pty
+from kvorum.tasks import pty
+from kvorum.tasks.pty import Pty
 
 AS_LOGIN = """
 import os, time

@@ -1,0 +1,86 @@
+"""``pct exec``, ``pct enter`` and ``pct console``. Each replaces this process with one of LXC's programs.
+
+So input, output, signals and the exit code pass unchanged, and a session outlives pvedaemon.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+from collections.abc import Sequence
+from typing import NoReturn
+
+from kvorum.cli.client import Client, quote
+from kvorum.cli.failures import CommandFailure, DaemonSilent, UsageFailure
+from kvorum.cli.main import local_node
+from kvorum.core import lxc_commands
+from kvorum.core.paths import node_paths
+
+_SWITCH_VALUES = ("0", "1", "on", "off", "yes", "no")
+
+
+def with_dashes(words: list[str]) -> list[str]:
+    """Returns the words of ``pct exec`` with ``--`` before the command, so that it keeps its own options."""
+    has_id = False
+    for index, word in enumerate(words):
+        if word == "--":
+            break
+        if word.startswith("-") or (index and words[index - 1].startswith("-") and word in _SWITCH_VALUES):
+            continue
+        if has_id:
+            return [*words[:index], "--", *words[index:]]
+        has_id = True
+    return words
+
+
+def execute(vmid: str, extra_args: Sequence[str], keep_env: str = "1") -> NoReturn:
+    """Run a command in a container. Raises ``CommandFailure`` if the container does not run."""
+    _become(lxc_commands.attach(_running(vmid), extra_args, keep_environment=keep_env != "0"))
+
+
+def enter(vmid: str, keep_env: str = "1") -> NoReturn:
+    """Start root's shell in a container. Raises like ``execute``."""
+    execute(vmid, (), keep_env)
+
+
+def console(vmid: str, escape: str = "^a") -> NoReturn:
+    """Open a container's console. Raises like ``execute``."""
+    if not re.fullmatch(r"\^?[a-z]", escape.lower()):
+        raise UsageFailure(f"400 escape: '{escape}' is not a control character; write for example ^a")
+    number = _running(vmid)
+    _become(lxc_commands.console(number, str(_get(number, "config").get("cmode", "tty")), escape.lower()))
+
+
+def _running(vmid: str) -> int:
+    """Returns the id of a container that runs here and is not paused. Raises ``CommandFailure``."""
+    if not (vmid.isascii() and vmid.isdigit()):
+        raise UsageFailure(f"400 Parameter verification failed.\nvmid: '{vmid}' is not a whole number")
+    number = int(vmid)
+    if os.geteuid() != 0:
+        raise CommandFailure("only root can enter a container; run the command with sudo")
+    try:
+        status = _get(number, "status/current")
+    except DaemonSilent:
+        if (lxc_commands.LXC_FOLDER / str(number) / "config").exists():
+            return number
+        raise
+    if status.get("status") != "running":
+        raise CommandFailure(f"CT {number} not running; start it with 'pct start {number}'")
+    if status.get("qmpstatus") == "paused":
+        raise CommandFailure(f"CT {number} is paused; run 'pct resume {number}' first")
+    return number
+
+
+def _get(vmid: int, path: str) -> dict[str, object]:
+    answer = Client(node_paths().daemon_socket).call("GET", f"/nodes/{quote(local_node())}/lxc/{vmid}/{path}")
+    return answer if isinstance(answer, dict) else {}
+
+
+def _become(command: Sequence[str]) -> NoReturn:
+    for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
+        signal.signal(ignored_by_python, signal.SIG_DFL)
+    try:
+        os.execv(f"/usr/bin/{command[0]}", list(command))  # noqa: S606
+    except OSError as error:
+        raise CommandFailure(f"can't run {command[0]}: {error.strerror}; install the package lxc") from None
