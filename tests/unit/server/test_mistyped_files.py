@@ -257,7 +257,7 @@ def mistyped(line: str, rng: random.Random) -> Iterator[str]:
     for word in re.finditer(r"[A-Za-z][A-Za-z_]+|\b10[01]\b", value):
         if separator == ":" and key != "acl" and ":" not in value[: word.start()]:
             continue  # another name for a new user, group, pool or role
-        if key in ("scsi0", "net0") and re.match(r"vm|disk|qcow|BC|100", word[0]):
+        if key in ("scsi0", "rootfs", "net0") and re.match(r"vm|disk|qcow|raw|eth|BC|100", word[0]):
             continue  # another file, or another MAC address
         for other in ("109",) if word[0].isdigit() else (word[0].upper(), misspelt(word[0], rng)):
             yield start + value[: word.start()] + other + value[word.end() :]

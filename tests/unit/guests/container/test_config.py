@@ -159,5 +159,11 @@ def test_a_new_setting_may_not_repeat_a_path_a_volume_or_a_name(text: str, key: 
         parse(ROOT + text).check_distinct({key})
 
 
+def test_an_option_without_effect_is_reported_and_prevents_no_start() -> None:
+    config = parse(ROOT + "mp0: local:100/vm-100-disk-1.raw,mp=/a,quota=1,keepattrs=0\n")
+    config.check_complete()
+    assert config.fault_summary == "100.conf line 2: quota=1 in mp0 is not supported"
+
+
 def test_every_setting_has_a_meaning() -> None:
     assert [key for key in SCHEMA.names() if not meaning(key)] == []

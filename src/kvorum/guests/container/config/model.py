@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from typing import Self, TypeVar
 
@@ -32,7 +32,7 @@ class ContainerConfig(GuestConfig):
     @classmethod
     def _of(cls, vmid: int, document: Document, version: int | None) -> Self:
         config = super()._of(vmid, document, version)
-        return replace(config, faults=(*config.faults, *config._raw_id_map()[1]))
+        return replace(config, faults=(*config.faults, *config._raw_id_map()[1], *config._idle_options()))
 
     def check_complete(self) -> None:
         super().check_complete()
@@ -210,6 +210,12 @@ class ContainerConfig(GuestConfig):
                     location = self.document.location(line.line)
                     faults.append(Fault("", location, f"lxc.idmap: {error}", essential=True))
         return id_map, faults
+
+    def _idle_options(self) -> Iterator[Fault]:
+        for key, mount in self.mounts.items():
+            for name in mount.without_effect:
+                location = self.document.location(self.document.settings()[key].line)
+                yield Fault(key, location, f"{name}=1 in {key} is not supported")
 
     def _family(self, family: str, parse: Callable[[str], T]) -> dict[str, T]:
         keys = sorted((key for key in self.settings if sort_key(key)[0] == family), key=sort_key)

@@ -94,19 +94,9 @@ class Mount:
         return tuple(w for w in self.disk.options.get("mountoptions", "").split(";") if w in _OPTIONS)
 
     @property
-    def acl(self) -> bool | None:
-        """Whether POSIX ACLs are switched on; ``None`` leaves that to the file system."""
-        return self.disk.flag("acl") if "acl" in self.disk.options else None
-
-    @property
-    def quota(self) -> bool:
-        """Whether the setting asks for quotas for the container's users."""
-        return self.disk.flag("quota")
-
-    @property
-    def keep_attributes(self) -> bool:
-        """Whether the mount takes the owner and the mode of the folder that it covers."""
-        return self.disk.flag("keepattrs")
+    def without_effect(self) -> list[str]:
+        """The options that are switched on, although Kvorum does not have what they ask for."""
+        return [name for name in ("keepattrs", "quota") if self.disk.flag(name)]
 
     @property
     def shared(self) -> bool:
