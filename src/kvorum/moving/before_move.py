@@ -36,6 +36,26 @@ STORAGE_TYPES = frozenset(
 UNSUPPORTED_KEYS = r"amd-sev|intel-tdx|ivshmem|parallel\d+"
 UNSUPPORTED_DISK_OPTIONS = frozenset(("scsiblock", "snapshot"))
 _DRIVE = r"(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+"
+RAW_KEYS = r"""lxc\.(?:
+  apparmor\.(?:allow_incomplete|allow_nesting|profile|raw) | arch | autodev(?:\.tmpfs\.size)?
+| cap\.(?:drop|keep) | cgroup2\.[a-z]+\.[\w.]+ | console\.(?:buffer\.size|logfile|path|rotate|size)
+| environment | group | hook\.(?:autodev|mount|post-stop|pre-mount|pre-start|start|start-host|stop|version)
+| include | init\.(?:cmd|cwd|gid|groups|uid) | keyring\.session | monitor\.(?:signal\.pdeath|unshare)
+| mount\.(?:auto|entry|fstab) | namespace\.(?:clone|keep|share\.[a-z]+) | no_new_privs
+| net\.\d+\.(?:flags|hwaddr|ipv[46]\.(?:address|gateway)|ipvlan\.(?:isolation|mode)|l2proxy|link
+    |macvlan\.mode|mtu|name|script\.(?:down|up)|type|vlan\.id
+    |veth\.(?:ipv[46]\.route|mode|n_rxqueues|n_txqueues|pair|vlan\.id|vlan\.tagged\.id))
+| prlimit\.[a-z]+ | proc\.\w+ | pty\.max | rootfs\.options | sched\.core
+| seccomp\.(?:allow_nesting|notify\.(?:cookie|proxy)|profile) | selinux\.context(?:\.keyring)?
+| signal\.(?:halt|reboot|stop) | sysctl\.[-\w.]+ | time\.offset\.(?:boot|monotonic) | tty\.(?:dir|max)
+| uts\.name
+)"""
+"""The raw keys with which Kvorum starts a container, as a verbose pattern."""
+TRANSLATED_RAW_KEYS = frozenset((
+    "lxc.aa_profile", "lxc.cgroup.devices.allow", "lxc.cgroup.devices.deny", "lxc.environment.hooks",
+    "lxc.environment.runtime", "lxc.idmap",
+))  # fmt: skip
+_SCRIPT = "the script must work without Proxmox VE's Perl modules"
 _DIFFERENCES = (
     ("hugepages", "", "the VM uses the kernel's transparent huge pages instead"),
     ("vga", "virtio-gl", "the display has no 3D acceleration"),
@@ -46,7 +66,7 @@ _DIFFERENCES = (
     (r"virtiofs\d+", "", "the new system needs the package virtiofsd, and the directory"),
     ("vga", "qxl", "the new system needs the package qemu-system-modules-spice"),
     ("args", "", "QEMU does not run as root, and Debian's QEMU may lack these arguments"),
-    ("hookscript", "", "the script must work without Proxmox VE's Perl modules"),
+    ("hookscript", "", _SCRIPT),
 )
 """The settings that don't keep a VM from starting: patterns for the key and the value, and the remark."""
 _NEEDS = (
@@ -62,8 +82,8 @@ proc/cmdline etc/sysctl.conf etc/sysctl.d etc/udev/rules.d etc/vzdump.conf etc/i
 etc/multipath etc/nvme etc/lvm/lvm.conf etc/lvm/lvmlocal.conf etc/lvm/backup etc/mdadm/mdadm.conf etc/hostid
 etc/ceph etc/corosync etc/crontab etc/cron.d etc/cron.hourly etc/cron.daily etc/cron.weekly etc/cron.monthly
 var/spool/cron/crontabs etc/aliases etc/postfix/main.cf etc/postfix/sasl_passwd etc/exports
-etc/samba/smb.conf etc/nut etc/passwd etc/group etc/ssh root/.ssh root/.forward etc/apt/sources.list
-etc/apt/sources.list.d
+etc/samba/smb.conf etc/nut etc/passwd etc/group etc/subuid etc/subgid etc/apparmor.d/lxc etc/ssh
+root/.ssh root/.forward etc/apt/sources.list etc/apt/sources.list.d
 """
 _OWN_FOLDERS = ("/root", "/home", "/opt", "/srv", "/mnt", "/usr/local", "/var/lib/docker", "/var/lib/ceph")
 _CONTENT = {
@@ -297,11 +317,7 @@ def check_vm(server: Server, vmid: int, text: str) -> Iterator[Finding]:
                 yield DIFFERS, f"{vm}: {key}: {remark}"
         if re.fullmatch(_DRIVE, key):
             yield from ((heading, f"{vm}: {key}: {said}") for heading, said in check_drive(server, value))
-        bridge = re.search(r"bridge=([^,]+)", value) if re.fullmatch(r"net\d+", key) else None
-        if bridge and re.search(
-            rf"(?m)^vnet:\s*{re.escape(bridge[1])}\s*$", server.text("etc/pve/sdn/vnets.cfg")
-        ):
-            yield WONT_START, f"{vm}: {key}: Kvorum has no SDN; create a bridge named {bridge[1]}"
+        yield from check_card(server, vm, key, value)
     if "vmstate" in settings:
         yield BEFORE, f"{vm} is hibernated, and Kvorum can't load its memory; resume it, and shut it down"
     elif "lock" in settings:
@@ -312,10 +328,77 @@ def check_vm(server: Server, vmid: int, text: str) -> Iterator[Finding]:
         yield BEFORE, f"{vm} is running; shut it down"
 
 
+def check_card(server: Server, guest: str, key: str, value: str) -> Iterator[Finding]:
+    """Yields the findings about a guest's setting, if that is a network card."""
+    bridge = re.search(r"bridge=([^,]+)", value) if re.fullmatch(r"net\d+", key) else None
+    if bridge and re.search(
+        rf"(?m)^vnet:\s*{re.escape(bridge[1])}\s*$", server.text("etc/pve/sdn/vnets.cfg")
+    ):
+        yield WONT_START, f"{guest}: {key}: Kvorum has no SDN; create a bridge named {bridge[1]}"
+
+
+def check_container(server: Server, vmid: int, text: str) -> Iterator[Finding]:
+    """Yields the findings about one container."""
+    settings = parse_guest(text)
+    ct = f"CT {vmid} ({settings['hostname']})" if "hostname" in settings else f"CT {vmid}"
+    for key, value in settings.items():
+        if re.fullmatch(r"rootfs|mp\d+", key):
+            yield from ((part, f"{ct}: {key}: {said}") for part, said in check_mount(server, vmid, value))
+        elif re.fullmatch(r"dev\d+", key):
+            yield DIFFERS, f"{ct}: {key}: the new system needs the device and its driver ({value})"
+        elif key == "hookscript":
+            yield DIFFERS, f"{ct}: {key}: {_SCRIPT}"
+        elif key == "arch" and value not in ("amd64", "i386"):
+            yield WONT_START, f"{ct}: 'arch: {value}' needs an emulator in the new system (qemu-user-binfmt)"
+        yield from check_card(server, ct, key, value)
+    for number, line in enumerate(re.split(r"(?m)^\s*\[(?!PENDING)", text)[0].split("\n"), 1):
+        if match := re.match(r"\s*(lxc\.[\w.-]+)\s*[:=]\s*[\"']?(\S*)", line):
+            key, path, where = match[1], match[2], f"{ct}: line {number}: {match[1]}"
+            if key not in TRANSLATED_RAW_KEYS and not re.fullmatch(RAW_KEYS, key, re.VERBOSE):
+                yield WONT_START, f"{where} is not supported; remove the line"
+            elif (
+                re.fullmatch(r"lxc\.(hook\..*|include|mount\.entry|seccomp\.profile)", key)
+                and path[:1] == "/"
+            ):
+                yield DIFFERS, f"{where}: the new system needs {path}"
+    if "lock" in settings:
+        yield BEFORE, f"{ct} is locked ({settings['lock']}); let that operation end"
+    if server.path(f"sys/fs/cgroup/lxc/{vmid}").exists():
+        yield BEFORE, f"{ct} is running; shut it down"
+
+
+def check_mount(server: Server, vmid: int, value: str) -> Iterator[Finding]:
+    """Yields the findings about a container's root volume or mount point."""
+    volume = volume_in(value)
+    if volume.startswith("/") and not volume.startswith("/dev/"):
+        if server.is_erased(volume):
+            yield LOST, f"the bind mount's folder {volume}; copy it with its owners"
+        else:
+            yield DIFFERS, f"mount {server.mount(volume)[1]} in the new system"
+        return
+    yield from check_drive(server, value)
+    if re.search(r"[:/](subvol|basevol)-[^/]*$", volume):
+        size = re.search(r"size=([0-9.]*[1-9][0-9.]*[KMGT]?)", value)
+        yield (
+            DIFFERS,
+            f"'{volume}' is a subvolume, and 'pct convert {vmid}' must copy it before the first start. That "
+            f"needs free space for its files without compression{f' (its size is {size[1]})' if size else ''}"
+            ". The copy has no snapshots, and the host sees its files only after 'pct mount'. A large one "
+            "can stay as a bind mount instead",
+        )
+    if re.search(r"(^|,)quota=(1|on|yes|true)", value):
+        yield DIFFERS, "the quotas of the container's users are not enforced"
+
+
+def volume_in(value: str) -> str:
+    """Returns the volume or the path in a drive's setting."""
+    parts = [part.partition("=") for part in value.split(",")]
+    return next((rest or name for name, _, rest in parts if not rest or name in ("file", "volume")), "")
+
+
 def check_drive(server: Server, value: str) -> Iterator[Finding]:
     """Yields the findings about one drive."""
-    parts = [part.partition("=") for part in value.split(",")]
-    volume = next((rest or name for name, _, rest in parts if not rest or name in ("file", "volume")), "")
+    volume = volume_in(value)
     id, colon, name = volume.partition(":")
     storage = server.storages.get(id)
     if volume.startswith("/"):
@@ -376,10 +459,7 @@ def check_storages(server: Server) -> Iterator[Finding]:
 
 
 def check_others(server: Server) -> Iterator[Finding]:
-    """Yields the findings about containers, the firewall, the network and the cluster."""
-    for vmid, text in server.guests("lxc").items():
-        name = parse_guest(text).get("hostname", "without a name")
-        yield WONT_START, f"container {vmid} ({name}): Kvorum runs no containers, but keeps their volumes"
+    """Yields the findings about the firewall, the network and the cluster."""
     for name in server.files:
         is_rules = re.fullmatch(r"etc/pve/(firewall/[^/]+|nodes/[^/]+/host)\.fw", name)
         if is_rules and re.search(r"(?mi)^\s*(enable:\s*1|(IN|OUT|FORWARD|GROUP)\s)", server.text(name)):
@@ -393,6 +473,8 @@ def check_others(server: Server) -> Iterator[Finding]:
     for name, pattern, feature in features:
         if re.search(pattern, server.text(name)):
             yield WONT_START, f"/{name}: Kvorum can't use {feature}"
+    if server.guests("lxc"):
+        yield DIFFERS, "containers have no snapshots, backups, replication, migration or HA in Kvorum yet"
     if re.search(r"(?m)^local:", server.text("etc/pve/replication.cfg")):
         yield DIFFERS, "replication copies each disk anew, and does not use the old replicas"
     others = sorted(
@@ -403,8 +485,8 @@ def check_others(server: Server) -> Iterator[Finding]:
             BEFORE,
             f"this report is about {server.node}; run the script also on {', '.join(others)}",
         )
-    if re.search(r"(?m)^vm:", server.text("etc/pve/ha/resources.cfg")) and others:
-        yield BEFORE, "after this script, take the VMs that move out of HA, or another node will start them"
+    if re.search(r"(?m)^(vm|ct):", server.text("etc/pve/ha/resources.cfg")) and others:
+        yield BEFORE, "after this script, take the guests that move out of HA, or another node starts them"
 
 
 def check_data(server: Server) -> Iterator[Finding]:
@@ -440,6 +522,8 @@ def report(server: Server) -> str:
     """Returns the text of all findings."""
     vms = server.guests("qemu-server")
     findings = [finding for vmid, text in vms.items() for finding in check_vm(server, vmid, text)]
+    for vmid, text in server.guests("lxc").items():
+        findings += check_container(server, vmid, text)
     findings += [*check_storages(server), *check_others(server), *check_data(server)]
     counts = f"VMs: {len(vms)}, containers: {len(server.guests('lxc'))}, storages: {len(server.storages)}"
     lines = [f"Node {server.node}. {counts}."]

@@ -9,6 +9,8 @@ from kvorum.core import ids
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import lines
 from kvorum.guests import firewall
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.lxc import raw_lines
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.vm.cloudinit import secured
 from kvorum.guests.vm.config import VmConfig
@@ -17,6 +19,7 @@ from kvorum.guests.vm.machine import layout, substitutes
 from kvorum.guests.vm.machine.commandline import refuse_unsupported
 from kvorum.moving import provenance
 from kvorum.moving.plan import Move, Part
+from kvorum.moving.subvolumes import subvolumes
 from kvorum.storage import StorageConfig
 from kvorum.storage.claims import names_in
 from kvorum.storage.config import FILE as STORAGES
@@ -84,13 +87,37 @@ def _add(move: Move, vmid: int, path: str) -> None:
     text = _with_storages(move, old)
     move.arriving.add(vmid)
     if "/lxc/" in path:
-        move.plan.add(Part.ADOPTED, "containers, which don't run here, but keep their volumes", vmid)
+        _note_container(move, ContainerConfig.parse(vmid, text, target))
     else:
         text = _adopted(move, VmConfig.parse(vmid, text)).document.render()
-        if move.copy(firewall.GUEST_FILE.format(vmid=vmid)):
-            move.plan.add(Part.NOTE, "Kvorum has no firewall, so the rules of these VMs do nothing", vmid)
+    if move.copy(firewall.GUEST_FILE.format(vmid=vmid)):
+        move.plan.add(Part.NOTE, "Kvorum has no firewall, so the rules of these guests do nothing", vmid)
     move.edit.write(target, text)
     provenance.write(move.edit, move.archive, vmid, move.old, old=old, adopted=text)
+
+
+def _note_container(move: Move, config: ContainerConfig) -> None:
+    """Add a container to the plan, with what keeps it from starting."""
+    vmid, note = config.vmid, move.plan.add
+    note(Part.ADOPTED, "containers", vmid)
+    try:
+        config.applied().check_complete()
+        raw_lines.translated(config.applied())
+    except KvorumError as error:
+        note(Part.NOTE, str(error))
+    for key, mount in subvolumes(config).items():
+        note(
+            Part.NOTE,
+            f"{config.label} can't start yet: {key}: '{mount.volume}' is a subvolume; after the "
+            f"confirmation, copy it into a volume with 'pct convert {vmid}'",
+        )
+    for key, mount in config.mounts.items():
+        if mount.volume is None:
+            note(Part.NOTE, "containers need these paths on this node", f"{mount.disk.file} ({vmid}: {key})")
+    if config.lock:
+        note(
+            Part.NOTE, "these containers were locked by an operation; check them, then run 'pct unlock'", vmid
+        )
 
 
 def _adopted(move: Move, config: VmConfig) -> VmConfig:

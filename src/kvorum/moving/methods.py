@@ -42,7 +42,7 @@ _PATH = "/kvorum/move-in"
 _OWN = "."
 _NEXT = (
     "The guests are on hold: they can't start, and their volumes don't change.",
-    "'pvenode problems' names the guests that lack something. Make sure that the old server no longer runs "
+    "'pvenode problems' names the VMs that lack something. Make sure that the old server no longer runs "
     "them, then run 'pvenode move-in confirm'.",
 )
 

@@ -14,7 +14,7 @@ from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.core import sections
 from kvorum.core.errors import AuthenticationError, Conflict, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.gate import Kind, Operation
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.gate.kinds import Disks
 from kvorum.moving import adoption
 from kvorum.moving.archive import Archive
@@ -72,6 +72,26 @@ class Cluster:
 
     async def confirm(self, node: str = "n1") -> None:
         await edit_files(NodeView(node, self.store), adoption.confirm, who="root@pam")
+
+
+async def test_the_plan_names_each_container_that_will_not_start() -> None:
+    new = Cluster("n1")
+    texts = {
+        "nodes/pve1/lxc/201.conf": "rootfs: local-lvm:vm-201-disk-0\nlxc.unknown: 1\n",
+        "nodes/pve1/lxc/202.conf": "rootfs: local:202/subvol-202-disk-0.subvol\nmp0: /srv/a,mp=/a\n",
+        "firewall/202.fw": "[OPTIONS]\nenable: 1\n",
+    }
+    plan = await new.start(STORE | texts)
+    assert "containers: 200, 201, 202" in plan[Part.ADOPTED] and "CT 200" not in plan[Part.NOTE]
+    for text in (
+        "201.conf line 2: lxc.unknown",
+        "'pct convert 202'",
+        "/srv/a (202: mp0)",
+        "nothing: 100, 202",
+    ):
+        assert text in plan[Part.NOTE]
+    with pytest.raises(Conflict, match="CT 200 is on hold"):
+        Hold(new.store).check(Operation(Kind.START, 200, Origin.USER))
 
 
 async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_keys() -> None:

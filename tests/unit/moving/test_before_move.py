@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from old_server import STORE, SYSTEM, make_tree, run_script, vm
 
+from kvorum.guests.container.lxc import raw_lines
 from kvorum.guests.vm.config import VmConfig, options
 from kvorum.guests.vm.machine import commandline, substitutes
 from kvorum.moving import before_move
@@ -37,6 +38,8 @@ def test_its_tables_are_those_of_the_product() -> None:
     assert options._UNSUPPORTED.pattern == before_move.UNSUPPORTED_KEYS
     assert set(commandline._UNSUPPORTED_DISK_OPTIONS) == before_move.UNSUPPORTED_DISK_OPTIONS
     assert before_move.MAX_FILE_BYTES == MAX_FILE_BYTES
+    assert raw_lines._KNOWN.pattern.split() == before_move.RAW_KEYS.split()
+    assert {*raw_lines._RENAMED, "lxc.idmap"} == before_move.TRANSLATED_RAW_KEYS
 
 
 def test_it_names_every_setting_that_a_start_replaces(tmp_path: Path) -> None:
@@ -100,7 +103,7 @@ def test_it_lists_what_is_lost_and_what_will_not_work(tmp_path: Path) -> None:
         ),
         WONT_START: (
             "'ivshmem'", "'arch: aarch64'", "'local:iso/debian.iso'", "VM 104 (edited): 'scsi1: snapshot=on'",
-            "container 200 (dns)", "type cephfs", "can't use storage 'files'",
+            "type cephfs", "can't use storage 'files'",
             "100.fw", "SDN", "ACME",
         ),
         BEFORE: ("(vm103) is hibernated", "(vm100) is running", "partition manually", "on pve2"),
@@ -109,6 +112,22 @@ def test_it_lists_what_is_lost_and_what_will_not_work(tmp_path: Path) -> None:
         text for heading, texts in expected.items() for text in texts if text not in part(report, heading)
     ] == []
     assert not any(text in report for text in ("/mnt", "parallel0", "VM 110", "tank"))
+
+
+def test_it_names_what_each_container_needs(tmp_path: Path) -> None:
+    text = (
+        "hostname: nas\nrootfs: local:201/subvol-201-disk-0.subvol,size=8G\nmp0: /srv/a,mp=/a\n"
+        "mp1: /mnt/pve/nas/b,mp=/b\nlxc.cgroup.devices.allow: a\nlxc.cgroup.memory.limit_in_bytes: 1\n"
+        "lock: backup\n[old]\nlxc.unknown: 1\n"
+    )
+    _, report = run_script(make_tree(tmp_path / "old", STORE | {"nodes/pve1/lxc/201.conf": text}))
+    refused = [line for line in part(report, WONT_START).splitlines() if "CT " in line]
+    assert refused == [
+        "  - CT 201 (nas): line 6: lxc.cgroup.memory.limit_in_bytes is not supported; remove the line"
+    ]
+    assert all(text in part(report, LOST) for text in ("rootfs: the disk 'local:201/", "folder /srv/a"))
+    assert all(text in part(report, DIFFERS) for text in ("'pct convert 201'", "8G", "mount /mnt/pve/nas"))
+    assert "CT 201 (nas) is locked" in part(report, BEFORE) and "CT 200" not in report
 
 
 def test_all_datasets_of_a_boot_pool_count_as_the_root_file_system(tmp_path: Path) -> None:

@@ -125,7 +125,7 @@ async def test_no_volume_changes_until_the_move_is_confirmed(three_nodes: ThreeN
         await cluster.run("POST", f"{cluster.vm(vmid)}/status/start")
     disk = nas / "images/102/vm-102-disk-0.qcow2"
     subprocess.run(["qemu-io", "-r", "-U", "-c", "read -q -P 7 64k 64k", disk], check=True)
-    with pytest.raises(KvorumError, match=r"lxc/200\.conf"):
+    with pytest.raises(KvorumError, match="CT 200 has it as rootfs"):
         await cluster.run("DELETE", f"{content}200/vm-200-disk-0.qcow2")
     assert not await Hold(cluster["n1"].store).problems()
 

@@ -83,7 +83,8 @@ class Plan:
 
 def lines_of(text: str) -> list[str]:
     """Split a text into lines. ``str.splitlines`` would also split inside characters of UTF-8."""
-    return re.split(r"\r?\n", text.removeprefix("\xef\xbb\xbf").rstrip("\r\n")) if text.strip() else []
+    line_end = r"\r?\n" if "\n" in text else "\r"
+    return re.split(line_end, text.removeprefix("\xef\xbb\xbf").rstrip("\r\n")) if text.strip() else []
 
 
 def text_of(lines: Iterable[str]) -> str:
