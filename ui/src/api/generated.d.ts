@@ -1479,6 +1479,8 @@ export interface Answers {
   "GET /kvorum/nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/lxc/{}/convert": { data: string };
+  "POST /kvorum/nodes/{}/lxc/{}/pull": { data: string };
+  "POST /kvorum/nodes/{}/lxc/{}/push": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/unlock": { data: null };
   "GET /kvorum/nodes/{}/network": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/network/bridge": { data: string };

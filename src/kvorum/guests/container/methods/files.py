@@ -13,7 +13,7 @@ from kvorum.guests.parameters import ContainerPath
 from kvorum.interface import Command, Context, RootOnly, TaskLog, Where, Work, method
 
 _BASE = "/kvorum/nodes/{node}/lxc/{vmid}"
-_ACCOUNT = r"^(?:[0-9]{1,9}|[A-Za-z_][\w.@$-]{0,255})$"
+_ACCOUNT = r"^(?:[0-9]{1,9}|[A-Za-z_][A-Za-z0-9_.@$-]*)$"
 
 
 class FileParameters(ContainerPath):
