@@ -48,7 +48,9 @@ class Templates:
 
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
         self._manager = manager
-        marked = MarkedGuests(manager, "a template", self._is_converting, self._finish_conversion)
+        marked = MarkedGuests(
+            manager, Kind.TEMPLATE, "a template", self._is_converting, self._finish_conversion
+        )
         self.finisher = marked.finisher(Urgency.BEFORE_REQUESTS)
         self._registry = manager.registry
         self._storages = storages

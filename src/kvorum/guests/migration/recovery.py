@@ -64,7 +64,9 @@ def stopped_finisher(manager: GuestManager) -> Finisher:
             secret.remove_all(manager.starter.files.directory, vmid)
             task_log.line(f"VM {vmid}: its migration was interrupted; the VM stays on this node")
 
-    return MarkedGuests(manager, "a migration", is_marked, unlock).finisher(Urgency.BEFORE_GUESTS)
+    return MarkedGuests(manager, Kind.MIGRATE, "a migration", is_marked, unlock).finisher(
+        Urgency.BEFORE_GUESTS
+    )
 
 
 async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:

@@ -47,7 +47,9 @@ class Snapshots:
     def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
         self._manager = manager
         self._store = manager.store
-        marked = MarkedGuests(manager, "a snapshot", self._needs_recovery, self._finish_or_undo)
+        marked = MarkedGuests(
+            manager, Kind.SNAPSHOT, "a snapshot", self._needs_recovery, self._finish_or_undo
+        )
         self.finisher = marked.finisher(Urgency.BEFORE_REQUESTS)
         self._registry = manager.registry
         self._storages = storages

@@ -32,8 +32,10 @@ class MarkedGuests:
     """Finds the guests whose configuration or QEMU shows an interrupted operation, and cleans up for them."""
 
     manager: GuestManager
+    kind: Kind
+    """The operation. Only the types of guests that have it can be marked."""
     purpose: str
-    """The kind of operation, such as "a snapshot"."""
+    """The operation's name in messages, such as "a snapshot"."""
     is_marked: Callable[[int], bool]
     """Gets a guest's id. Also true while the operation is still running."""
     finish_or_undo: Callable[[int, TaskLog], Awaitable[None]]
@@ -46,8 +48,11 @@ class MarkedGuests:
             f"clean-up after {self.purpose}", partial(self._finish, retry), self._pending, retry, urgency
         )
 
+    def _vmids(self) -> list[int]:
+        return [vmid for type in self.kind.rules.types for vmid in self.manager.registry.vmids_of(type)]
+
     async def _finish(self, retry: asyncio.Event, task_log: TaskLog | None) -> None:
-        for vmid in self.manager.registry.vmids():
+        for vmid in self._vmids():
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
             try:
                 if self.is_marked(vmid):
@@ -59,16 +64,17 @@ class MarkedGuests:
             except GuestLocked:
                 retry.set()  # the mark may be that of a running operation, or the guest may only be busy
             except KvorumError as error:
-                log.info("VM %d: %s: %s", vmid, self.purpose, error)
+                log.info("%s: %s: %s", self.manager.label(vmid), self.purpose, error)
                 retry.set()
 
     async def _pending(self) -> list[Pending]:
         pending = []
-        for vmid in self.manager.registry.vmids():
+        for vmid in self._vmids():
             await asyncio.sleep(0)
             with contextlib.suppress(KvorumError):  # the configuration is invalid, or has just been removed
                 if not self.manager.gate.busy(vmid) and self.is_marked(vmid):
-                    pending.append(Pending(f"{self.purpose} of VM {vmid} was not completed", vmid))
+                    label = self.manager.label(vmid)
+                    pending.append(Pending(f"{self.purpose} of {label} was not completed", vmid))
         return pending
 
 

@@ -21,6 +21,7 @@ from functools import partial
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.current_task import current_log
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
@@ -310,7 +311,7 @@ class Sessions(Participant):
     # Following the guests
 
     def _guest(self, vmid: int) -> RunningGuest | None:
-        guest = self._manager.qemu(vmid)
+        guest = self._manager.qemu(vmid) if self._manager.type_of(vmid) is GuestType.VM else None
         return None if guest is None or guest.record.incoming else guest
 
     def _of(self, vmid: int) -> _Followed | None:

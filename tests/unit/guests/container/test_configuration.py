@@ -20,12 +20,14 @@ from kvorum.access import read_users
 from kvorum.cli.missing_commands import unsupported_message
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.pending import Pending
 from kvorum.guests.container import inside
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.creation import Creation, Plan
 from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation
 from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
 from kvorum.server import packages
@@ -116,7 +118,7 @@ def run(world: World, monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
     """Let the container count as running. Returns the runner's ``change``, which knows memory and cards."""
     change = AsyncMock(side_effect=lambda vmid, key, value, log_line: key.startswith(("memory", "net")))
     guest, manager = SimpleNamespace(config=world.config), world.node.manager
-    monkeypatch.setattr(manager, "running", lambda vmid: guest)
+    monkeypatch.setitem(manager._running, CT, guest)
     monkeypatch.setattr(manager, "runner", lambda type: SimpleNamespace(change=change))
     return change
 
@@ -324,6 +326,19 @@ async def test_a_running_container_applies_what_it_can_and_the_rest_is_pending(
     assert (world.config.memory_mib, world.config.pending.changes) == (64, {"memory": "16"})
     with pytest.raises(GuestError, match="CT 500 is running - destroy failed"):
         await world.ask(f"DELETE {ONE}")
+
+
+async def test_the_features_of_vms_leave_a_running_container_alone(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.store.write(FILE, "rootfs: local:500/vm-500-disk-0.raw\n")
+    run(world, monkeypatch)
+    for kind in (kind for kind in Kind if GuestType.CONTAINER in kind.rules.types):
+        async with world.node.manager.gate.hold(Operation(kind, CT, kind.rules.origins[0])):
+            pass
+    for finisher in (world.node.snapshots.finisher, world.node.hibernator.finisher):
+        await finisher.finish(None)
+        assert not finisher.needs_recovery.is_set()
 
 
 async def test_what_containers_lack_is_said_in_one_sentence(world: World) -> None:

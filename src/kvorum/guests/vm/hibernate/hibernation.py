@@ -46,7 +46,9 @@ class Hibernator:
     def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
         self._manager = manager
         self._store = manager.store
-        marked = MarkedGuests(manager, "a suspension", self._needs_recovery, self._finish_or_undo)
+        marked = MarkedGuests(
+            manager, Kind.HIBERNATE, "a suspension", self._needs_recovery, self._finish_or_undo
+        )
         self.finisher = marked.finisher(Urgency.BEFORE_REQUESTS)
         self._registry = manager.registry
         self._storages = storages
