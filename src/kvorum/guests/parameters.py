@@ -21,6 +21,23 @@ from kvorum.store import Store
 P = TypeVar("P", bound=Parameters)
 
 
+def _short_unit(size: str) -> str:
+    """Normalize the unit of a size. For example, ``4 GB``, ``4GiB`` and ``4g`` all become ``4G``."""
+    return re.sub(
+        r"\s*([KMGT]?)(?:i?B)?$", lambda match: match[1].upper(), size, count=1, flags=re.IGNORECASE
+    )
+
+
+NewSize = Annotated[
+    str,
+    Field(
+        pattern=r"^\+?\d+(\.\d+)?[KMGT]?$",
+        description="The new size, such as 32G, or the amount to add, such as +10G.",
+    ),
+    BeforeValidator(_short_unit),
+]
+
+
 def _text(value: object) -> object:
     if isinstance(value, bool):
         return str(int(value))

@@ -72,6 +72,7 @@ from kvorum.guests.clone.template import Templates
 from kvorum.guests.container.runner import ContainerRunner
 from kvorum.guests.container.templates.catalogue import Catalogue
 from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.container.volumes import problems as volume_problems
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.gate import Participant
@@ -524,6 +525,7 @@ def _container_volumes(base: _Base, starter: QemuStarter) -> ContainerVolumes:
         qemu_binary=lambda: starter.facts.binary,
         is_replicated=lambda vmid: bool(jobs_of(base.store, vmid)),
     )
+    base.services.checks.add(volume_problems.CHECK, volume_problems.VolumeProblems(volumes).find)
     return base.services.add(ContainerVolumes, volumes)
 
 

@@ -53,7 +53,9 @@ async def test_only_a_few_kinds_run_without_quorum(kind: Kind) -> None:
     assert gate.busy(100) is None
 
 
-@pytest.mark.parametrize("kind", [kind for kind in Kind if kind is not Kind.READ_DISKS], ids=lambda k: k.name)
+@pytest.mark.parametrize(
+    "kind", [kind for kind in Kind if kind not in (Kind.READ_DISKS, Kind.FILE_SYSTEMS)], ids=lambda k: k.name
+)
 async def test_a_reader_gives_way_to_whatever_needs_the_disks(
     kind: Kind, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -146,7 +146,7 @@ BRINGS_NOTHING = {
     Kind.START, Kind.STOP, Kind.SHUTDOWN, Kind.REBOOT, Kind.RESET, Kind.SUSPEND, Kind.RESUME, Kind.HIBERNATE,
     Kind.TEMPLATE, Kind.DESTROY, Kind.CLOUDINIT, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS, Kind.SNAPSHOT,
     Kind.DELETE_SNAPSHOT, Kind.DESCRIBE_SNAPSHOT, Kind.BACKUP, Kind.READ_DISKS, Kind.CLEAN_UP, Kind.UNFREEZE,
-    Kind.DEPART, Kind.RESCAN, Kind.REPLUG, Kind.TRIM,
+    Kind.DEPART, Kind.RESCAN, Kind.REPLUG, Kind.TRIM, Kind.FILE_SYSTEMS,
 }  # fmt: skip
 """The kinds in which no user chooses a setting, a volume or a storage. Only root may run ``RESCAN``."""
 

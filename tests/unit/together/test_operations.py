@@ -24,6 +24,7 @@ from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 from kvorum.backup.restore_test import boot
 from kvorum.backup.worker import client
 from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle.host_boot import HostGuests
@@ -39,7 +40,8 @@ from kvorum.tasks import TaskRunner
 USER, BULK, HA, HOST = Origin.USER, Origin.BULK, Origin.HA, Origin.HOST
 RECOVERY, REPLICATION, BACKUP = Origin.RECOVERY, Origin.REPLICATION, Origin.BACKUP
 Pair = tuple[Kind, Origin]
-PAIRS = [(kind, origin) for kind in Kind for origin in kind.rules.origins]
+ALL_PAIRS = [(kind, origin) for kind in Kind for origin in kind.rules.origins]
+PAIRS = [(kind, origin) for kind, origin in ALL_PAIRS if GuestType.VM in kind.rules.types]
 SIZE = 1 / 1024
 
 
@@ -243,7 +245,7 @@ async def test_the_gate_decides_alike_for_every_kind_and_origin(guest: Guest) ->
 OF_CONTAINERS = {
     Kind.START, Kind.STOP, Kind.SHUTDOWN, Kind.REBOOT, Kind.SUSPEND, Kind.RESUME, Kind.UNFREEZE, Kind.CREATE,
     Kind.RESTORE, Kind.TEMPLATE, Kind.DESTROY, Kind.CONFIGURE, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS,
-    Kind.RESIZE, Kind.RESCAN, Kind.CLEAN_UP,
+    Kind.RESIZE, Kind.RESCAN, Kind.CLEAN_UP, Kind.FILE_SYSTEMS,
 }  # fmt: skip
 PASS_ANY_LOCK = {Kind.CREATE, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS, Kind.CLEAN_UP, Kind.UNFREEZE}
 
@@ -254,7 +256,7 @@ async def test_the_gate_admits_only_the_kinds_that_containers_have(guest: Guest)
         await guest.cluster.store.write(
             "nodes/n1/lxc/200.conf", f"{lock}rootfs: local:200/vm-200-disk-0.raw\n"
         )
-        for kind, origin in PAIRS:
+        for kind, origin in ALL_PAIRS:
             decided = await decision(guest.manager, Operation(kind, 200, origin))
             assert decided == ("runs" if kind in admitted else "refused"), (lock, kind, origin)
 

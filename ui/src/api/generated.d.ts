@@ -1479,9 +1479,23 @@ export interface Answers {
   "GET /kvorum/nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/lxc/{}/convert": { data: string };
+  "POST /kvorum/nodes/{}/lxc/{}/df": {
+    data: Array<{
+      key: string;
+      volume: string;
+      path: string;
+      size: number;
+      used: number;
+      avail: number;
+    }>;
+  };
+  "POST /kvorum/nodes/{}/lxc/{}/fsck": { data: string };
+  "POST /kvorum/nodes/{}/lxc/{}/fstrim": { data: string };
+  "POST /kvorum/nodes/{}/lxc/{}/mount": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/pull": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/push": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/unlock": { data: null };
+  "POST /kvorum/nodes/{}/lxc/{}/unmount": { data: string };
   "GET /kvorum/nodes/{}/network": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/network/bridge": { data: string };
   "POST /kvorum/nodes/{}/network/confirm": { data: null };
@@ -1851,6 +1865,7 @@ export interface Answers {
       delete?: 1 | 2;
     }>;
   };
+  "PUT /nodes/{}/lxc/{}/resize": { data: string };
   "GET /nodes/{}/lxc/{}/rrd": { data: { filename: string } };
   "GET /nodes/{}/lxc/{}/rrddata": {
     data: Array<{

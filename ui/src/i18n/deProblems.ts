@@ -145,6 +145,14 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Dateisystem {path} von Knoten {node} hat {percent} % seiner Inodes belegt.|Löschen Sie unnötige Dateien. 'du -x --inodes {path}' zeigt, wie viele in jedem Verzeichnis liegen. Ohne freie Inodes lässt sich keine Datei anlegen.",
     "storage-full":
       "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots oder ungenutzte Festplatten. 'qm disk leftovers' zeigt, was Failover hinterlassen haben. Ist er voll, halten die VMs an.",
+    "container-volume-full":
+      "Das Volume {key} von CT {vmid} ist zu {percent} % voll.|Löschen Sie Dateien im Container, oder vergrößern Sie es: pct resize {vmid} {key} +4G",
+    "container-volume-errors":
+      "Das Dateisystem auf dem Volume {volume} von CT {vmid} hatte einen Fehler und ist jetzt schreibgeschützt.|Prüfen Sie, ob der Storage voll oder ausgefallen ist. 'pct reboot {vmid}' repariert danach das Dateisystem.",
+    "container-volume-hangs":
+      "Das Volume {volume} von CT {vmid} antwortet nicht.|Prüfen Sie den Storage. 'pct stop {vmid}' verwirft, was der Container noch nicht geschrieben hat.",
+    "container-volumes-lost":
+      "CT {vmid} hat seine Volumes verloren: {reason}.|Prüfen Sie den Storage. Führen Sie danach 'pct stop {vmid}' oder 'pct unmount {vmid}' aus.",
     "backup-failed":
       "Die letzte Sicherung von VM {vmid} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
     "backup-overdue":

@@ -138,7 +138,7 @@ interface Views {
 const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(spice|tpm)-/, { guest: "hardware", node: "shell" }],
   [/^device-/, { guest: "hardware", node: "devices" }],
-  [/^guest-cannot-start$/, { guest: "hardware" }],
+  [/^guest-cannot-start$|^container-volume/, { guest: "hardware" }],
   [/^move-unconfirmed$/, { node: "shell" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],

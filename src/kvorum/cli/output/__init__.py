@@ -22,6 +22,7 @@ _PRINTERS = {
     "qm showcmd": "guests:command_line",
     "qm listsnapshot": "guests:snapshots",
     "qm disk leftovers": "guests:leftovers",
+    "pct df": "storages:container_space",
     "pveam available": "storages:available_templates",
     "pveam list": "storages:templates",
     "pvesm add": "plain:nothing",

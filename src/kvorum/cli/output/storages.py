@@ -30,6 +30,22 @@ def status(value: object, presentation: Presentation) -> str:
     return _columns(cells[0 if presentation.header else 1 :], left=2)
 
 
+def container_space(value: object, presentation: Presentation) -> str:
+    """``pct df``: one line per volume."""
+
+    def size(size_bytes: int) -> str:
+        power = min(4, max(1, (size_bytes.bit_length() - 1) // 10))
+        return f"{size_bytes / 1024**power:.1f}{'KMGT'[power - 1]}"
+
+    cells = [["MP", "Volume", "Size", "Used", "Avail", "Use%", "Path"]]
+    for row in value if isinstance(value, list) else []:
+        sizes = [size(row[key]) for key in ("size", "used", "avail")]
+        cells.append(
+            [row["key"], row["volume"], *sizes, f"{100 * row['used'] / row['size']:.1f}", row["path"]]
+        )
+    return _columns(cells, left=2)
+
+
 def allocated(value: object, presentation: Presentation) -> str:
     """``pvesm alloc``: a sentence with the id of the new volume."""
     return f"successfully created '{value}'\n"

@@ -10,7 +10,8 @@ import contextlib
 from collections.abc import Iterable, Mapping
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk
+from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk, parse_size, render_size
+from kvorum.guests.errors import GuestError
 from kvorum.storage.names import content, is_cloudinit_volume, is_own, owner
 
 _SINGLE_DISKS = (*STATE_DISKS, "rootfs")
@@ -129,3 +130,13 @@ def _drives(settings: Mapping[str, str]) -> dict[str, Disk]:
 
 def _attached(changes: Mapping[str, str]) -> set[str]:
     return {disk.file for disk in _drives(changes).values()}
+
+
+def grown_size(key: str, old_bytes: int, size: str) -> int:
+    """Returns a drive's new size for ``32G`` or ``+4G``. Raises ``GuestError`` if it shrinks."""
+    new_bytes = -(-parse_size(size.removeprefix("+")) // 1024) * 1024
+    new_bytes += old_bytes if size.startswith("+") else 0
+    if new_bytes < old_bytes:
+        sizes = f"{render_size(old_bytes)} to {render_size(new_bytes)}"
+        raise GuestError(f"shrinking disks is not supported: {key} would go from {sizes}")
+    return new_bytes

@@ -136,6 +136,8 @@ class Kind(Enum):
     MOVE_DISK = Rules("move disk", types=_ALL)
     REASSIGN_DISK = Rules("reassign disk")
     IMPORT_DISK = Rules("import disk")
+    FILE_SYSTEMS = Rules("work on its file systems", types=(GuestType.CONTAINER,))
+    """Mounts, checks, trims or measures a container's volumes."""
     RESCAN = Rules("rescan", types=_ALL)
     TRIM = Rules("trim", (Origin.USER, Origin.REPLICATION))
     """Has the guest agent trim the file systems of a guest with a synchronous replica."""

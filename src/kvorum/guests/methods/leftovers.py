@@ -82,12 +82,14 @@ class RescanParameters(Parameters):
 
 
 @method("POST", "/kvorum/nodes/{node}/rescan", permission=RootOnly(), where=Where.NODE, protected=True,
-        task=True, commands=(Command("qm disk rescan", aliases=("qm rescan",)),))  # fmt: skip
+        task=True,
+        commands=(Command("qm disk rescan", aliases=("qm rescan",)), Command("pct rescan")))  # fmt: skip
 async def rescan(ctx: Context, p: RescanParameters) -> Work:
-    """Correct the configurations of a node's VMs to match the volumes on the storages.
+    """Correct the configurations of a node's guests to match the volumes on the storages.
 
     Wrong disk sizes are corrected. If a VM owns a volume that is missing from its configuration, the volume
-    is added as an unused disk, unless it looks like a container's. Locked or busy VMs are skipped.
+    is added as an unused disk, unless it looks like a container's. A container's missing volume is
+    only named. Locked or busy guests are skipped.
     """
     from kvorum.guests.disk_move.rescan import Rescan
 
@@ -95,7 +97,7 @@ async def rescan(ctx: Context, p: RescanParameters) -> Work:
     manager.gate.check_quorum()
     vmids = manager.registry.vmids()
     if p.vmid is not None and p.vmid not in vmids:
-        raise GuestError(f"VM {p.vmid} is not on node '{ctx.store.node}'")
+        raise GuestError(f"{manager.label(p.vmid)} is not on node '{ctx.store.node}'")
     scanner = Rescan(manager, ctx.service(Storages))
 
     async def run(log: TaskLog) -> None:

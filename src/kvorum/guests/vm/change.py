@@ -29,8 +29,8 @@ from kvorum.guests.config.changes import (
     promoted,
     volumes_at,
 )
-from kvorum.guests.config.devices import STATE_DISKS, parse_size, render_size
-from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.devices import STATE_DISKS, render_size
+from kvorum.guests.config.drives import grown_size, is_cloudinit
 from kvorum.guests.config.references import replaced
 from kvorum.guests.errors import GuestError, QmpRefused, RemovalRequested
 from kvorum.guests.gate import Kind, Operation, Origin, locked
@@ -146,12 +146,7 @@ class Changes:
         if key in STATE_DISKS:
             raise GuestError(f"{key} can't be resized: it has the size that the firmware or the TPM needs")
         old_size = await self._storages.of(volume).size(volume)
-        new_size = -(-parse_size(size.removeprefix("+")) // 1024) * 1024
-        new_size += old_size if size.startswith("+") else 0
-        if new_size < old_size:
-            sizes = f"{render_size(old_size)} to {render_size(new_size)}"
-            raise GuestError(f"shrinking disks is not supported: {key} would go from {sizes}")
-        return config, Growth(volume, old_size, new_size)
+        return config, Growth(volume, old_size, grown_size(key, old_size, size))
 
     async def grow(
         self, vmid: int, key: str, size: str, *, who: str, digest: str = "", skiplock: bool = False,

@@ -127,6 +127,13 @@ def lock_like_qemu(descriptor: int) -> None:
             raise BlockingIOError
 
 
+def has_writer(path: Path) -> bool:
+    """Returns whether a program holds QEMU's locks of a writer on an image that is on no file server."""
+    with path.open("rb", buffering=0) as file:
+        found = [_request(file.fileno(), fcntl.F_OFD_GETLK, fcntl.F_WRLCK, byte) for byte in _QEMU_BYTES]
+    return any(kind != fcntl.F_UNLCK for kind in found)
+
+
 def has_passed_lock(path: Path) -> bool:
     """Returns whether a dead node's lock was passed, and would still stop a program that locks like QEMU.
 

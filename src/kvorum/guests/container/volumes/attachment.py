@@ -37,6 +37,7 @@ from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.running import LogLine
 from kvorum.storage import OpenVolume, Storages, has_file
 from kvorum.storage.host.own_thread import in_own_thread
+from kvorum.storage.images import image_locks
 from kvorum.storage.roles.disks import GuestDisks
 
 RECORD = "json"
@@ -129,16 +130,10 @@ class Attachment:
         direct_io = await self._node.drives.check(self.vmid, entry.key, disk_of(entry.volume), opened)
         if entry.way is Way.LOOP:
             return await self._loop(opened.path, direct_io=direct_io, lock=True)
-        await self._check_not_mounted(opened)
+        await in_own_thread(partial(_check_unused, opened.path))
         return str(await asyncio.to_thread(opened.path.resolve))
 
-    async def _check_not_mounted(self, opened: OpenVolume) -> None:
-        if await in_own_thread(partial(devices.is_claimed, str(opened.path))):
-            raise BlockingIOError
-
     async def _connect_served(self, entry: Entry, opened: OpenVolume) -> str:
-        if opened.path.is_relative_to("/dev"):  # the kernel's mount takes none of QEMU's locks
-            await self._check_not_mounted(opened)
         server = await self._serve(entry, opened)
         if entry.way is Way.FUSE:
             return await self._loop(await self._start_helper(entry.key, server), direct_io=True, lock=False)
@@ -158,19 +153,27 @@ class Attachment:
             self.save(server=(pid, start_time(pid)))
             await node.resources.keep_beyond_daemon(pid, f"ct-{self.vmid}-volumes")
             await self.server.listen()
-        await self.server.add(entry.key, disk, drive)
+        async with node.storages.volumes.opened.lock(opened.path):
+            if entry.is_file and drive.lock is None and not entry.device:
+                await in_own_thread(partial(_check_unused, opened.path))
+            await self.server.add(entry.key, disk, drive)
         await node.drives.record_use([disk])
         return self.server
 
     async def _start_helper(self, key: str, server: Server) -> Path:
-        """Have nbdfuse show an export as a file, and return the file."""
+        """Have nbdfuse show an export as a file, and return the file.
+
+        It gets a mount namespace that never has this volume's ext4. The last process of a namespace unmounts
+        it while it exits, and nbdfuse would then wait for itself, and every ``sync`` with it.
+        """
         if shutil.which("nbdfuse") is None:
             raise programs.not_installed("nbdfuse", "libnbd-bin")
         place, ready = self.folder / f"{key}.fuse", self.folder / f"{key}.pid"
         place.mkdir(mode=0o700)
         uri = f"nbd+unix:///{key}?socket={quote(str(server.address))}"
         command = ["nbdfuse", "-C", "1", "--pidfile", str(ready), str(place / "disk"), uri]
-        helper = Process.start_below_kernel(command, (), self.folder / f"{key}.log", None)
+        log = self.folder / f"{key}.log"
+        helper = Process.start_below_kernel(["unshare", "--mount", *command], (), log, None)
         self._helpers[key] = helper
         self._note(key, helper=(helper.pid, start_time(helper.pid)))
         await self._node.resources.keep_beyond_daemon(helper.pid, f"ct-{self.vmid}-{key}")
@@ -178,7 +181,7 @@ class Attachment:
         while not ready.exists():
             if await helper.wait(_POLL_S) or time.monotonic() > deadline:
                 raise GuestError(f"nbdfuse did not start: {helper.last_output() or 'it does not answer'}")
-        return place / "disk"
+        return Path(f"/proc/{helper.pid}/root{place}/disk")
 
     async def mount(self, config: ContainerConfig, log_line: LogLine) -> None:
         """Mount each connected volume in a folder of its own."""
@@ -229,11 +232,14 @@ class Attachment:
                     with self.explaining(entry.key, entry.volume):
                         await self._reconnect(kernel_nbd.reconnect, entry, server)
 
-    async def grow(self, key: str, size_bytes: int) -> None:
+    async def grow(self, key: str, old_bytes: int, size_bytes: int) -> None:
         """Enlarge a volume and its block device. The volume's way must not be ``Way.FUSE``."""
         entry = self.entries[key]
         kind = self._node.storages.of(volume := VolumeId.parse(entry.volume))
-        await GuestDisks.of(kind).before_growing(volume, size_bytes)
+        if size_bytes > old_bytes:
+            await GuestDisks.of(kind).before_growing(volume, size_bytes)
+        if not kind.capabilities.files:  # a device grows in whole extents
+            size_bytes = max(size_bytes, await kind.size(volume))
         with self.explaining(key, entry.volume):
             if entry.way is Way.LOOP:
                 async with self._node.storages.volumes.open(volume, "a resize") as opened:
@@ -294,9 +300,9 @@ class Attachment:
         """Release the unmounted volumes. After an error, the record stays, and the call can be repeated."""
         with self._releasing():
             await self._disconnect()
-            await mounts.unmount(mounts.below(self.folder, "fuse"), lazy=True)
             for helper in self._helpers.values():
-                await helper.kill()
+                helper.signal(signal.SIGKILL)  # on SIGTERM, it would wait for an unmount
+                await helper.wait(LET_GO_S)
             if self.server is not None:
                 await self.server.end(patience_s)
             await self._node.volumes.close_all(self.vmid)
@@ -311,11 +317,11 @@ class Attachment:
 
     async def _unmount(self, patience_s: float, *, by_force: bool) -> None:
         try:
-            await self._or_cut(mounts.unmount(mounts.below(self.folder, "ext4")), patience_s)
+            await self._or_cut(mounts.unmount(mounts.below(self.folder)), patience_s)
         except programs.Failed:
             if not by_force:
                 raise
-            busy = mounts.below(self.folder, "ext4")
+            busy = mounts.below(self.folder)
             for path in busy:
                 with contextlib.suppress(OSError):
                     await self._or_cut(in_own_thread(partial(mounts.shut_down, path)), patience_s)
@@ -439,6 +445,15 @@ class Attachment:
     @property
     def _log(self) -> Path:
         return self._node.files.path(self.vmid, "log")
+
+
+def _check_unused(path: Path) -> None:
+    """Raise ``BlockingIOError`` if a volume is mounted, or if a QEMU writes to it. This blocks.
+
+    QEMU would notice neither: a mounted device has no lock, and an NBD export tolerates other writers.
+    """
+    if (path.is_block_device() and devices.is_claimed(str(path))) or image_locks.has_writer(path):
+        raise BlockingIOError
 
 
 async def _to_its_end(function: Callable[[], str]) -> str:

@@ -38,9 +38,10 @@ class Superblock:
             return None
         magic, state = struct.unpack_from("<HH", start, 1024 + 0x38)
         (features,) = struct.unpack_from("<I", start, 1024 + 0x60)
+        (errors,) = struct.unpack_from("<I", start, 1024 + 0x194)
         if magic != _MAGIC:
             return None
-        return cls(state != _CLEAN or bool(features & _NEEDS_RECOVERY), bool(features & _MMP))
+        return cls(state != _CLEAN or bool(errors or features & _NEEDS_RECOVERY), bool(features & _MMP))
 
 
 async def make(volume: OpenVolume, size_bytes: int) -> None:

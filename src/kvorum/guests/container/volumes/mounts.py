@@ -36,10 +36,10 @@ async def unmount(paths: Sequence[str], *, lazy: bool = False) -> None:
         await programs.run("umount", *_PLAIN, *(["--lazy"] if lazy else []), *paths)
 
 
-def below(folder: Path, type: str) -> list[str]:
-    """Returns the mounts below a folder whose type starts with ``type``, the deepest first."""
-    inside = (each for each in mount_table.read() if each.path.startswith(f"{folder}/"))
-    return sorted((each.path for each in inside if each.type.startswith(type)), key=len, reverse=True)
+def below(folder: Path) -> list[str]:
+    """Returns the mounts below a folder, the deepest first."""
+    paths = (each.path for each in mount_table.read() if each.path.startswith(f"{folder}/"))
+    return sorted(paths, key=len, reverse=True)
 
 
 def make_mount_point(root: Path, target: str) -> Path:

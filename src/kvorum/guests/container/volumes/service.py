@@ -64,6 +64,7 @@ class ContainerVolumes:
         self._node = Node(
             storages, resources, files, volumes, Drives(resources, storages, volumes), qemu_binary
         )
+        self.directory = files.directory
         self._storages = storages
         self._is_replicated = is_replicated
         self._attachments: dict[int, Attachment] = {}
@@ -116,7 +117,7 @@ class ContainerVolumes:
 
         Call this before the finishers run, which release all other volumes.
         """
-        if (attachment := self.attachment(vmid)) is None:
+        if (attachment := self.attachment(vmid)) is None or attachment.record.purpose is not Purpose.RUN:
             return {}
         self._unwanted.discard(vmid)
         self._keep(attachment, is_found=True)
@@ -127,6 +128,8 @@ class ContainerVolumes:
 
         ``force`` gives up on a hanging storage sooner.
         """
+        if (attachment := self.attachment(vmid)) is None or attachment.record.purpose is Purpose.ADMIN:
+            return
         try:
             await self._close(vmid, FORCED_PATIENCE_S if force else PATIENCE_S, by_force=True)
         except GuestError as error:
@@ -258,7 +261,7 @@ class ContainerVolumes:
         try:
             try:
                 self._node.files.prepare()
-                self._node.files.directory.chmod(0o711)
+                self.directory.chmod(0o711)
                 await attachment.connect(config, wanted, replicated=self._is_replicated(vmid))
             except OSError as error:
                 raise GuestError(f"CT {vmid}: its volumes can't be attached: {error}") from error

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
-from typing import Annotated, Literal
+from typing import Literal
 
-from pydantic import BeforeValidator, Field
+from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.guests.config import Disk
@@ -14,7 +13,7 @@ from kvorum.guests.config.devices import BUSES
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.parameters import SkipLock, VmPath, words
+from kvorum.guests.parameters import NewSize, SkipLock, VmPath, words
 from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.vm.config import options
@@ -46,22 +45,12 @@ class UnlinkParameters(VmPath):
     force: Boolean = Field(False, description="Delete the volumes instead of keeping them as unused disks.")
 
 
-def _short_unit(size: str) -> str:
-    """Normalize the unit of a size. For example, ``4 GB``, ``4GiB`` and ``4g`` all become ``4G``."""
-    return re.sub(
-        r"\s*([KMGT]?)(?:i?B)?$", lambda match: match[1].upper(), size, count=1, flags=re.IGNORECASE
-    )
-
-
 class ResizeParameters(VmPath):
     disk: str = Field(
         pattern=r"^((ide|scsi|virtio|sata)\d+|efidisk0|tpmstate0)$",
         description="The disk to grow, such as scsi0.",
     )
-    size: Annotated[str, BeforeValidator(_short_unit)] = Field(
-        pattern=r"^\+?\d+(\.\d+)?[KMGT]?$",
-        description="The new size, such as 32G, or the amount to add, such as +10G.",
-    )
+    size: NewSize
     digest: str | None = Field(
         None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
     )

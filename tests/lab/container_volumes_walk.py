@@ -1,0 +1,219 @@
+"""Tests containers' volumes with the kernel's NBD driver. Runs inside a virtual machine with its own kernel.
+
+The arguments name the checks. Prints ``done``, or exits at the first failed one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+from kvorum.core.paths import Paths
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.volumes import ContainerVolumes, devices, ext4, problems, service
+from kvorum.guests.container.volumes.attachment import Attachment
+from kvorum.guests.qemu import host_resources
+from kvorum.guests.qemu.process import Identity
+from kvorum.storage import Storages
+from kvorum.storage.kind import ignore_reservation
+from kvorum.store.memory import MemoryStore
+
+MIB, CT = 1 << 20, 100
+STORE = MemoryStore("n1")
+STORAGES = Storages(STORE, Paths.system(), ())
+FOLDER = Paths.system().container_volumes
+ROOT = FOLDER / f"{CT}/rootfs"
+DATA = os.urandom(256 << 10)
+_PF_MEMALLOC_NOIO = 0x80000
+
+
+class OwnUser(host_resources.PlainHostResources):
+    """Gives QEMU the guest's uid. The machine has no systemd."""
+
+    def identity(self, vmid: int) -> Identity:
+        return Identity(host_resources.guest_uid(vmid), host_resources.guest_uid(vmid))
+
+
+def sh(script: str) -> str:
+    return subprocess.run(["sh", "-euc", script], check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+@contextlib.asynccontextmanager
+async def daemon() -> AsyncIterator[ContainerVolumes]:
+    volumes = ContainerVolumes(STORAGES, OwnUser(), FOLDER, lambda: "qemu-system-x86_64", lambda vmid: False)
+    async with volumes.running():
+        yield volumes
+
+
+async def started(volumes: ContainerVolumes, storage: str, format: str) -> ContainerConfig:
+    """Create a volume on a new storage, and attach it. ``storage`` is its section in storage.cfg."""
+    await STORE.write("storage.cfg", f"{storage}\n\tcontent rootdir\n")
+    volume = await volumes.create(CT, "s1", 32 * MIB, ignore_reservation, format)
+    config = ContainerConfig.parse(CT, f"rootfs: {volume}\nunprivileged: 1\n")
+    await volumes.attach(config, print)
+    return config
+
+
+def attachment_of(volumes: ContainerVolumes) -> Attachment:
+    return volumes.attachments()[CT]
+
+
+def write(name: str, *, sync: bool) -> None:
+    """Write past the page cache, so that the server has acknowledged the data."""
+    flags = "conv=fsync" if sync else ""
+    Path("/tmp/data").write_bytes(DATA)
+    sh(f"dd status=none if=/tmp/data of={ROOT / name} bs=256k oflag=direct {flags}")
+
+
+def check_files(*names: str) -> None:
+    sh("sync; echo 3 > /proc/sys/vm/drop_caches")
+    assert all((ROOT / name).read_bytes() == DATA for name in names)
+
+
+def check_nothing_is_left() -> None:
+    assert not list(FOLDER.iterdir()) and str(FOLDER) not in Path("/proc/mounts").read_text()
+    assert not list(Path("/sys/block").glob("nbd*/backend")) and not STORAGES.volumes.opened.all()
+    assert "ct-volumes" not in sh("cat /proc/[0-9]*/comm 2>/dev/null || true")
+    assert "vm-100" not in sh("losetup --list")
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(120):
+        while not condition():
+            await asyncio.sleep(0.05)
+
+
+async def grow(volumes: ContainerVolumes) -> None:
+    attachment = attachment_of(volumes)
+    await attachment.grow("rootfs", 32 * MIB, 64 * MIB)
+    await ext4.grow(attachment.entries["rootfs"].device, is_mounted=True)
+    assert (volumes.usage(CT, "rootfs") or (0, 0))[1] > 48 * MIB
+    await asyncio.to_thread(write, "grown", sync=True)
+
+
+async def raw() -> None:
+    """A raw volume outlives the daemon and a killed QEMU, and grows. A forced stop ends a hang."""
+    async with daemon() as volumes:
+        await started(volumes, "dir: s1\n\tpath /var/lib/vz", "raw")
+        pid = attachment_of(volumes).record.server[0]
+        flags = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[6])
+        assert flags & _PF_MEMALLOC_NOIO and Path(f"/proc/{pid}/oom_score_adj").read_text() == "-1000\n"
+        assert Path(f"/proc/{pid}").stat().st_uid == host_resources.guest_uid(CT)
+        assert not host_resources.SystemHostResources(None).qemu_pids()  # type: ignore[arg-type]
+        write("before", sync=False)
+    os.kill(pid, signal.SIGKILL)
+    os.waitpid(pid, 0)
+    writing = asyncio.create_task(asyncio.to_thread(write, "between", sync=True))
+    async with daemon() as volumes:
+        assert (await volumes.find(CT))["rootfs"].served
+        await volumes.finisher.finish(None)
+        await writing
+        await grow(volumes)
+        check_files("before", "between", "grown")
+
+        os.kill(attachment_of(volumes).record.server[0], signal.SIGSTOP)
+        (ROOT / "unwritten").write_bytes(DATA * 16)
+        syncing = await asyncio.create_subprocess_exec(
+            "sync", "-f", ROOT / "unwritten", stderr=subprocess.PIPE
+        )
+        await until(lambda: devices.activity(attachment_of(volumes).entries["rootfs"].device)[1])
+        problems.HANG_S = 0.0
+        assert [each.code for each in await problems.VolumeProblems(volumes).find()] == [
+            "container-volume-hangs"
+        ]
+        service.FORCED_PATIENCE_S = 0.5
+        await volumes.release(CT, force=True)
+        assert await syncing.wait() != 0
+        check_nothing_is_left()
+
+
+async def qcow2() -> None:
+    """qcow2 outlives a QEMU that ends in order. After a crash, nothing is acknowledged any more."""
+    async with daemon() as volumes:
+        config = await started(volumes, "dir: s1\n\tpath /var/lib/vz", "qcow2")
+        write("before", sync=False)
+        server = attachment_of(volumes).server
+        assert server is not None
+        server.process.signal(signal.SIGTERM)
+        await server.process.ended.wait()
+        await asyncio.to_thread(write, "after", sync=True)
+        check_files("before", "after")
+
+        with (ROOT / "late").open("wb", buffering=0) as late:
+            late.write(DATA)
+            os.kill(attachment_of(volumes).record.server[0], signal.SIGKILL)
+            assert "has lost its volumes" in await volumes.until_lost(CT)
+            try:
+                os.fsync(late.fileno())
+                raise AssertionError("fsync has succeeded without a server")
+            except OSError as error:
+                assert error.errno in (errno.EIO, errno.EROFS), error
+        assert [each.code for each in await problems.VolumeProblems(volumes).find()] == [
+            "container-volumes-lost"
+        ]
+        await volumes.release(CT)
+        check_nothing_is_left()
+        await volumes.attach(config, print)
+        check_files("before", "after")
+        await volumes.release(CT)
+
+
+async def direct(storage: str) -> None:
+    async with daemon() as volumes:
+        config = await started(volumes, storage, "raw")
+        assert attachment_of(volumes).server is None
+        await grow(volumes)
+        await volumes.release(CT)
+        check_nothing_is_left()
+        await volumes.attach(config, print)
+        check_files("grown")
+        device = Path(attachment_of(volumes).entries["rootfs"].device).name
+        Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("test")
+        await until(lambda: devices.error_count(device))
+        assert [each.code for each in await problems.VolumeProblems(volumes).find()] == [
+            "container-volume-errors"
+        ]
+        await volumes.release(CT)
+        await volumes.attach(config, print)
+        assert not await problems.VolumeProblems(volumes).find()
+        await volumes.release(CT)
+
+
+async def btrfs() -> None:
+    """The kernel mounts a file on btrfs by itself."""
+    sh("modprobe btrfs; mkdir /mnt/b; truncate -s 256M /tmp/b; mkfs.btrfs -q /tmp/b; mount /tmp/b /mnt/b")
+    await direct("btrfs: s1\n\tpath /mnt/b")
+
+
+async def thin() -> None:
+    """The kernel mounts a thin volume by itself."""
+    sh("""modprobe dm_thin_pool; truncate -s 160M /tmp/pv; vgcreate ct $(losetup --find --show /tmp/pv)
+        lvcreate -y --type thin-pool -L 128M --poolmetadatasize 2M --poolmetadataspare n -n data ct""")
+    await direct("lvmthin: s1\n\tvgname ct\n\tthinpool data")
+
+
+async def unprobed() -> None:
+    """udev looks into no container's volume."""
+    for storage in ("btrfs: s1\n\tpath /mnt/b", "dir: s1\n\tpath /var/lib/vz"):
+        async with daemon() as volumes:
+            await started(volumes, storage, "raw")
+            device = attachment_of(volumes).entries["rootfs"].device
+            found = sh(f"udevadm trigger --settle {device}; udevadm info --query=property {device}")
+            assert "UDISKS_IGNORE=1" in found and "ID_FS_TYPE" not in found, found
+            await volumes.release(CT)
+
+
+sh("modprobe loop")
+for name in sys.argv[1:]:
+    began = time.monotonic()
+    asyncio.run(globals()[name]())
+    print(f"{name}: {time.monotonic() - began:.0f} s", flush=True)
+print("done")

@@ -1,0 +1,32 @@
+"""Tests containers' volumes on Debian's kernel, which has the NBD driver and may enlarge a mounted ext4."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+from depth import soak_only
+
+if TYPE_CHECKING:
+    from kvorum.lab.vm import Vm
+
+pytestmark = pytest.mark.timeout(1800)
+WALK = Path(__file__).with_name("container_volumes_walk.py")
+RULES = Path(__file__).parents[2] / "packaging/kvorum-guest-disks.rules"
+
+
+def walk(machine: Vm, *checks: str) -> None:
+    print(output := machine.python(WALK.read_text(), *checks, timeout_s=900))
+    assert "done" in output
+
+
+def test_served_volumes_survive_what_they_can_and_never_hang(real_kernel: Vm) -> None:
+    walk(real_kernel, "raw", "qcow2")
+
+
+@soak_only("LVM and btrfs are slow on an emulated processor")
+def test_the_kernel_mounts_volumes_on_storages_with_snapshots(real_kernel: Vm) -> None:
+    real_kernel.run("tee", "/usr/lib/udev/rules.d/59-kvorum-guest-disks.rules", input=RULES.read_text())
+    real_kernel.start_udev()
+    walk(real_kernel, "btrfs", "thin", "unprobed")
