@@ -20,7 +20,10 @@ import three_nodes
 from three_nodes import ThreeNodes, running_cluster, until
 
 from kvorum.guests import GuestManager
-from kvorum.storage import Storages
+from kvorum.guests.migration import arrival, preparation, transfer
+from kvorum.storage import Storages, space, statistics, stray_ids
+from kvorum.storage import storages as storages_module
+from kvorum.storage.kinds.lvm import group as lvm_group
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 
 NAME = sys.argv[1]
@@ -37,7 +40,11 @@ def say(*words):
 
 async def telling(run, verb, path, *arguments):
     say(verb, path)
-    task = await run(verb, path, *arguments)
+    try:
+        task = await run(verb, path, *arguments)
+    except Exception as error:
+        say(repr(error))
+        raise
     say(task.log)
     return task
 
@@ -158,16 +165,12 @@ async def thinness(cluster: ThreeNodes):
     """A disk of 128 MiB with little data is copied while its VM runs, to pools of 100 MiB."""
 
     async def used(node):
-        return (await cluster.call("GET", f"/nodes/{node}/storage/fast/status"))["used"]
+        return (await asyncio.to_thread(cluster[node].service(Storages).get("thin").status_blocking)).used
 
-    for node in ("n1", "n2"):
-        sh(f"lvcreate -y --type thin-pool -L 100M -n fast {NAME}-{node}")
-    fast = {"type": "lvmthin", "storage": "fast", "vgname": "own", "thinpool": "fast", "nodes": "n1,n2"}
-    await cluster.call("POST", "/storage", fast)
     await cluster.create(100, scsi0=f"local:{128 * SIZE}", freeze=1, start=1)
     await cluster.write(100, 7)
     vm = cluster.vm(100)
-    await cluster.run("POST", f"{vm}/move_disk", {"disk": "scsi0", "storage": "fast", "delete": 1})
+    await cluster.run("POST", f"{vm}/move_disk", {"disk": "scsi0", "storage": "thin", "delete": 1})
     await cluster.run("POST", f"{vm}/clone", {"newid": 101})
     await cluster.write(100, 8)
     say("n1 uses", on_source := await used("n1"))
@@ -204,20 +207,35 @@ async def failover(cluster: ThreeNodes):
     assert await read(cluster, 100) == 7
 
 
+def allow_for_emulation():
+    """Three nodes share one emulated processor. At their usual pace, their periodic work takes all of it."""
+    three_nodes.DEADLINE_S = lvm_group.DEADLINE_S = 600.0
+    storages_module.CONTENT_DEADLINE_S = preparation.CONTENT_DEADLINE_S = 120.0
+    arrival.ARRIVE_S = transfer.STALL_S = 120.0
+    if "failover" not in sys.argv:  # HA needs the nodes' reports on their storages
+        statistics.INTERVAL_S = stray_ids.INTERVAL_S = 600.0
+        statistics.TTL_S = 3000.0
+    space.MIN_WATCH_S = 30.0
+
+
 async def main():
-    three_nodes.DEADLINE_S = 600.0  # the processor is emulated
+    allow_for_emulation()
+    is_small = NAME == "thinness"
     LvmThinStorage.open = classmethod(open_own_pool)
-    for node in three_nodes.NAMES:
+    nodes = three_nodes.NAMES[: 2 if is_small else 3]
+    for node in nodes:
         group = f"{NAME}-{node}"
         sh(f"truncate -s 1G /tmp/{group}; vgcreate {group} $(losetup --find --show /tmp/{group})")
-        sh(f"lvcreate -y --type thin-pool -L 600M -n data {group}")
+        sh(f"lvcreate -y --type thin-pool -L {100 if is_small else 600}M -n data {group}")
     async with running_cluster(Path(tempfile.mkdtemp(dir="/var/tmp"))) as cluster:
         cluster.run = partial(telling, cluster.run)
-        for settings in (
-            {"type": "lvmthin", "storage": "thin", "vgname": "own", "thinpool": "data"},
-            {"type": "lvm", "storage": "thick", "vgname": f"{NAME}-n1", "nodes": "n1"},
-        ):
-            await cluster.call("POST", "/storage", settings)
+        if "failover" not in sys.argv:
+            await asyncio.gather(*(node.stop_ha() for node in cluster.nodes.values()))
+        thin = {"type": "lvmthin", "storage": "thin", "vgname": "own", "thinpool": "data"}
+        await cluster.call("POST", "/storage", {**thin, "nodes": ",".join(nodes)})
+        if not is_small:
+            thick = {"type": "lvm", "storage": "thick", "vgname": f"{NAME}-n1", "nodes": "n1"}
+            await cluster.call("POST", "/storage", thick)
         assert await cluster.call("GET", "/nodes/n1/scan/lvmthin", {"vg": f"{NAME}-n1"}) == [{"lv": "data"}]
         assert f"{NAME}-n1" in {row["vg"] for row in await cluster.call("GET", "/nodes/n1/scan/lvm")}
         for check in sys.argv[1:]:
