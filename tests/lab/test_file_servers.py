@@ -125,7 +125,7 @@ async def main():
     for target in (volume, folder / "target.raw"):
         info = await inspection.check_importable(source, raw=True)
         options = ["-n"] if target.exists() else []
-        await operations.convert(source, info.format, [*options, "-O", "raw", str(target)], is_foreign=True)
+        await operations.convert(source, info.format, [*options, "-O", "raw", str(target)])
         assert target.read_bytes() == data
         source = target
     print("done")

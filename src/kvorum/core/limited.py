@@ -31,6 +31,14 @@ async def read_start(stream: Stream, max_bytes: int) -> bytes:
     return bytes(data)
 
 
+async def read_end(stream: Stream, max_bytes: int) -> bytes:
+    """Read all of a stream, and return its last ``max_bytes``. The caller sets the deadline."""
+    data = b""
+    while chunk := await stream.read(max_bytes):
+        data = (data + chunk)[-max_bytes:]
+    return data
+
+
 def decode_json(data: bytes) -> object:
     """Decode JSON of any form. Raises ``ValueError`` with the reason.
 
@@ -56,12 +64,24 @@ class Allowance:
         self._ends_at = self._max_bytes = math.inf
         self._used_bytes = 0
 
-    def renew(self, deadline_s: float, max_bytes: int) -> None:
+    @classmethod
+    def of(cls, deadline_s: float, max_bytes: float = math.inf) -> Allowance:
+        """Returns an allowance whose time runs from now."""
+        allowance = cls()
+        allowance.renew(deadline_s, max_bytes)
+        return allowance
+
+    def renew(self, deadline_s: float, max_bytes: float) -> None:
         self._ends_at, self._max_bytes, self._used_bytes = time.monotonic() + deadline_s, max_bytes, 0
+
+    @property
+    def rest_s(self) -> float:
+        """The time that is left, or 0."""
+        return max(0.0, self._ends_at - time.monotonic())
 
     def seconds_left(self) -> float:
         """Raises ``TimeoutError`` if there are none."""
-        if (left := self._ends_at - time.monotonic()) <= 0:
+        if not (left := self.rest_s):
             raise TimeoutError
         return left
 

@@ -3,8 +3,10 @@
     box = Sandbox(memory_bytes=256 << 20, reads=[image])
     process = await asyncio.create_subprocess_exec(*box.command(["qemu-img", "info", str(image)]), ...)
 
-The program sees the system's programs and the files that are named here, at their usual paths. It has no
-network, and can't signal other processes. Killing the process that was started ends the program.
+The program sees the system's programs and the files that are named here, at their usual paths. It runs as
+``nobody``, and can't signal other processes. Killing the process that was started ends the program. After
+SIGTERM, that process ends only when the program has closed its files.
+
 ``sandbox_launcher`` does the work. A caller that may not mount gets only the limits. That is a user other
 than root, or root in a container without ``CAP_SYS_ADMIN``. A node's daemons need that capability anyway.
 """
@@ -21,27 +23,32 @@ from pathlib import Path
 
 from kvorum.core import sandbox_launcher
 
+_NAME_SERVICE = ("/etc/hosts", "/etc/resolv.conf", "/etc/nsswitch.conf")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sandbox:
-    """What a program may use. ``reads`` and ``writes`` are absolute paths that exist."""
+    """What a program may use. ``reads`` and ``writes`` are absolute paths. Missing ones are left out."""
 
     memory_bytes: int
     processor_s: int = 0
     """The limit for the processor time, or 0 if the work grows with a disk."""
     reads: Sequence[str | Path] = ()
     writes: Sequence[str | Path] = ()
-    keeps_user: bool = False
-    """Keep the user id 0, because file servers decide by it. Otherwise the program runs as ``nobody``."""
+    opens_any_owner: bool = False
+    """Open the named files whoever owns them. If one is on a file server, that takes the user id 0."""
+    has_network: bool = False
+    tmp: str = ""
+    """A folder that the program gets as its /tmp."""
 
     def command(self, arguments: Sequence[str]) -> list[str]:
         """Returns the command that runs a program in the sandbox. Raises ``FileNotFoundError``."""
         if (program := shutil.which(arguments[0])) is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), arguments[0])
-        user = 0 if self.keeps_user else sandbox_launcher.NOBODY
+        reads = (*self.reads, *(_NAME_SERVICE if self.has_network else ()))
+        numbers = (self.memory_bytes, self.processor_s, self.opens_any_owner, self.has_network)
         return [
-            sys.executable, "-I", "-S", sandbox_launcher.__file__,
-            *map(str, (self.memory_bytes, self.processor_s, user)),
-            *(f"r{path}" for path in (program, *self.reads)), *(f"w{path}" for path in self.writes),
+            sys.executable, "-I", "-S", sandbox_launcher.__file__, *(str(int(each)) for each in numbers),
+            self.tmp, *(f"r{path}" for path in reads), *(f"w{path}" for path in self.writes),
             "--", program, *arguments[1:],
         ]  # fmt: skip

@@ -1,12 +1,12 @@
 """Starts a program in the sandbox that ``sandbox.Sandbox`` describes.
 
-    sandbox_launcher.py MEMORY_BYTES PROCESSOR_S USER [rPATH | wPATH]... -- PROGRAM [ARGUMENT]...
+    sandbox_launcher.py MEMORY_BYTES PROCESSOR_S ANY_OWNER NETWORK TMP [rPATH | wPATH]... -- COMMAND...
 
 The script runs before each such program, so it imports only a few modules of the standard library. It ends
 like the program, or with ``FAILED``. The numbers are from Linux's headers, and equal on all architectures.
 """
 
-# ruff: noqa: PTH103, PTH120
+# ruff: noqa: PTH103, PTH116, PTH120
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ import stat
 import sys
 from collections.abc import Callable, Collection
 
-NOBODY = 65534
 FAILED = 125
+NOBODY = 65534
 SYSTEM = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/null", "/dev/urandom")
 _NEW_MOUNTS, _NEW_IPC, _NEW_PIDS, _NEW_NETWORK = 0x20000, 0x8000000, 0x20000000, 0x40000000
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
@@ -27,7 +27,11 @@ _AT_FDCWD, _AT_EMPTY_PATH, _AT_RECURSIVE = -100, 0x1000, 0x8000
 _OPEN_TREE_CLONE, _MOVE_MOUNT_EMPTY_PATHS, _MOUNT_ATTR_IDMAP = 1, 0x44, 0x100000
 _MS_RDONLY, _MS_NOSUID, _MS_REMOUNT, _MS_REC, _MS_PRIVATE, _MS_SLAVE = 1, 2, 32, 1 << 14, 1 << 18, 1 << 19
 _PR_SET_PDEATHSIG, _PR_CAPBSET_READ, _PR_CAPBSET_DROP, _PR_SET_NO_NEW_PRIVS = 1, 23, 24, 38
-_CAP_DAC_OVERRIDE, _CAP_SYS_ADMIN = 1, 21
+_PR_SET_SECUREBITS, _SECBIT_NO_SETUID_FIXUP, _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE = 28, 4, 47, 2
+_CAP_DAC_OVERRIDE, _CAP_SYS_ADMIN, _CAPABILITY_VERSION = 1, 21, 0x20080522
+_LANDLOCK_CREATE_RULESET, _LANDLOCK_ADD_RULE, _LANDLOCK_RESTRICT_SELF, _LANDLOCK_WRITE_FILE = 444, 445, 446, 2
+_LOCAL_FILE_SYSTEMS = (0xEF53, 0x58465342, 0x9123683E, 0x2FC12FC1, 0x01021994, 0x794C7630)
+"""ext4, XFS, btrfs, ZFS, tmpfs (also /dev) and overlayfs."""
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -57,10 +61,14 @@ def attach(tree: int, place: int) -> None:
     call("syscall", _MOVE_MOUNT, tree, b"", place, b"", _MOVE_MOUNT_EMPTY_PATHS)
 
 
-def enter_empty_root(paths: dict[str, bool], folders: Collection[str] = ()) -> None:
+def enter_empty_root(
+    paths: dict[str, bool], folders: Collection[str] = (), has_network: int = 0, tmp: str = ""
+) -> None:
     """Change to a root that has only ``paths`` and empty ``folders``. True marks a writable path."""
     trees = {path: detached(path, 0 if is_writable else _MS_RDONLY) for path, is_writable in paths.items()}
-    call("unshare", _NEW_MOUNTS | _NEW_IPC | _NEW_NETWORK)
+    if tmp:
+        trees["/tmp"] = detached(tmp, 0)  # noqa: S108
+    call("unshare", _NEW_MOUNTS | _NEW_IPC | (0 if has_network else _NEW_NETWORK))
     call("mount", None, b"/", None, _MS_REC | _MS_SLAVE, None)
     call("mount", b"sandbox", b"/dev", b"tmpfs", _MS_NOSUID, b"mode=755")  # any folder would do
     os.chroot("/dev")
@@ -94,13 +102,18 @@ def limit_capabilities(kept: Collection[int]) -> None:
     call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 
 
-def _drop_privileges(user: int) -> None:
-    """The user 0 keeps one capability, with which it opens the named files whoever owns them."""
-    limit_capabilities(() if user else (_CAP_DAC_OVERRIDE,))
+def _drop_privileges(user: int, any_owner: int) -> None:
+    """With ``any_owner``, one capability stays, with which the program opens the named files."""
+    limit_capabilities((_CAP_DAC_OVERRIDE,) if any_owner else ())
     if user:
+        call("prctl", _PR_SET_SECUREBITS, _SECBIT_NO_SETUID_FIXUP, 0, 0, 0)
         os.setgroups([])
         os.setresgid(user, user, user)
         os.setresuid(user, user, user)
+    kept = any_owner << _CAP_DAC_OVERRIDE
+    call("capset", (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)(kept, kept, kept))
+    if any_owner:
+        call("prctl", _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, _CAP_DAC_OVERRIDE, 0, 0)
 
 
 def continue_in_child(drop_privileges: Callable[[], None]) -> None:
@@ -112,6 +125,8 @@ def continue_in_child(drop_privileges: Callable[[], None]) -> None:
     parent_is_alive, kept_open = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     if child := os.fork():
         signal.signal(signal.SIGTERM, lambda *_: os.kill(child, signal.SIGKILL))
+        os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)  # the pid stays taken for the handler
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         if status < 0:
             os.kill(os.getpid(), -status)
@@ -126,17 +141,60 @@ def continue_in_child(drop_privileges: Callable[[], None]) -> None:
     os._exit(FAILED)
 
 
+def _is_missing(path: str) -> bool:
+    try:
+        os.close(os.open(path, os.O_PATH))
+    except FileNotFoundError:
+        return True
+    return False
+
+
+def _is_local(path: str) -> bool:
+    """Returns whether this kernel alone decides who may open a file. A file server ignores capabilities."""
+    facts = (ctypes.c_long * 32)()
+    call("statfs", os.fsencode(path), facts, about=path)
+    return facts[0] in _LOCAL_FILE_SYSTEMS
+
+
+def _write_only(paths: list[str]) -> None:
+    """Forbid writing to any other file, by Landlock. A read-only mount does not protect a device."""
+    access = ctypes.c_uint64(_LANDLOCK_WRITE_FILE)
+    try:
+        rules = call("syscall", _LANDLOCK_CREATE_RULESET, ctypes.byref(access), 8, 0)
+    except OSError:
+        return  # Debian's kernels have Landlock, but a container may hide it
+    for path in paths:
+        rule = (ctypes.c_uint64 * 2)(access.value, os.open(path, os.O_PATH))
+        call("syscall", _LANDLOCK_ADD_RULE, rules, 1, rule, 0, about=path)
+    call("syscall", _LANDLOCK_RESTRICT_SELF, rules, 0)
+
+
+def _confine(program: str, named: dict[str, bool], any_owner: int, has_network: int, tmp: str) -> None:
+    """Returns in a process that is in the sandbox. True marks a writable path."""
+    named = {path: is_writable for path, is_writable in named.items() if not _is_missing(path)}
+    user = 0 if any_owner and not all(map(_is_local, named)) else NOBODY
+    system = dict.fromkeys(filter(os.path.exists, (*SYSTEM, program)), False)
+    enter_empty_root(system | named, has_network=has_network, tmp=tmp)
+    if any(stat.S_ISBLK(os.stat(path).st_mode) for path in named if not named[path]):
+        _write_only(["/dev/null", *filter(named.get, named)])
+    continue_in_child(lambda: _drop_privileges(user, any_owner))
+
+
+def may_confine() -> bool:
+    """Returns whether this process can set up a sandbox. If not, its programs get only the limits."""
+    return os.geteuid() == 0 and bool(call("prctl", _PR_CAPBSET_READ, _CAP_SYS_ADMIN, 0, 0, 0))
+
+
 def main(arguments: list[str]) -> None:
     end = arguments.index("--")
-    memory_bytes, processor_s, user = map(int, arguments[:3])
+    memory_bytes, processor_s, any_owner, has_network = map(int, arguments[:4])
     command = arguments[end + 1 :]
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python has changed these
         signal.signal(number, signal.SIG_DFL)
-    if os.geteuid() == 0 and call("prctl", _PR_CAPBSET_READ, _CAP_SYS_ADMIN, 0, 0, 0):
-        paths = dict.fromkeys(filter(os.path.exists, SYSTEM), False)
-        enter_empty_root(paths | {each[1:]: each[0] == "w" for each in arguments[3:end]})
-        continue_in_child(lambda: _drop_privileges(user))
+    if may_confine():
+        named = {each[1:]: each[0] == "w" for each in arguments[5:end]}
+        _confine(command[0], named, any_owner, has_network, arguments[4])
     resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
     if processor_s:
         resource.setrlimit(resource.RLIMIT_CPU, (processor_s, processor_s))

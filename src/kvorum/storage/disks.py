@@ -145,7 +145,7 @@ class DiskStorage(Allocation):
             async with self._usable(volume):
                 target = (*self._convert_options(), "-O", new_format, str(self.path(volume)))
                 await operations.convert(
-                    source, info.format, target, rate_bytes_s=rate_bytes_s, is_foreign=True, progress=progress
+                    source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress
                 )
                 await self._mark(volume)
                 await asyncio.to_thread(operations.make_durable, self.path(volume))

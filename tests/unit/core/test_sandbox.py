@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import signal
 import subprocess
@@ -27,15 +28,22 @@ def run(code: str, **options: Any) -> subprocess.CompletedProcess[str]:
 
 
 @as_root
-@pytest.mark.parametrize(("keeps_user", "user", "capabilities"), [(False, 65534, 0), (True, 0, 0b10)])
+@pytest.mark.parametrize(
+    ("options", "user", "capabilities"),
+    [
+        ({}, 65534, 0),
+        ({"opens_any_owner": True}, 65534, 0b10),
+        ({"opens_any_owner": True, "reads": ["/proc/version"]}, 0, 0b10),  # like a file on a server
+    ],
+)
 def test_a_program_has_no_privileges_network_or_neighbours(
-    keeps_user: bool, user: int, capabilities: int
+    options: dict[str, Any], user: int, capabilities: int
 ) -> None:
     code = """import ctypes, socket
 sets = (ctypes.c_uint32 * 6)()
 ctypes.CDLL(None).capget((ctypes.c_uint32 * 2)(0x20080522, 0), sets)
 print(os.getuid(), sets[1] | sets[4] << 32, os.getpid(), "eth0" in dict(socket.if_nameindex()).values())"""
-    assert run(code, keeps_user=keeps_user).stdout.split() == [str(user), str(capabilities), "1", "False"]
+    assert run(code, **options).stdout.split() == [str(user), str(capabilities), "1", "False"]
 
 
 @as_root
@@ -50,9 +58,24 @@ def test_a_program_sees_only_its_files_and_writes_only_its_target(tmp_path: Path
 with open("target", "w") as target:
     target.write(open("link").read())
 print(sorted(os.listdir()), [os.access(path, os.W_OK) for path in ("link", ".", "/usr")])"""
-    done = run(code, reads=[link], writes=[target], keeps_user=True)
+    done = run(code, reads=[link], writes=[target], opens_any_owner=True)
     assert done.stdout == "['link', 'target'] [False, False, False]\n", done.stderr
     assert target.read_text() == "source"
+
+
+@as_root
+def test_a_program_cannot_write_to_a_device_that_it_reads(tmp_path: Path) -> None:
+    (disk := tmp_path / "disk").write_bytes(b"guest".ljust(4096))
+    (target := tmp_path / "target").touch()
+    loop = subprocess.run(["losetup", "--find", "--show", disk], capture_output=True, text=True, check=False)
+    if not (device := loop.stdout.strip()):
+        pytest.skip("no loop device here")
+    code = f"open({str(target)!r}, 'wb').write(open({device!r}, 'rb').read(5)); open({device!r}, 'wb')"
+    try:
+        done = run(code, reads=[device], writes=[target], opens_any_owner=True)
+    finally:
+        subprocess.run(["losetup", "--detach", device], check=True)
+    assert "PermissionError" in done.stderr and target.read_bytes() == b"guest"
 
 
 def test_a_program_ends_at_its_limits_and_its_status_is_passed_on() -> None:
@@ -69,10 +92,26 @@ def test_killing_the_process_ends_the_program() -> None:
         assert process.communicate(timeout=30)[0] == b""  # the program holds the pipe for as long as it lives
 
 
+def test_a_terminated_program_has_closed_its_files(tmp_path: Path) -> None:
+    (image := tmp_path / "image").touch()
+    code = (
+        f"import fcntl, signal\nfcntl.flock(os.open({str(image)!r}, 0), 2)\nprint(flush=True)\nsignal.pause()"
+    )
+    with (
+        subprocess.Popen(command(code, reads=[image]), stdout=subprocess.PIPE) as process,
+        image.open() as file,
+    ):
+        assert process.stdout is not None and process.stdout.readline() == b"\n"
+        process.terminate()
+        process.wait(30)
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
 @as_root
 def test_a_program_does_not_run_without_its_sandbox(tmp_path: Path) -> None:
-    done = run("print('ran')", reads=[tmp_path / "gone"])
-    assert (done.returncode, done.stdout) == (125, "") and "gone': No such file" in done.stderr
+    (tmp_path / "loop").symlink_to("loop")
+    done = run("print('ran')", reads=[tmp_path / "loop"])
+    assert (done.returncode, done.stdout) == (125, "") and "loop': Too many levels" in done.stderr
 
 
 @as_root

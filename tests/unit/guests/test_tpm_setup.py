@@ -16,7 +16,7 @@ async def test_the_state_of_a_new_tpm_is_written_into_its_volume(tmp_path: Path)
         state = tmp_path / f"{name}.raw"
         state.write_bytes(bytes(4 << 20))
         assert await tpm_setup.endorse(state, tmp_path / "authority") == ""
-        assert any(state.read_bytes())
+        assert any(state.read_bytes()) and state.stat().st_size == 4 << 20
     assert "BEGIN CERTIFICATE" in (tmp_path / "authority/issuercert.pem").read_text()
 
 
@@ -33,6 +33,6 @@ async def test_the_tools_error_is_reported(tmp_path: Path, monkeypatch: pytest.M
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     state = tmp_path / "state"
-    state.write_bytes(b"half")
+    state.write_bytes(bytes(4096))
     assert (await tpm_setup.endorse(state, tmp_path / "a")).endswith("swtpm_setup: no entropy")
     assert not any(state.read_bytes())

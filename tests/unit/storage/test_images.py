@@ -1,15 +1,17 @@
-"""Tests the error messages for failures of qemu-img."""
+"""Tests the sandbox around qemu-img, and the error messages for its failures."""
 
 from __future__ import annotations
 
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import silence
-from kvorum.storage.images import operations
+from kvorum.storage.images import inspection, operations
+from kvorum.storage.model import Source
 
 IN_TWO_PIECES = """#!/bin/sh
 printf 'qemu-img: ' >&2
@@ -45,3 +47,47 @@ async def test_a_copy_ends_when_the_file_system_of_its_target_does_not_answer(
     source.write_bytes(bytes(512))
     with pytest.raises(StorageError, match=r"target.qcow2' does not answer; check whether its server is on"):
         await operations.convert(source, "raw", ("-O", "qcow2", str(target)))
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root has privileges to drop")
+async def test_whatever_reads_a_guests_image_runs_as_nobody(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tool := tmp_path / "qemu-img").write_text('#!/bin/sh\necho "user $(id -u)" >&2; exit 1\n')
+    tool.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    (disk := tmp_path / "disk.qcow2").touch()
+    for operation in (
+        lambda: inspection.inspect(disk, "qcow2"),
+        lambda: operations.grow(disk, "qcow2", 1 << 20),
+        lambda: operations.overlay(tmp_path / "clone", disk.name, "qcow2"),
+        lambda: operations.hole_bytes(Source(disk, "qcow2")),
+        lambda: operations.make_snapshot(disk, "one"),
+        lambda: operations.convert(disk, "qcow2", ("-O", "raw", str(tmp_path / "copy"))),
+        lambda: operations.convert(disk, "qcow2", ("-n", "-O", "raw", "rbd:pool/disk:id=admin:conf=/none")),
+        lambda: operations.convert(disk, "qcow2", ("-n", "--target-image-opts", "driver=nbd")),
+    ):
+        with pytest.raises(StorageError, match="user 65534"):
+            await operation()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root gets a sandbox")
+@pytest.mark.parametrize("name", ["900/base-900-disk-0.raw", "901/vm-901-disk-0.raw"])
+async def test_a_copy_follows_a_guests_image_only_to_a_template(tmp_path: Path, name: str) -> None:
+    below, disk, copy = tmp_path / name, tmp_path / "100/vm-100-disk-0.qcow2", tmp_path / "copy"
+    below.parent.mkdir()
+    disk.parent.mkdir()
+    below.write_bytes(data := b"data" * 1024)
+    subprocess.run(["qemu-img", "create", "-qf", "qcow2", "-F", "raw", "-b", f"../{name}", disk], check=True)
+    copying = operations.convert(disk, "qcow2", ("-O", "raw", str(copy)))
+    if "base" in name:
+        await copying
+        assert copy.read_bytes() == data
+    else:
+        with pytest.raises(StorageError, match="No such file"):
+            await copying
+
+
+async def test_a_disk_that_is_too_large_gets_a_remedy(tmp_path: Path) -> None:
+    with pytest.raises(StorageError, match="too large for its format or its storage; choose another size"):
+        await operations.create(tmp_path / "disk.qcow2", "qcow2", 4 << 50)

@@ -47,6 +47,7 @@ async def copy_disks(
                 ("-n", *is_zero, "--target-image-opts", target),
                 size_bytes=disk.size if disk.size < volume_size else 0,
                 objects=(credentials,),
+                reads=(key_folder,),
                 rate_bytes_s=rate_kib_s * 1024,
                 progress=log.progress,
             )

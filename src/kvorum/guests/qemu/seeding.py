@@ -95,8 +95,8 @@ async def to_devices(
             log.line(f"{key}: copying the blocks with data")
             source = {"driver": "nbd", "server": {"type": "unix", "path": str(socket)}, "export": key}
             await convert_range(
-                source, key, Path(path), "raw", range(size), locking=False, rate_bytes_s=rate_kib_s * 1024,
-                progress=log.progress,
+                source, key, Path(path), "raw", range(size), reads=[socket], locking=False,
+                rate_bytes_s=rate_kib_s * 1024, progress=log.progress,
             )  # fmt: skip
 
 

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core.sandbox import Sandbox
 from kvorum.storage.errors import NotADiskImage, StorageError, UnreadableImage
 from kvorum.storage.images import formats, qemu_img
 from kvorum.storage.images.changing import despite_new_snapshots
@@ -95,7 +94,8 @@ def _may_be_torn(outcome: ImageInfo | StorageError) -> bool:
     return not all(snapshot.name and snapshot.name.isprintable() for snapshot in outcome.snapshots)
 
 
-async def _inspect(path: Path, format: str | None, timeout: float, box: Sandbox | None = None) -> ImageInfo:
+async def _inspect(path: Path, format: str | None, timeout: float) -> ImageInfo:
+    box = None if format == "raw" else qemu_img.sandbox([path])  # of a raw image, only the size is read
     arguments = ["info", "--output=json", "-U", *(["-f", format] if format else []), "--", str(path)]
     try:
         output = await qemu_img.run(arguments, timeout, box)
@@ -103,21 +103,22 @@ async def _inspect(path: Path, format: str | None, timeout: float, box: Sandbox 
     except msgspec.MsgspecError as error:
         raise StorageError(f"'{path}': qemu-img returned an invalid answer: {error}") from error
     except qemu_img.Failed as error:
-        raise _storage_error(path, error, is_confined=box is not None) from None
+        raise _storage_error(path, error) from None
 
 
-def _storage_error(source: Path | Part, error: qemu_img.Failed, *, is_confined: bool) -> StorageError:
+def _storage_error(source: Path | Part, error: qemu_img.Failed) -> StorageError:
     """Returns ``NotADiskImage`` only if qemu-img has read the image and rejected its content."""
+    if str(error).endswith(_READ_ERRORS):
+        return UnreadableImage(f"'{source}' can't be read as a disk image: {error}")
     is_out_of_memory = str(error).rpartition(": ")[2].startswith(("Could not allocate", "Failed to allocate"))
     if isinstance(error, qemu_img.Crashed) or is_out_of_memory:
         return StorageError(
             f"qemu-img could not examine '{source}': {error}; check the node's free memory and the package "
             "qemu-utils"
         )
-    if is_confined and (missing := _MISSING.search(str(error))):
+    if (missing := _MISSING.search(str(error))) and missing[1] != str(source):
         return _needs_file(source, missing[1])
-    error_class = UnreadableImage if str(error).endswith(_READ_ERRORS) else NotADiskImage
-    return error_class(f"'{source}' can't be read as a disk image: {error}")
+    return NotADiskImage(f"'{source}' can't be read as a disk image: {error}")
 
 
 async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo:
@@ -142,7 +143,7 @@ async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo
     else:
         # Treat a LUKS image as raw, so that it is copied unchanged. Otherwise QEMU would try to decrypt it.
         encrypted = await asyncio.to_thread(_head, path, len(formats.LUKS)) == formats.LUKS
-        info = await _inspect(path, "raw" if encrypted else None, INFO_TIMEOUT_S, qemu_img.sandbox([path]))
+        info = await _inspect(path, "raw" if encrypted else None, INFO_TIMEOUT_S)
     if info.format not in FORMATS:
         raise NotADiskImage(f"'{path}' has the format '{info.format}'; allowed: {', '.join(FORMATS)}")
     if info.backing_filename is not None:
@@ -171,19 +172,13 @@ async def check_complete(path: Path | Part, format: str) -> None:
     if format == "raw" or isinstance(path, Part):
         return
     arguments, end = ["map", "--output=json", "-U", "-f", format, "--", str(path)], 0
-    async with qemu_img.running(arguments, qemu_img.sandbox([path])) as process:
-        assert process.stdout is not None and process.stderr is not None
-        errors = asyncio.create_task(qemu_img.read_errors(process.stderr))
-        try:
-            async for line in process.stdout:
+    try:
+        async with qemu_img.output_of(arguments, qemu_img.sandbox([path])) as output:
+            async for line in output:
                 if extent := _DATA_EXTENT.search(line):
                     end = max(end, int(extent["offset"]) + int(extent["length"]))
-            qemu_img.check(await process.wait(), await errors)
-        except qemu_img.Failed as error:
-            raise _storage_error(path, error, is_confined=True) from None
-        finally:
-            errors.cancel()
-            await asyncio.wait({errors})  # ``running`` reads the same stream
+    except qemu_img.Failed as error:
+        raise _storage_error(path, error) from None
     if end > (size := await asyncio.to_thread(_size, path)):
         raise NotADiskImage(f"'{path}' has only {size} of at least {end} bytes; copy or download it again")
 
@@ -212,7 +207,7 @@ async def _inspect_part(part: Part) -> ImageInfo:
     except msgspec.MsgspecError as error:
         raise StorageError(f"'{part}': qemu-img returned an invalid answer: {error}") from error
     except qemu_img.Failed as error:
-        raise _storage_error(part, error, is_confined=True) from None
+        raise _storage_error(part, error) from None
 
 
 async def check_file_references(path: Path, format: str, backing_file: str) -> None:

@@ -7,13 +7,13 @@ functions.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import json
 import os
 import re
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from kvorum.core import durable
@@ -36,6 +36,7 @@ Progress = Callable[[float], None]
 """A callback that receives the completed fraction, from 0 to 1."""
 
 _PERCENT = re.compile(rb"\(\s*(\d+(?:\.\d+)?)/100%\)")
+_TOO_LARGE = re.compile(rf"image size is too large for file format|{os.strerror(errno.EFBIG)}$")
 
 
 async def create(path: Path, format: str, size_bytes: int, preallocation: str = "off") -> None:
@@ -46,18 +47,26 @@ async def create(path: Path, format: str, size_bytes: int, preallocation: str = 
             ["create", "-q", "-f", format, *options, "--", str(path), str(size_bytes)], CREATE_TIMEOUT_S
         )
     except qemu_img.Failed as error:
-        raise StorageError(f"could not create '{path}' of {size_bytes} bytes: {error}") from None
+        raise StorageError(f"could not create '{path}' of {size_bytes} bytes: {_cause(error)}") from None
+
+
+def _cause(error: qemu_img.Failed) -> str:
+    """Returns why qemu-img has failed to write an image."""
+    if _TOO_LARGE.search(str(error)):
+        return "the disk is too large for its format or its storage; choose another size, format or storage"
+    return str(error)
 
 
 async def grow(path: Path, format: str, size_bytes: int) -> None:
     """Enlarge an image. Raises ``StorageError`` on failure, or if the image is already larger."""
     try:
         image = await _image_options(path, format)
-        await qemu_img.run(["resize", "-q", "--image-opts", image, str(size_bytes)], CREATE_TIMEOUT_S)
+        box = None if format == "raw" else qemu_img.sandbox(await qemu_img.bases(path, format), [path])
+        await qemu_img.run(["resize", "-q", "--image-opts", image, str(size_bytes)], CREATE_TIMEOUT_S, box)
     except qemu_img.Failed as error:
         if "--shrink" in str(error) or "Shrinking" in str(error):
             raise StorageError(f"'{path}' is larger than {size_bytes} bytes and can't be shrunk") from None
-        raise StorageError(f"could not resize '{path}' to {size_bytes} bytes: {error}") from None
+        raise StorageError(f"could not resize '{path}' to {size_bytes} bytes: {_cause(error)}") from None
 
 
 async def overlay(path: Path, base: str, base_format: str) -> None:
@@ -65,12 +74,24 @@ async def overlay(path: Path, base: str, base_format: str) -> None:
 
     ``base`` is a path relative to the new image's folder.
     """
-    try:
-        await qemu_img.run(
-            ["create", "-q", "-f", "qcow2", "-b", base, "-F", base_format, "--", str(path)], CREATE_TIMEOUT_S
+    arguments, box = ["create", "-q", "-f", "qcow2", "-b", base, "-F", base_format, "--", str(path)], None
+    if base_format != "raw":  # of a raw base, only the size is read
+        await _touch(path)
+        box = qemu_img.sandbox(
+            [below := path.parent / base, *await qemu_img.bases(below, base_format)], [path]
         )
+    try:
+        await qemu_img.run(arguments, CREATE_TIMEOUT_S, box)
     except qemu_img.Failed as error:
         raise StorageError(f"could not create '{path}' on '{base}': {error}") from None
+
+
+async def _touch(path: Path) -> None:
+    """Create a file that qemu-img is to write, because a sandbox has only files that exist."""
+    try:
+        await asyncio.to_thread(path.touch, 0o644)
+    except OSError as error:
+        raise StorageError(f"could not create '{path}': {error.strerror}") from None
 
 
 async def hole_bytes(source: Source) -> int:
@@ -80,8 +101,9 @@ async def hole_bytes(source: Source) -> int:
     """
     arguments = ["measure", "-U", "--output=json", "-f", source.format, "-O", "qcow2"]
     arguments += ["-l", f"snapshot.name={source.snapshot}"] if source.snapshot else []
+    box = qemu_img.sandbox([source.path, *await qemu_img.bases(source.path, source.format)])
     try:
-        sizes = json.loads(await qemu_img.run([*arguments, "--", str(source.path)], MEASURE_TIMEOUT_S))
+        sizes = json.loads(await qemu_img.run([*arguments, "--", str(source.path)], MEASURE_TIMEOUT_S, box))
     except qemu_img.Failed as error:
         raise StorageError(f"could not measure '{source.path}': {error}") from None
     return int(sizes["fully-allocated"] - sizes["required"])
@@ -107,7 +129,8 @@ async def _snapshot(flag: str, verb: str, path: Path, name: str) -> None:
     # clusters are leaked, because QEMU writes reference counts before the tables that depend on them.
     try:
         image = await _image_options(path, "qcow2")
-        await qemu_img.run(["snapshot", "--image-opts", "-q", flag, name, image], SNAPSHOT_TIMEOUT_S)
+        box = qemu_img.sandbox(await qemu_img.bases(path, "qcow2"), [path])
+        await qemu_img.run(["snapshot", "--image-opts", "-q", flag, name, image], SNAPSHOT_TIMEOUT_S, box)
     except qemu_img.Failed as error:
         raise StorageError(f"could not {verb} snapshot '{name}' of '{path}': {error}") from None
 
@@ -131,10 +154,10 @@ async def convert(
     target: Sequence[str],
     *,
     objects: Sequence[str] = (),
+    reads: Sequence[Path] = (),
     rate_bytes_s: int = 0,
     snapshot: str = "",
     size_bytes: int = 0,
-    is_foreign: bool = False,
     progress: Progress = lambda fraction: None,
 ) -> None:
     """Copy an image with ``qemu-img convert``. If ``size_bytes`` is given, copy only that many bytes.
@@ -145,12 +168,13 @@ async def convert(
 
     ``snapshot`` selects an internal snapshot to copy. This is safe even while a guest writes to the image.
 
-    With ``is_foreign``, qemu-img runs in a sandbox, and can't follow the source to any other file.
+    ``objects`` are QEMU objects, such as TLS keys. ``reads`` has their files, which the sandbox must show.
 
     A copy from raw to raw uses a reflink if possible.
     """
     if snapshot and isinstance(source, Path):
-        await _convert_snapshot(source, snapshot, target, objects, rate_bytes_s, progress)
+        box = await _sandbox(source, source_format, target, reads)
+        await _convert_snapshot(source, snapshot, target, objects, rate_bytes_s, progress, box)
         return
     if (
         isinstance(source, Path)
@@ -176,10 +200,7 @@ async def convert(
     for text in objects:
         arguments += ["--object", text]
     path = source.path if isinstance(source, Part) else source
-    box = _sandbox([path], Path(target[-1])) if is_foreign else None
-    if box is not None and protocol_of(target[-1]) == "file":
-        with contextlib.suppress(OSError):  # the copy reports it
-            await asyncio.to_thread(Path(target[-1]).touch, 0o644)  # a sandbox has only files that exist
+    box = await _sandbox(path, source_format, target, reads)
     await _convert(arguments, source_argument, path, target, rate_bytes_s, progress, str(source), box)
 
 
@@ -190,7 +211,7 @@ async def convert_range(
     format: str,
     part: range,
     *,
-    reads: Sequence[Path] = (),
+    reads: Sequence[Path],
     watched: Sequence[Path] = (),
     locking: bool = True,
     rate_bytes_s: int = 0,
@@ -198,8 +219,8 @@ async def convert_range(
 ) -> None:
     """Copy a range of bytes from the block node ``source`` to the same place in an image. Skips zeroes.
 
-    A foreign source names all its files in ``reads``; qemu-img then runs in a sandbox. ``watched`` are paths
-    on the source's file systems. Without ``locking``, the copy ignores that a QEMU has the image open. Raises
+    ``reads`` has all files and sockets of the source, for the sandbox. ``watched`` are paths on the source's
+    file systems. Without ``locking``, the copy ignores that a QEMU has the image open. Raises
     ``StorageError``, and ``NoSpace``.
     """
     protocol = protocol_options(target)
@@ -218,7 +239,7 @@ async def convert_range(
     for node in (source, {"driver": format, "file": protocol}):
         arguments.append("json:" + json.dumps({"offset": part.start, "size": len(part), "file": node}))
     files = [*watched, *filter(has_file, [target])]
-    box = _sandbox(reads, target) if reads else None
+    box = qemu_img.sandbox(reads, [target])
     try:
         await silence.run_with_watchdog(
             silence.wait_until_unresponsive(files), _copy(arguments, progress, box)
@@ -226,19 +247,30 @@ async def convert_range(
     except qemu_img.Failed as error:
         if str(error).endswith((os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))):
             raise NoSpace(f"the storage of '{target}' is full; make room, or choose another one") from None
-        reason = str(error).rpartition("}': ")[2]  # without the node's options
+        reason = _cause(error).rpartition("}': ")[2]  # without the node's options
         raise StorageError(f"could not copy '{name}': {reason}") from None
 
 
-def _sandbox(reads: Sequence[Path], target: Path) -> Sandbox | None:
-    """Returns the sandbox for a copy, or ``None`` if qemu-img needs the network to reach Ceph."""
-    if not all(map(has_file, (*reads, target))):
-        return None
-    return qemu_img.sandbox(reads, [target])
+async def _sandbox(source: Path, format: str, target: Sequence[str], reads: Sequence[Path]) -> Sandbox:
+    """Returns the sandbox for ``convert``. A target that is given by options is a server."""
+    reads, path = [source, *await qemu_img.bases(source, format), *reads], Path(target[-1])
+    if "--target-image-opts" in target:
+        return qemu_img.sandbox(reads, has_network=True)
+    if "-n" in target:
+        reads += await qemu_img.bases(path, target[-2])
+    elif protocol_of(path) == "file":
+        await _touch(path)
+    return qemu_img.sandbox(reads, [path])
 
 
 async def _convert_snapshot(
-    path: Path, name: str, target: Sequence[str], objects: Sequence[str], rate: int, progress: Progress
+    path: Path,
+    name: str,
+    target: Sequence[str],
+    objects: Sequence[str],
+    rate: int,
+    progress: Progress,
+    box: Sandbox,
 ) -> None:
     has_begun = False
 
@@ -251,20 +283,24 @@ async def _convert_snapshot(
         try:
             inner = await asyncio.to_thread(qcow2_snapshots.find, path, name)
             if inner.is_resized:  # qemu-img would read the snapshot with the disk's present size
-                await _convert_view(inner, target, rate, on_progress)
+                await _convert_view(inner, target, rate, on_progress, box)
                 return
         except OSError as error:
             raise StorageError(f"could not copy '{path}': {error.strerror}") from None
         # -U is safe, because QEMU never overwrites the data of a snapshot (QEMU's qcow2.txt).
         arguments = ["convert", "-p", "-f", "qcow2", "-U", "-l", f"snapshot.name={name}"]
         arguments += [word for text in objects for word in ("--object", text)]
-        await _convert(arguments, str(path), path, target, rate, on_progress, str(path))
+        await _convert(arguments, str(path), path, target, rate, on_progress, str(path), box)
 
     await despite_new_snapshots(path, copy, lambda error: error is not None and not has_begun)
 
 
 async def _convert_view(
-    snapshot: qcow2_snapshots.Snapshot, target: Sequence[str], rate_bytes_s: int, progress: Progress
+    snapshot: qcow2_snapshots.Snapshot,
+    target: Sequence[str],
+    rate_bytes_s: int,
+    progress: Progress,
+    box: Sandbox,
 ) -> None:
     backing = None
     if (base := snapshot.backing) is not None:
@@ -272,7 +308,8 @@ async def _convert_view(
     with tempfile.TemporaryDirectory() as folder:
         view = await asyncio.to_thread(qcow2_snapshots.write_view, snapshot, Path(folder, "view"))
         source, path = f"json:{json.dumps({**view, 'backing': backing})}", snapshot.path
-        await _convert(["convert", "-p"], source, path, target, rate_bytes_s, progress, str(path))
+        box = replace(box, reads=[*box.reads, folder])
+        await _convert(["convert", "-p"], source, path, target, rate_bytes_s, progress, str(path), box)
 
 
 async def _convert(
@@ -283,7 +320,7 @@ async def _convert(
     rate_bytes_s: int,
     progress: Progress,
     name: str,
-    box: Sandbox | None = None,
+    box: Sandbox,
 ) -> None:
     if rate_bytes_s:
         arguments += ["-r", str(rate_bytes_s)]
@@ -301,20 +338,14 @@ async def _convert(
             silence.wait_until_unresponsive(files), _copy(arguments, progress, box)
         )
     except qemu_img.Failed as error:
-        raise StorageError(f"could not copy '{name}': {error}") from None
+        raise StorageError(f"could not copy '{name}': {_cause(error)}") from None
 
 
-async def _copy(arguments: Sequence[str], progress: Progress, box: Sandbox | None) -> None:
-    async with qemu_img.running(arguments, box) as process:
-        assert process.stdout is not None and process.stderr is not None
-        errors = asyncio.create_task(qemu_img.read_errors(process.stderr))
-        try:
-            while chunk := await process.stdout.read(256):
-                for match in _PERCENT.finditer(chunk):
-                    progress(float(match[1]) / 100)
-            qemu_img.check(await process.wait(), await errors)
-        finally:
-            errors.cancel()
+async def _copy(arguments: Sequence[str], progress: Progress, box: Sandbox) -> None:
+    async with qemu_img.output_of(arguments, box) as output:
+        while chunk := await output.read(256):
+            for match in _PERCENT.finditer(chunk):
+                progress(float(match[1]) / 100)
 
 
 def _try_reflink(source: Path, target: Path) -> bool:

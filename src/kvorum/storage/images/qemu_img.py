@@ -1,20 +1,30 @@
-"""Runs qemu-img without a shell. Every run has a deadline or can be cancelled."""
+"""Runs qemu-img without a shell. Every run has a deadline or can be cancelled.
+
+Whenever qemu-img reads from an image, it runs in a sandbox. A guest's own qcow2 file is no exception, because
+an attacker who has broken into the guest's QEMU can write all of it.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 
-from kvorum.core.limited import read_start
+from kvorum.core.limited import read_end, read_start
 from kvorum.core.sandbox import Sandbox
 from kvorum.storage.errors import StorageError
+from kvorum.storage.images import qcow2
+from kvorum.storage.images.protocol import RbdAddress, has_file
 from kvorum.storage.model import Part
 
 MEMORY_BYTES = 2 << 30
 MAX_OUTPUT_BYTES = 32 << 20
+HEADER_TIMEOUT_S = 60.0
 _MAX_ERROR_BYTES = 4000
+_MAX_BASES = 16
+_BASE = re.compile(r"\.\./\d+/base-\d+-[^/]+")
 _CHECK_RESULTS = (2, 3, 63)
 """The exit statuses with which ``qemu-img check`` reports its findings (see qemu-img(1))."""
 
@@ -27,9 +37,37 @@ class Crashed(Failed):
     """qemu-img was killed, or could not run. This says nothing about the image."""
 
 
-def sandbox(reads: Sequence[str | Path], writes: Sequence[Path] = ()) -> Sandbox:
-    """Returns the sandbox for images of unknown origin. qemu-img can open only these files."""
-    return Sandbox(memory_bytes=MEMORY_BYTES, reads=reads, writes=writes, keeps_user=True)
+def sandbox(reads: Sequence[Path], writes: Sequence[Path] = (), *, has_network: bool = False) -> Sandbox:
+    """Returns a sandbox in which qemu-img opens only these files. An image in Ceph brings the network."""
+    in_ceph = [image.conf for image in map(RbdAddress.of, (*reads, *writes)) if image is not None]
+    return Sandbox(
+        memory_bytes=MEMORY_BYTES, reads=[*filter(has_file, reads), *in_ceph],
+        writes=[*filter(has_file, writes)], opens_any_owner=True, has_network=has_network or bool(in_ceph),
+    )  # fmt: skip
+
+
+async def bases(path: Path, format: str) -> list[Path]:
+    """Returns the templates' disks below a linked clone, for its sandbox. Other backing files are left out.
+
+    Raises ``StorageError`` if the image's storage does not answer.
+    """
+
+    def read() -> list[Path]:
+        chain = [path]
+        with contextlib.suppress(OSError):  # qemu-img reports it
+            while len(chain) <= _MAX_BASES and chain[-1].suffix != ".raw":
+                if not _BASE.fullmatch(name := qcow2.backing_file(chain[-1])):
+                    break
+                chain.append(chain[-1].parent / name)
+        return chain[1:]
+
+    if format != "qcow2" or not has_file(path):
+        return []
+    try:
+        async with asyncio.timeout(HEADER_TIMEOUT_S):
+            return await asyncio.to_thread(read)
+    except TimeoutError:
+        raise StorageError(f"'{path}' does not answer; check whether its storage can be reached") from None
 
 
 async def run(arguments: Sequence[str], timeout: float, box: Sandbox | None = None) -> bytes:
@@ -37,43 +75,39 @@ async def run(arguments: Sequence[str], timeout: float, box: Sandbox | None = No
 
     Raises ``Failed`` if qemu-img fails, and ``StorageError`` if it takes more than ``timeout`` seconds.
     """
+    try:
+        async with asyncio.timeout(timeout), output_of(arguments, box) as stream:
+            output = await read_start(stream, MAX_OUTPUT_BYTES)
+            if len(output) == MAX_OUTPUT_BYTES:
+                raise Failed(f"its description has more than {MAX_OUTPUT_BYTES >> 20} MiB")
+    except TimeoutError:
+        raise StorageError(
+            f"qemu-img {arguments[0]} '{arguments[-1]}' did not answer within {timeout:g} s; check "
+            "whether its storage can be reached"
+        ) from None
+    return output
+
+
+@contextlib.asynccontextmanager
+async def output_of(arguments: Sequence[str], box: Sandbox | None) -> AsyncIterator[asyncio.StreamReader]:
+    """Start qemu-img and yield its output, which must be read to its end. Then raises ``Failed``."""
     async with running(arguments, box) as process:
         assert process.stdout is not None and process.stderr is not None
-        errors = asyncio.create_task(read_errors(process.stderr))
+        errors = asyncio.create_task(read_end(process.stderr, _MAX_ERROR_BYTES))
         try:
-            async with asyncio.timeout(timeout):
-                output = await read_start(process.stdout, MAX_OUTPUT_BYTES)
-                if len(output) == MAX_OUTPUT_BYTES:
-                    raise Failed(f"its description has more than {MAX_OUTPUT_BYTES >> 20} MiB")
-                check(await process.wait(), await errors)
-        except TimeoutError:
-            raise StorageError(
-                f"qemu-img {arguments[0]} '{arguments[-1]}' did not answer within {timeout:g} s; check "
-                "whether its storage can be reached"
-            ) from None
+            yield process.stdout
+            _check(await process.wait(), await errors)
         finally:
             errors.cancel()
             await asyncio.wait({errors})  # ``running`` reads the same stream
-        return output
 
 
-def check(status: int, errors: bytes) -> None:
+def _check(status: int, errors: bytes) -> None:
     """Raise ``Failed`` if the exit status is not 0, or ``Crashed`` if qemu-img has not reported an error."""
     if status:
         lines = errors.decode(errors="replace").strip().splitlines()
         error_class = Failed if status in _CHECK_RESULTS or (status == 1 and lines) else Crashed
         raise error_class(lines[-1] if lines else f"qemu-img ended with status {status}")
-
-
-async def read_errors(stream: asyncio.StreamReader) -> bytes:
-    """Read a process's error output until EOF, and return its last ``_MAX_ERROR_BYTES`` bytes.
-
-    Keeping only the last chunk would not be enough, because one line may be split across several reads.
-    """
-    errors = b""
-    while chunk := await stream.read(_MAX_ERROR_BYTES):
-        errors = (errors + chunk)[-_MAX_ERROR_BYTES:]
-    return errors
 
 
 @contextlib.asynccontextmanager
@@ -96,7 +130,7 @@ async def running(
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
-                process.kill()
+                process.terminate()  # a sandbox answers by killing qemu-img, and waits for that
             with contextlib.suppress(TimeoutError):
                 # A process that hangs on a dead storage only ends when the storage is back.
                 async with asyncio.timeout(5.0):

@@ -1,6 +1,6 @@
 """Creates the endorsement keys and certificates that identify a new TPM in attestation.
 
-Before the guest's first start, swtpm_setup(8) writes them into the TPM's volume. A small certificate
+Before the guest's first start, swtpm_setup(8) makes them for the TPM's volume. A small certificate
 authority on this node signs the certificates.
 
 swtpm_setup comes with Debian's package swtpm-tools. If the package is missing, only attestation fails.
@@ -9,15 +9,17 @@ swtpm_setup comes with Debian's package swtpm-tools. If the package is missing, 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import os
 import shutil
+import tempfile
 from pathlib import Path
 
 from kvorum.core import durable
+from kvorum.core.sandbox import Sandbox
 
 PROGRAM, SIGNER = "swtpm_setup", "swtpm_localca"
 DEADLINE_S = 60.0
-_STATE_BYTES = 1 << 16
+_MEMORY_BYTES = 512 << 20
 
 
 async def endorse(state: Path, authority: Path) -> str:
@@ -31,14 +33,31 @@ async def endorse(state: Path, authority: Path) -> str:
         return "the TPM has no endorsement certificate; install Debian's package swtpm-tools to create one"
     try:
         await asyncio.to_thread(_configure, authority, signer)
-        process = await asyncio.create_subprocess_exec(
-            program, "--tpm2", "--tpm-state", f"file://{state}", "--config", str(authority / "setup.conf"),
-            "--create-ek-cert", "--create-platform-cert", "--lock-nvram",
-            stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-        )  # fmt: skip
+        with tempfile.TemporaryDirectory(prefix="kvorum-tpm-") as scratch:
+            new = Path(scratch, "state")  # not the volume itself, which the program would replace
+            box = Sandbox(
+                memory_bytes=_MEMORY_BYTES, reads=[signer, "/etc/passwd"],
+                writes=[authority, scratch], opens_any_owner=True, tmp=scratch,
+            )  # fmt: skip
+            failure = await _run(box.command([
+                program, "--tpm2", "--tpm-state", f"file://{new}",
+                "--config", str(authority / "setup.conf"), "--create-ek-cert", "--create-platform-cert",
+                "--lock-nvram",
+            ]))  # fmt: skip
+            if failure:
+                return f"the TPM has no endorsement certificate: {PROGRAM}: {failure}"
+            await asyncio.to_thread(_copy_state, new, state)
     except OSError as error:
         return f"the TPM has no endorsement certificate: {error}"
+    return ""
+
+
+async def _run(command: list[str]) -> str:
+    """Returns the last line of a program that has failed, or ""."""
+    process = await asyncio.create_subprocess_exec(
+        *command, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+    )  # fmt: skip
     output = f"it did not end within {DEADLINE_S:g} s".encode()
     try:
         async with asyncio.timeout(DEADLINE_S):
@@ -47,22 +66,20 @@ async def endorse(state: Path, authority: Path) -> str:
         pass
     finally:
         if process.returncode is None:
-            process.kill()
+            process.terminate()
             await process.wait()
     if process.returncode == 0:
         return ""
-    await asyncio.to_thread(_erase_state, state)
-    last_line = (output.decode(errors="replace").strip().splitlines() or [f"status {process.returncode}"])[-1]
-    return f"the TPM has no endorsement certificate: {PROGRAM}: {last_line}"
+    lines = output.decode(errors="replace").strip().splitlines()
+    causes = [line for line in lines if "vTPM manufacturing" not in line]  # its first and last line
+    return causes[-1] if causes else f"status {process.returncode}"
 
 
-def _erase_state(state: Path) -> None:
-    """Zero the first 64 KiB of a TPM's volume after ``swtpm_setup`` has failed.
-
-    This discards the partly written state, so that swtpm creates a new state when the guest first starts.
-    """
-    with contextlib.suppress(OSError), state.open("r+b") as volume:
-        volume.write(bytes(_STATE_BYTES))
+def _copy_state(new: Path, state: Path) -> None:
+    with state.open("r+b") as volume:
+        volume.write(new.read_bytes())
+        volume.flush()
+        os.fsync(volume.fileno())
 
 
 def _configure(authority: Path, signer: str) -> None:
