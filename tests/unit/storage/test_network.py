@@ -283,6 +283,17 @@ def test_a_failure_is_reported_with_the_line_that_has_its_cause() -> None:
         programs.run(("sh", "-c", script), 10)
 
 
+@pytest.mark.parametrize("script", ["cat /dev/zero", "cat /dev/zero >&2"])
+def test_a_program_that_writes_without_end_is_killed(script: str) -> None:
+    with pytest.raises(ProgramFailed, match="has written more than 64 MiB"):
+        programs.run(("sh", "-c", script), 60)
+
+
+def test_a_program_may_read_all_of_a_large_input_or_none() -> None:
+    text = "word " * 100_000
+    assert (programs.run(("cat",), 60, text), programs.run(("true",), 60, text)) == (text, "")
+
+
 def test_a_missing_program_is_named_with_its_package(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(ProgramMissing, match="apt install nfs-common"):

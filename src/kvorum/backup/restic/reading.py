@@ -159,7 +159,7 @@ def _mounted(repository: Repository, mount_dir: Path, *options: str) -> Iterator
         try:
             if not any(line.startswith(b"Now serving") for line in restic.stdout):
                 restic.wait()
-                errors.seek(0)
+                errors.seek(max(0, errors.seek(0, os.SEEK_END) - (64 << 10)))
                 raise repository.error(errors.read().decode(errors="replace"))
             yield
         finally:

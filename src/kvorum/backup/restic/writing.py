@@ -32,6 +32,7 @@ from kvorum.backup.worker.jobs import Notice, Packed, Save
 from kvorum.backup.worker.pieced import in_order
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.core.errors import KvorumError
+from kvorum.core.limited import read_end
 from kvorum.guests.nbd import NbdClient
 from kvorum.storage.kinds.restic.repository import (
     EXIT_TIMEOUT_S,
@@ -42,6 +43,7 @@ from kvorum.storage.kinds.restic.repository import (
 )
 
 _UNREAD = -1
+_MAX_SUMMARY_BYTES = 64 << 10
 _EXIT_WARNINGS = 3
 """restic's exit status for a backup that ended with warnings.
 
@@ -190,9 +192,9 @@ async def _run_restic(job: Save, files: BackupFiles, mount_dir: Path, parent: st
 async def _outputs(
     restic: asyncio.subprocess.Process, repository: Repository, files: BackupFiles
 ) -> tuple[bytes, str]:
-    """Waits until restic exits, and returns its stdout and the last lines of its stderr."""
+    """Waits until restic exits, and returns the ends of its stdout and its stderr."""
     assert restic.stdout is not None and restic.stderr is not None
-    output, errors = asyncio.create_task(restic.stdout.read()), deque[str](maxlen=20)
+    output, errors = asyncio.create_task(read_end(restic.stdout, _MAX_SUMMARY_BYTES)), deque[str](maxlen=20)
     async for line in restic.stderr:
         errors.append(line.decode(errors="replace"))
         if is_failed_upload(errors[-1]):

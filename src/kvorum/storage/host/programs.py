@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
+import selectors
 import shutil
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.limited import Allowance, TooLarge
 from kvorum.storage.errors import StorageError
 
 PACKAGES: Mapping[str, str] = {
@@ -22,6 +24,9 @@ PACKAGES: Mapping[str, str] = {
     "udevadm": "udev",
 }
 """Maps each program that may be missing on a node to the Debian package that provides it."""
+MAX_OUTPUT_BYTES = 64 << 20
+_CHUNK_BYTES = 4096
+"""A pipe that is ready takes this much without blocking."""
 
 
 class ProgramMissing(StorageError):
@@ -61,8 +66,8 @@ def run(
     """Run a program and return its standard output. This call blocks.
 
     ``stdin`` is sent to the program's standard input, and ``environment`` is added to its environment. At the
-    deadline, the program and its children are killed. Raises ``ProgramMissing``, ``ProgramFailed`` and
-    ``ProgramTimedOut``.
+    deadline, or after ``MAX_OUTPUT_BYTES``, the program and its children are killed. Raises
+    ``ProgramMissing``, ``ProgramFailed`` and ``ProgramTimedOut``.
     """
     try:
         process = subprocess.Popen(
@@ -75,12 +80,18 @@ def run(
         )
     except FileNotFoundError:
         raise _missing(command[0]) from None
+    output, errors, allowance = bytearray(), bytearray(), Allowance.of(deadline_s, MAX_OUTPUT_BYTES)
     with process:
         try:
-            output, errors = process.communicate(stdin.encode("utf-8", "replace"), deadline_s)
-        except subprocess.TimeoutExpired as timeout:
+            _communicate(process, stdin.encode("utf-8", "replace"), output, errors, allowance)
+            process.wait(allowance.rest_s)
+        except TooLarge:
+            failure = ProgramFailed(f"'{command[0]}' has written more than {MAX_OUTPUT_BYTES >> 20} MiB")
+            failure.errors = str(failure)
+            raise failure from None
+        except (TimeoutError, subprocess.TimeoutExpired):
             timeout_error = ProgramTimedOut(f"'{command[0]}' did not end within {deadline_s:g} s")
-            timeout_error.errors = (timeout.stderr or b"").decode(errors="replace")
+            timeout_error.errors = errors.decode(errors="replace")
             raise timeout_error from None
         finally:
             with contextlib.suppress(ProcessLookupError):
@@ -93,3 +104,30 @@ def run(
         failure.errors = "\n".join(error_lines)
         raise failure
     return output.decode(errors="replace")
+
+
+def _communicate(
+    process: subprocess.Popen[bytes], stdin: bytes, output: bytearray, errors: bytearray, allowance: Allowance
+) -> None:
+    """Send ``stdin``, and add to ``output`` and ``errors`` until the program has closed both."""
+    assert process.stdin is not None and process.stdout is not None and process.stderr is not None
+    rest = memoryview(stdin)
+    with selectors.PollSelector() as selector:
+        selector.register(process.stdin, selectors.EVENT_WRITE)
+        selector.register(process.stdout, selectors.EVENT_READ, output)
+        selector.register(process.stderr, selectors.EVENT_READ, errors)
+        while selector.get_map():
+            for key, _ in selector.select(allowance.seconds_left()):
+                if key.data is None:
+                    try:
+                        rest = rest[os.write(key.fd, rest[:_CHUNK_BYTES]) :]
+                    except BrokenPipeError:
+                        rest = rest[:0]
+                    if not rest:
+                        selector.unregister(process.stdin)
+                        process.stdin.close()
+                elif chunk := os.read(key.fd, 1 << 16):
+                    allowance.use(len(chunk))
+                    key.data.extend(chunk)
+                else:
+                    selector.unregister(key.fileobj)

@@ -138,6 +138,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                     raise self.error(text)
             if await process.wait():
                 raise self.error("\n".join(last_lines))
+        except ValueError:  # from the stream, which limits a line
+            raise self.error("restic has written a line of more than 64 KiB") from None
         finally:
             for signal_number in (signal.SIGINT, signal.SIGKILL):
                 with contextlib.suppress(ProcessLookupError, TimeoutError):
