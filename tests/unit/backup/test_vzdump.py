@@ -40,6 +40,7 @@ from kvorum.guests.gate import Operation
 from kvorum.interface import Authority, Services, Work
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.kinds.network import directory
+from kvorum.storage.model import StorageStatus
 from kvorum.storage.mounts import Mounts
 from kvorum.tasks import TaskRunner
 
@@ -195,6 +196,28 @@ async def test_a_failed_backup_leaves_neither_lock_nor_file(
         await saved.back_up()
     saved.assert_free()
     assert saved.backups == []
+
+
+@pytest.mark.parametrize("is_full_before", [True, False])
+async def test_a_backup_leaves_the_reserve_of_a_storage_that_guests_use(
+    saved: Saved, is_full_before: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fills(job: Any, *_: Any) -> Any:
+        Path(job.unfinished).write_text("half")
+        await asyncio.Event().wait()
+
+    async def status(storage: str) -> StorageStatus:
+        is_full = is_full_before or any(saved.dump.glob("*.part"))
+        return StorageStatus(total=100 << 20, used=0, avail=(4 if is_full else 50) << 20)
+
+    content = {"content": "backup,images"}
+    await saved.node.storages.change(lambda config: config.update("shared", content), who="root@pam")
+    monkeypatch.setattr(client, "pack", fills)
+    monkeypatch.setattr(saved.node.storages.space, "_status", status)
+    with pytest.raises(BackupError):
+        await saved.back_up()
+    assert "5.0 MiB must stay free" in saved.log.text and saved.backups == []
+    saved.assert_free()
 
 
 async def test_the_next_daemon_removes_the_lock_of_a_killed_one(saved: Saved) -> None:

@@ -31,6 +31,7 @@ from kvorum.guests.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import StorageError, Storages, identities, prune
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.roles.backups import reclaim
+from kvorum.storage.space import Need
 
 log = logging.getLogger(__name__)
 
@@ -170,10 +171,15 @@ class GuestBackups:
         return notes(options.notes_template, values)
 
     async def _pack(self, point: PointInTime, target: Target, progress: ProgressLines) -> Packed:
-        """Write the backup, and abort if its storage stops answering. Raises ``KvorumError``."""
-        storage, packing = target.options.storage, self._run_worker(point, target, progress)
+        """Write the backup, and abort if its storage stops answering or gets full. Raises ``KvorumError``."""
         try:
-            return await (self._storages.get(storage).run_with_watchdog(packing) if storage else packing)
+            if not target.options.storage:
+                return await self._run_worker(point, target, progress)
+            kind = self._storages.get(target.options.storage)
+            # A storage with nothing but backups may fill up. Only a new backup makes it prune the old ones.
+            needs = [] if set(kind.entry.content) == {"backup"} else [Need(kind.id, 0)]
+            async with self._storages.space.reserve(needs) as room:
+                return await kind.run_with_watchdog(room.guard(self._run_worker(point, target, progress)))
         except KvorumError as error:
             await target.failed(point.id, error, progress.log)
             raise

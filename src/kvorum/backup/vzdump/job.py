@@ -104,15 +104,18 @@ class BackupJobs:
             return HookScript(options.script, log.line, self._backups.hook_environment(options))
 
         is_on_server = self._backups.is_on_backup_server(options)
-        turn = Turn(frozenset(job.vmids), options.storage, bool(options.script), is_on_server)
+        turn = Turn(who.partition("!")[0], options.storage, bool(options.script), is_on_server)
         # job-init waits for the turn too. Otherwise, the running job's job-end could undo its work.
         async with self._turns.take(turn, options.lockwait_s, log.line):
             try:
                 await hook().run("job-init")
                 await hook().run("job-start")
                 self._backups.check_storage(options)
-                for vmid in job.vmids:
-                    results.append(await self._back_up_one(vmid, options, task_log, who))
+                left = list(job.vmids)
+                while left:
+                    async with self._turns.next_guest(turn, left, options.lockwait_s, log.line) as vmid:
+                        left.remove(vmid)
+                        results.append(await self._back_up_one(vmid, options, task_log, who))
                 if any(result.file for result in results):
                     await self._backups.reclaim(options, log)
                 await hook().run("job-end")

@@ -1,14 +1,15 @@
 """Decides when each of a node's backup jobs may run.
 
-The jobs run one at a time, in the order of their arrival. But a slow backup server could keep a job running
-for days. So a job that has waited for ``PASS_AFTER_S`` may run beside the jobs that write to such servers.
+The jobs run one at a time, in the order of their arrival. But a slow backup server, or a user's bandwidth
+limit, could keep a job running for days. So a job that has waited for ``PASS_AFTER_S`` may run beside the
+jobs of other users, and beside those that write to a backup server. The guests that they work on come last.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 
 from kvorum.backup.errors import BackupError
@@ -20,22 +21,22 @@ PASS_AFTER_S = 120.0
 class Turn:
     """A job that runs or waits."""
 
-    vmids: frozenset[int]
+    user: str
+    """Who has started the job. An API token counts as its user."""
     storage: str
     has_script: bool
     is_on_backup_server: bool
     has_waited: bool = False
+    vmid: int | None = None
+    """The guest that the job is backing up."""
     started: asyncio.Event = field(default_factory=asyncio.Event)
 
     def may_run_beside(self, running: Turn) -> bool:
-        """Two jobs with hook scripts never overlap, because one's job-end may undo the other's job-init."""
-        return (
-            self.has_waited
-            and running.is_on_backup_server
-            and self.storage != running.storage
-            and self.vmids.isdisjoint(running.vmids)
-            and not (self.has_script and running.has_script)
-        )
+        """A hook script's job-end may undo another script's job-init, or take the job's storage away."""
+        scripts, shares_storage = self.has_script + running.has_script, self.storage == running.storage
+        if not self.has_waited or scripts == 2 or (scripts and shares_storage):
+            return False
+        return self.user != running.user or (running.is_on_backup_server and not shares_storage)
 
 
 class Turns:
@@ -43,6 +44,7 @@ class Turns:
 
     def __init__(self) -> None:
         self._queue: list[Turn] = []
+        self._guest_is_done = asyncio.Event()
 
     @contextlib.asynccontextmanager
     async def take(self, turn: Turn, wait_s: float, say: Callable[[str], None]) -> AsyncIterator[None]:
@@ -61,12 +63,39 @@ class Turns:
                     f"another backup job is still running after {wait_s / 60:g} minutes (lockwait)"
                 ) from None
             if len(self._running()) > 1:
-                say("the other job still writes to a backup server; running beside it")
+                say("the other job is still running; running beside it")
             yield
         finally:
             timer.cancel()
             self._queue.remove(turn)
             self._start_next()
+
+    @contextlib.asynccontextmanager
+    async def next_guest(
+        self, turn: Turn, vmids: Sequence[int], wait_s: float, say: Callable[[str], None]
+    ) -> AsyncIterator[int]:
+        """Yields the first of ``vmids`` that no other job is backing up.
+
+        After ``wait_s``, yields the very first, whose backup then fails on the guest's lock.
+        """
+
+        def free() -> int | None:
+            taken = {other.vmid for other in self._queue}
+            return next((vmid for vmid in vmids if vmid not in taken), None)
+
+        if free() is None:
+            say(f"another job is backing up VM {vmids[0]}; waiting for it")
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                while free() is None:
+                    self._guest_is_done.clear()
+                    await self._guest_is_done.wait()
+        turn.vmid = free() or vmids[0]
+        try:
+            yield turn.vmid
+        finally:
+            turn.vmid = None
+            self._guest_is_done.set()
 
     def _running(self) -> list[Turn]:
         return [turn for turn in self._queue if turn.started.is_set()]

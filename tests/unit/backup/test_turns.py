@@ -1,0 +1,47 @@
+"""Tests which backup jobs of a node wait for each other."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from kvorum.backup.vzdump import turns
+from kvorum.backup.vzdump.turns import Turn, Turns
+
+
+@pytest.mark.parametrize(
+    ("running", "waiting", "passes"),
+    [
+        (Turn("ann", "nas", False, False), Turn("bob", "nas", False, False), True),
+        (Turn("ann", "nas", False, False), Turn("ann", "usb", False, False), False),
+        (Turn("ann", "pbs", False, True), Turn("ann", "nas", False, False), True),
+        (Turn("ann", "pbs", False, True), Turn("ann", "pbs", False, True), False),
+        (Turn("root", "usb", True, False), Turn("bob", "nas", False, False), True),
+        (Turn("root", "usb", True, False), Turn("bob", "usb", False, False), False),
+        (Turn("root", "usb", True, False), Turn("bob", "nas", True, False), False),
+    ],
+)
+def test_a_job_passes_only_after_it_has_waited(running: Turn, waiting: Turn, passes: bool) -> None:
+    assert not waiting.may_run_beside(running)
+    waiting.has_waited = True
+    assert waiting.may_run_beside(running) == passes
+
+
+async def test_a_tenants_slow_backup_holds_up_only_its_own_guest(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(turns, "PASS_AFTER_S", 0)
+    queue, said, order = Turns(), asyncio.Queue[str](), list[int]()
+    slow, nightly = Turn("ann", "nas", False, False), Turn("root", "nas", False, False)
+
+    async def back_up_all(left: list[int]) -> None:
+        async with queue.take(nightly, 60, print):
+            while left:
+                async with queue.next_guest(nightly, left, 60, said.put_nowait) as vmid:
+                    left.remove(vmid)
+                    order.append(vmid)
+
+    async with queue.take(slow, 60, print), queue.next_guest(slow, [100], 60, print):
+        job = asyncio.create_task(back_up_all([100, 101, 102]))
+        assert "backing up VM 100" in await said.get() and order == [101, 102]
+    await job
+    assert order == [101, 102, 100]
