@@ -24,6 +24,7 @@ _FROM_FILE = {
     ("pvenode", "key"),
 }
 """Parameters for which the user names a file and the API expects the file's content."""
+_MAX_FILE_BYTES = 1 << 20
 _ENCODED = {("qm", "sshkeys")}
 """Parameters whose content must be percent-encoded for the API."""
 _FILES = {
@@ -83,7 +84,12 @@ def _content(name: str, value: str) -> str:
     from kvorum.core import plain_text  # imported late: it is slow to load, and few commands read a file
 
     try:
-        text = plain_text.decode(Path(value).expanduser().read_bytes())
+        with Path(value).expanduser().open("rb") as file:
+            data = file.read(_MAX_FILE_BYTES + 1)
+        if len(data) > _MAX_FILE_BYTES:
+            size = f"{_MAX_FILE_BYTES >> 20} MiB"
+            raise UsageFailure(f"400 {name}: the file '{value}' has more than {size}; give the right file")
+        text = plain_text.decode(data)
         return plain_text.readable(plain_text.split_bom(text)[1])
     except (OSError, UnicodeDecodeError, RuntimeError) as error:
         if name == "encryption-key" and '"' in value:  # the message must not repeat a key

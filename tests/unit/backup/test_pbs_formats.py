@@ -27,7 +27,7 @@ from kvorum.backup.pbs import formats
 from kvorum.backup.pbs.formats import File, Index, Invalid, Manifest
 from kvorum.backup.pbs.reading import signing_key
 from kvorum.storage.kinds.pbs.catalog import Name, Snapshot
-from kvorum.storage.kinds.pbs.keys import Key
+from kvorum.storage.kinds.pbs.keys import Key, Trust
 from kvorum.storage.kinds.pbs.server import Server
 
 KEY, OTHER = Key(bytes(range(32))), Key(bytes(32))
@@ -96,9 +96,9 @@ def manifest_of(mode, key=None, **changes):
     return signed(members | {"files": [entry_of("a.blob", b"", mode)]} | changes, key.secret if key else b"")
 
 
-def key_for(manifest, *keys, must_be_signed=False):
+def key_for(manifest, *keys, retired=(), must_be_signed=False):
     server = Server(storage="pbs", host="a", username="a", password="a")
-    snapshot = Snapshot(server=server, name=Name("vm", 7, 9), keys=keys, must_be_signed=must_be_signed)
+    snapshot = Snapshot(server=server, name=Name("vm", 7, 9), trust=Trust(keys, retired, must_be_signed))
     return signing_key(snapshot, formats.decode_manifest(blob_of(json.dumps(manifest).encode())))
 
 
@@ -131,6 +131,11 @@ def test_a_manifest_finds_its_key_also_without_a_fingerprint():
 def test_no_other_manifest_passes_for_a_signed_one(manifest, sentence):
     with pytest.raises((Invalid, BackupError), match=sentence):
         key_for(manifest, KEY, must_be_signed=True)
+
+
+def test_the_signature_of_a_retired_key_is_refused():
+    with pytest.raises(BackupError, match="already out of use at that time"):
+        key_for(manifest_of("encrypt", OTHER), KEY, retired=(OTHER,), must_be_signed=True)
 
 
 def test_a_blob_that_unpacks_to_too_much_is_refused():

@@ -71,7 +71,9 @@ async def test_a_generated_key_is_shown_once_and_no_command_loses_a_key(world, s
         assert known <= (known := secrets_in(world.store))
     await ask(world, "POST", "/storage", server.settings(storage="other"))
     found = world.storages.get("other").keyring
-    assert len(known) == 5 and {key.secret for key in found.all_keys()} == known and found.present is None
+    assert (
+        len(known) == 5 and {key.secret for key in found.trust_at(1).keys} == known and found.present is None
+    )
 
 
 async def test_a_storage_that_is_added_again_without_its_key_says_so(world, server):
@@ -160,7 +162,28 @@ async def test_backups_must_be_signed_exactly_while_their_storage_had_a_key(worl
     await ask(world, "POST", "/storage", server.settings())
     await edit_files(world.store, history, who="root@pam")
     found = world.storages.get("pbs").keyring
-    assert [at for at in (50, 150, 250, 350) if found.was_encrypting(at)] == [150, 350]
+    assert [at for at in (50, 150, 250, 350) if found.trust_at(at).must_be_signed] == [150, 350]
+
+
+async def test_a_retired_key_is_trusted_only_for_the_backups_before_its_end(world, server):
+    def history(edit):
+        keyring.install(edit, "pbs", KeyFile.new(A, 100).render(), 100)
+        keyring.install(edit, "pbs", KeyFile.new(B, change).render(), change)
+
+    def trusted(time):
+        return {key.secret for key in world.storages.get("pbs").keyring.trust_at(time).keys}
+
+    change = 1_700_000_000
+    await ask(world, "POST", "/storage", server.settings())
+    await edit_files(world.store, history, who="root@pam")
+    assert [trusted(change + later) for later in (-1, 1, 3600)] == [{A, B}, {A, B}, {B}]
+    await world.store.write(f"{keyring.OLD_KEYS}/of-the-laptop.enc", key_file(A))
+    assert trusted(change + 3600) == {A, B}
+
+
+def test_a_huge_file_is_not_sent_as_a_key():
+    with pytest.raises(UsageFailure, match="has more than 1 MiB; give the right file"):
+        resolve_files("pvesm", {"encryption-key": "/dev/zero"})
 
 
 async def test_a_joining_node_brings_its_keys_and_replaces_none():

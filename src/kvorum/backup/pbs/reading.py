@@ -90,7 +90,7 @@ def signing_key(snapshot: Snapshot, received: Received) -> Key | None:
     Raises ``Invalid`` for a forged manifest, and ``BackupError`` if the key is missing.
     """
     manifest, claimed, storage = received.manifest, received.fingerprint, snapshot.storage
-    if (key := next(filter(received.is_signed_by, snapshot.keys), None)) is not None:
+    if (key := next(filter(received.is_signed_by, snapshot.trust.keys), None)) is not None:
         name = snapshot.name
         if (manifest.backup_type, manifest.backup_id, manifest.backup_time) != (
             name.type,
@@ -99,7 +99,13 @@ def signing_key(snapshot: Snapshot, received: Received) -> Key | None:
         ):
             raise Invalid("it is signed for another backup")
         return key
-    if any(key.fingerprint == claimed for key in snapshot.keys):
+    if (key := next(filter(received.is_signed_by, snapshot.trust.retired), None)) is not None:
+        raise BackupError(
+            f"'{snapshot}' is signed with the key {short(key.fingerprint)}, which was already out of use at "
+            "that time, so the backup may be forged; if another client has made it, copy that key's file in "
+            "/etc/pve/priv/storage/old-keys to a name without a number"
+        )
+    if any(key.fingerprint == claimed for key in (*snapshot.trust.keys, *snapshot.trust.retired)):
         raise Invalid("its signature is wrong")
     if any(file.is_encrypted for file in manifest.files):
         if not manifest.signature:
@@ -110,7 +116,7 @@ def signing_key(snapshot: Snapshot, received: Received) -> Key | None:
             f"'{storage}'; copy its file into /etc/pve/priv/storage/old-keys, or run 'pvesm set {storage} "
             "--encryption-key FILE' to use it for new backups too"
         )
-    if snapshot.must_be_signed:
+    if snapshot.trust.must_be_signed:
         raise BackupError(
             f"'{snapshot}' is not signed, although storage '{storage}' encrypted its backups at that time, "
             "so the server may have replaced it; if another client has made it, add the datastore under a "

@@ -10,7 +10,6 @@ import io
 import json
 import select
 import threading
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -23,9 +22,10 @@ from h2.exceptions import H2Error
 from h2.settings import SettingCodes, Settings
 
 from kvorum.backup.pbs.formats import MAX_BLOB_BYTES
+from kvorum.core.limited import Allowance
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.pbs.catalog import Snapshot
-from kvorum.storage.kinds.pbs.server import Action, Client, Values, seconds_until, with_query
+from kvorum.storage.kinds.pbs.server import Action, Client, Values, with_query
 
 REQUEST_S = 600.0
 """How long a server that answers pings may take for a whole request with a body of up to 16 MiB."""
@@ -87,7 +87,7 @@ class Session:
         # All settings go into the first frame, because a server may acknowledge two frames only once.
         self._h2.local_settings = Settings(client=True, initial_values=_SETTINGS)
         self._h2.max_inbound_frame_size = _FRAME_BYTES
-        deadline = time.monotonic() + self.server.patience_s
+        deadline = Allowance.of(self.server.patience_s)
         with self._exclusive():
             self._h2.initiate_connection()
             self._h2.increment_flow_control_window(_WINDOW_BYTES)
@@ -123,7 +123,7 @@ class Session:
     def wait(self, request: Request) -> bytes:
         """Returns the body of a request's answer."""
         with self._receiver:
-            deadline = time.monotonic() + request.left_s
+            deadline = Allowance.of(request.left_s)
             while not request.done:
                 is_silent = not self._await_data(request, deadline)
                 with self._exclusive():
@@ -134,16 +134,16 @@ class Session:
         body, request.body = request.body, io.BytesIO()
         return body.getvalue()
 
-    def _await_data(self, request: Request, deadline: float) -> bool:
+    def _await_data(self, request: Request, deadline: Allowance) -> bool:
         """Returns false if the server stays silent. A thread that sends may receive the answer meanwhile."""
         with self._exclusive():
             self._flush(deadline)
-        step_ms = max(0.0, min(self.server.patience_s / 2, deadline - time.monotonic())) / _POLLS * 1000
+        step_ms = min(self.server.patience_s / 2, deadline.rest_s) / _POLLS * 1000
         return any(request.done or self._poll.poll(step_ms) for _ in range(_POLLS))
 
     def _say_goodbye(self) -> None:
         """Let the server close the connection, so that it sees no error, and unlocks the snapshot."""
-        deadline = time.monotonic() + _GOODBYE_S
+        deadline = Allowance.of(_GOODBYE_S)
         with contextlib.suppress(StorageError, OSError), self._exclusive():
             self._h2.close_connection()
             self._flush(deadline)
@@ -165,7 +165,7 @@ class Session:
         allowed_s = FINISH_S if target == "/finish" else REQUEST_S
         allowed_s += max(0, limit - _MAX_BODY_BYTES) / _INDEX_BYTES_S
         h2, request, rest = self._h2, Request(sink, limit, bool(body), allowed_s), memoryview(body)
-        deadline = time.monotonic() + allowed_s
+        deadline = Allowance.of(allowed_s)
         with self._exclusive():
             while h2.open_outbound_streams >= h2.remote_settings.max_concurrent_streams:
                 self._receive(deadline)
@@ -181,7 +181,7 @@ class Session:
                 rest = rest[room:]
                 self._flush(deadline)
             self._flush(deadline)
-        request.left_s = deadline - time.monotonic()
+        request.left_s = deadline.rest_s
         if request.done and request.status != HTTPStatus.OK:
             raise self._refusal(request)
         return request
@@ -204,7 +204,7 @@ class Session:
         """Returns the error that the server has reported before it closed the connection, if any."""
         if not isinstance(cause, TimeoutError):
             with contextlib.suppress(OSError, H2Error, _Broken):
-                deadline = time.monotonic() + _GOODBYE_S
+                deadline = Allowance.of(_GOODBYE_S)
                 while self._open and (data := self._read(deadline, 0.1)):
                     self._handle(data)
         return self._refusal(self._refused) if self._refused else None
@@ -214,7 +214,7 @@ class Session:
             return self.server.lost(ConnectionResetError())
         return self.server.refusal(self._action, request.status, request.body.getvalue())
 
-    def _flush(self, deadline: float) -> None:
+    def _flush(self, deadline: Allowance) -> None:
         rest = memoryview(self._h2.data_to_send())
         try:
             while rest:
@@ -223,16 +223,16 @@ class Session:
         except OSError as error:
             raise _Broken from error
 
-    def _read(self, deadline: float, silence_s: float) -> bytes:
+    def _read(self, deadline: Allowance, silence_s: float) -> bytes:
         """Returns one TLS record, of at most 16 KiB. Raises ``OSError``."""
         self._set_timeout(deadline, silence_s)
         return self._socket.recv(_FRAME_BYTES)
 
-    def _set_timeout(self, deadline: float, silence_s: float) -> None:
-        if self._socket.gettimeout() != (timeout_s := min(seconds_until(deadline), silence_s)):
+    def _set_timeout(self, deadline: Allowance, silence_s: float) -> None:
+        if self._socket.gettimeout() != (timeout_s := min(deadline.seconds_left(), silence_s)):
             self._socket.settimeout(timeout_s)
 
-    def _receive(self, deadline: float, *, is_silent: bool = False) -> None:
+    def _receive(self, deadline: Allowance, *, is_silent: bool = False) -> None:
         """Wait for the next frame. A silent server gets a ping, to tell a slow one from a dead one."""
         while True:
             if is_silent:

@@ -28,7 +28,7 @@ from kvorum.backup.worker.pieced import in_order
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.guests.nbd import NbdClient
 from kvorum.storage.kinds.pbs.catalog import MANIFEST, label_in
-from kvorum.storage.kinds.pbs.keys import Key, short
+from kvorum.storage.kinds.pbs.keys import Key, Trust, short
 from kvorum.storage.kinds.pbs.server import Client, Refused
 
 ENTRIES_PER_REQUEST = 128
@@ -297,7 +297,7 @@ def _read_back(job: Send, client: Client, plans: list[_Plan], files: list[File],
                     yield plan.device, number
 
     keys = () if job.key is None else (job.key,)
-    snapshot = msgspec.structs.replace(job.snapshot, keys=keys, must_be_signed=bool(keys))
+    snapshot = msgspec.structs.replace(job.snapshot, trust=Trust(keys, must_be_signed=bool(keys)))
     with reading.opened(snapshot, client) as backup:
         size = sum(piece_size(backup.sizes.get(device, 0), number) for device, number in chunks())
         step = Step(f"reading {size >> 20} MiB back from the backup server", size, report)

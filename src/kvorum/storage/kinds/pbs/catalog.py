@@ -16,7 +16,7 @@ from typing import Annotated, Literal, NamedTuple, cast
 import msgspec
 
 from kvorum.storage import identities
-from kvorum.storage.kinds.pbs.keys import Key
+from kvorum.storage.kinds.pbs.keys import Trust
 from kvorum.storage.kinds.pbs.server import Server
 from kvorum.storage.model import Verification, Volume
 
@@ -61,9 +61,7 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True, tag="pbs"):
 
     server: Server
     name: Name
-    keys: tuple[Key, ...] = ()
-    """The keys that the backup may have."""
-    must_be_signed: bool = False
+    trust: Trust = Trust()
 
     def __str__(self) -> str:
         return f"{self.storage}:{self.name}"

@@ -4,20 +4,22 @@ A storage's present key is in ``KEY_FILE``. A key that goes out of use moves to 
 where the restores of all storages find it.
 
 A key's file also records when its storage encrypted all backups: from the file's member ``modified`` until
-``TIME``. A server can't pass off an unsigned backup as one of that period. **This is a stored format.**
+``TIME``. A server can't pass off an unsigned backup as one of that period, nor one that is signed with a key
+that was retired by then. **This is a stored format.**
 """
 
 from __future__ import annotations
 
 import contextlib
 import itertools
+import math
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kinds.pbs.keys import Key, KeyFile, short
+from kvorum.storage.kinds.pbs.keys import KeyFile, Trust, short
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
 from kvorum.store import Edit, Store
 
@@ -27,6 +29,10 @@ MASTER_FILE = f"{FOLDER}/{{name}}.master.pem"
 OLD_KEYS = f"{FOLDER}/old-keys"
 FILES = (KEY_FILE, MASTER_FILE, f"{OLD_KEYS}/{{name}}.enc")
 _OLD_NAME = re.compile(r"(.+)\.([0-9]{1,12})\.enc")
+_UNDATED = 1_000_000_000
+"""A smaller ``TIME`` only counts the keys that have come from elsewhere."""
+GRACE_S = 600
+"""How long a retired key still signs. A backup gets its key before its time, and on another node's clock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,23 +69,22 @@ class Keyring:
             ) from None
         return cls(entry.id, present, wrapped, text_of, names_in)
 
-    def all_keys(self) -> tuple[Key, ...]:
-        """Returns the storage's present key, and the old keys of all storages."""
-        files = (self.present, *(file for _, file in self._old_files()))
-        return tuple(dict.fromkeys(file.key for file in files if file is not None))
-
-    def was_encrypting(self, time: int) -> bool:
-        """Returns whether the storage had a key at a time."""
-        periods = [(self.present, float("inf"))] if self.present is not None else []
-        for name, file in self._old_files():
-            if (match := _OLD_NAME.fullmatch(name)) and match[1] == self.storage:
-                periods.append((file, int(match[2])))
-        return any(file.modified.timestamp() < time < until for file, until in periods)
-
-    def _old_files(self) -> Iterator[tuple[str, KeyFile]]:
+    def trust_at(self, time: int) -> Trust:
+        """Returns the keys for a backup of this time: the present one, and the old ones of all storages."""
+        uses = [(self.present, self.storage, math.inf)] if self.present is not None else []
         for name in self.names_in(OLD_KEYS):
             if (file := _parsed(self.text_of(f"{OLD_KEYS}/{name}"))) is not None:
-                yield name, file
+                match = _OLD_NAME.fullmatch(name)
+                uses.append((file, match[1], int(match[2])) if match else (file, "", 0))
+        must_be_signed = any(
+            storage == self.storage and file.modified.timestamp() < time < until
+            for file, storage, until in uses
+        )
+        keys = dict.fromkeys(
+            file.key for file, _, until in uses if not (must_be_signed and _UNDATED < until < time - GRACE_S)
+        )
+        retired = dict.fromkeys(file.key for file, _, _ in uses if file.key not in keys)
+        return Trust(tuple(keys), tuple(retired), must_be_signed)
 
 
 def is_key_file(path: str) -> bool:

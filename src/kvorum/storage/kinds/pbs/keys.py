@@ -9,6 +9,7 @@ import base64
 import hashlib
 import hmac
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -25,7 +26,7 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
-class Key(msgspec.Struct, frozen=True):
+class Key(msgspec.Struct, frozen=True, dict=True):
     """A key for AES-256-GCM. A second key is derived from it for digests and signatures."""
 
     secret: bytes
@@ -41,15 +42,25 @@ class Key(msgspec.Struct, frozen=True):
     def digest(self, data: bytes) -> bytes:
         """Returns the digest of an encrypted chunk, given its plain data."""
         digest = hashlib.sha256(data)
-        digest.update(self._id_key())
+        digest.update(self._id_key)
         return digest.digest()
 
     def sign(self, data: bytes) -> str:
         """Returns the signature of a manifest's canonical form."""
-        return hmac.digest(self._id_key(), data, "sha256").hex()
+        return hmac.digest(self._id_key, data, "sha256").hex()
 
+    @cached_property
     def _id_key(self) -> bytes:
         return hashlib.pbkdf2_hmac("sha256", self.secret, b"_id_key", 10)
+
+
+class Trust(msgspec.Struct, frozen=True):
+    """Says which signatures one backup may have."""
+
+    keys: tuple[Key, ...] = ()
+    retired: tuple[Key, ...] = ()
+    """The keys that were out of use when the backup was made. They may have leaked."""
+    must_be_signed: bool = False
 
 
 def short(fingerprint: str) -> str:

@@ -22,6 +22,7 @@ import msgspec
 
 from kvorum.core import outgoing_tls
 from kvorum.core.connection_errors import describe, excerpt, http_status
+from kvorum.core.limited import Allowance, TooLarge
 from kvorum.storage.errors import NoSpace, StorageError
 
 T = TypeVar("T")
@@ -55,10 +56,6 @@ class NotPermitted(Refused):
 
 class Locked(Refused):
     """Another task on the server, such as a verification, has locked the snapshot."""
-
-
-class _TooLarge(ValueError):
-    """An answer exceeds ``MAX_ANSWER_BYTES``."""
 
 
 class Action(NamedTuple):
@@ -111,7 +108,7 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
 
     def lost(self, error: BaseException) -> StorageError:
         """Returns the error for a connection that has failed."""
-        if isinstance(error, _TooLarge):
+        if isinstance(error, TooLarge):
             return self._too_large()
         cause = "the answer is not valid HTTP" if type(error).__module__ == "http.client" else describe(error)
         if isinstance(error, ConnectionError | ssl.SSLEOFError | http.client.IncompleteRead):
@@ -280,11 +277,10 @@ def with_query(path: str, values: Values) -> str:
 
 
 class _Reader(io.RawIOBase):
-    """Gives ``HTTPResponse`` at most ``MAX_ANSWER_BYTES`` from a connection, until a deadline."""
+    """Gives ``HTTPResponse`` the bytes of a connection, within an allowance."""
 
-    def __init__(self, connection: ssl.SSLSocket, deadline: float, *, reads_ahead: bool) -> None:
-        self._connection, self._deadline, self._reads_ahead = connection, deadline, reads_ahead
-        self._bytes_left = MAX_ANSWER_BYTES
+    def __init__(self, connection: ssl.SSLSocket, allowance: Allowance, *, reads_ahead: bool) -> None:
+        self._connection, self._allowance, self._reads_ahead = connection, allowance, reads_ahead
 
     def makefile(self, mode: str) -> io.IOBase:
         return io.BufferedReader(self) if self._reads_ahead else self
@@ -293,19 +289,10 @@ class _Reader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        self._connection.settimeout(seconds_until(self._deadline))
+        self._connection.settimeout(self._allowance.seconds_left())
         count = self._connection.recv_into(buffer)
-        self._bytes_left -= count
-        if self._bytes_left < 0:
-            raise _TooLarge
+        self._allowance.use(count)
         return count
-
-
-def seconds_until(deadline: float) -> float:
-    """Returns the time until a value of ``time.monotonic``. Raises ``TimeoutError`` if that has passed."""
-    if (left_s := deadline - time.monotonic()) <= 0:
-        raise TimeoutError
-    return left_s
 
 
 def _exchange(
@@ -318,11 +305,11 @@ def _exchange(
     fields = {"Host": server.address, **headers, **({"Content-Length": str(len(body))} if body else {})}
     head = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
     with _closed_on_failure(server, _connect(server)) as connection:
-        deadline = time.monotonic() + server.patience_s
+        allowance = Allowance.of(server.patience_s, MAX_ANSWER_BYTES)
         connection.settimeout(server.patience_s)
         connection.sendall(f"{verb} {target} HTTP/1.1\r\n{head}\r\n".encode() + body)
         # HTTP/2 begins right after the answer to an upgrade, so nothing may be read in advance.
-        reader = _Reader(connection, deadline, reads_ahead="Upgrade" not in headers)
+        reader = _Reader(connection, allowance, reads_ahead="Upgrade" not in headers)
         with contextlib.closing(http.client.HTTPResponse(cast(socket.socket, reader))) as response:
             response.begin()
             answer = io.BytesIO()

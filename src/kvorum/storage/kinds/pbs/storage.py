@@ -106,8 +106,7 @@ class PbsStorage(BackupStorage[Snapshot]):
         if (name := self._name(volume)).type != "vm":
             raise StorageError(f"'{volume}' is the backup of a container; Kvorum restores only VMs")
         await self._row(volume)
-        keys, must_be_signed = self.keyring.all_keys(), self.keyring.was_encrypting(name.time)
-        return Snapshot(server=self.server, name=name, keys=keys, must_be_signed=must_be_signed)
+        return Snapshot(server=self.server, name=name, trust=self.keyring.trust_at(name.time))
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         name = self._name(volume)
