@@ -266,8 +266,15 @@ async def test_a_start_deactivates_an_idle_raid_also_across_two_of_its_controlle
     raid = with_raid(node)
     on_another_card(node)
     await node.configure(100, f"hostpci0: {OTHER}\nhostpci1: {GPU}")
-    for group, is_free in (("my-nas", False), ("my", True)):
-        use = host_use.HostUse(node.root, volume_groups=[group])
+    for layer in range(3):
+        node.put(f"sys/devices/virtual/block/dm-{layer}/dm/uuid", f"LVM-{'a' * 32}{'b' * 32}")
+    for group, uuids, is_free in (
+        ("my-nas", [], False),
+        ("my-nas", [f"aaaaaa-{'a' * 26}"], False),
+        ("my-nas", ["c" * 32], True),
+        ("my", [], True),
+    ):
+        use = host_use.HostUse(node.root, volume_groups={group: uuids})
         assert (use.of(node.folder(OTHER)) is None) == is_free, "the volume group of a storage is never idle"
     await node.take(100, OTHER)
     assert node.driver(OTHER) == "vfio-pci" and not raid.exists()

@@ -20,11 +20,9 @@ from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import DaemonLog, Log, Pending
 from kvorum.node.disks import inventory, mount_units, zpool
 from kvorum.node.disks.tools import CHANGE_S, DiskError, Missing, Tools
-from kvorum.storage.host import guest_devices
 from kvorum.storage.kinds.lvm import locator
-from kvorum.storage.kinds.lvm.commands import NEW_GROUP, REPORT, completed
+from kvorum.storage.kinds.lvm.commands import NEW_GROUP, completed
 from kvorum.storage.kinds.lvm.remedies import POOL_METADATA_MAX
-from kvorum.storage.kinds.lvm.report import rows
 from kvorum.store import Store
 
 MIB = 1 << 20
@@ -171,18 +169,19 @@ class Changes:
     async def without_guests(self, store: Store) -> tuple[str, ...]:
         """Returns the options that hide guests' own volume groups from one of LVM's commands."""
         try:
-            listing = await self.tools.run(*lvm(*locator.LISTING))
+            return await locator.own_options(self._lvm, store)
         except Missing:
             return ()
-        return await asyncio.to_thread(locator.without_guests, listing, guest_devices.attached(store))
 
     async def report(self, kind: str, columns: str, *options: str) -> list[dict[str, str]]:
         """Returns LVM's rows of one kind (``pv``, ``vg`` or ``lv``). A node without LVM has none."""
         try:
-            output = await self.tools.run(*lvm(f"{kind}s", *REPORT, *options, "--options", columns))
+            return await locator.read_rows(self._lvm, kind, columns, *options)
         except Missing:
             return []
-        return rows(output, kind)
+
+    async def _lvm(self, *arguments: str) -> str:
+        return await self.tools.run(*lvm(*arguments))
 
 
 def _stable_name(device: str) -> str:

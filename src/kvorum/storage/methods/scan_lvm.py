@@ -9,8 +9,8 @@ from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Command, Context, NodeName, Parameters, Privilege, Where, method
-from kvorum.storage.host import guest_devices, programs
-from kvorum.storage.kinds.lvm import commands, locator, report
+from kvorum.storage.host import programs
+from kvorum.storage.kinds.lvm import commands, locator
 from kvorum.storage.kinds.lvm.base import name_error
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
@@ -50,7 +50,8 @@ class PoolParameters(GroupParameters):
 async def groups(ctx: Context, p: GroupParameters) -> list[VolumeGroup]:
     """List the LVM volume groups of a node."""
     try:
-        rows = await _report(ctx, "vg", "--options", "vg_name,vg_size,vg_free")
+        own = await locator.own_options(_run, ctx.store)
+        rows = await locator.read_rows(_run, "vg", "vg_name,vg_size,vg_free", *own)
     except programs.ProgramMissing as error:
         ctx.warnings.append(str(error))
         return []
@@ -71,19 +72,10 @@ async def thin_pools(ctx: Context, p: PoolParameters) -> list[ThinPool]:
     """List the thin pools of an LVM volume group."""
     if invalid := name_error("vg", p.vg):
         raise ParameterError({"vg": f"{invalid.cause}; allowed: {invalid.allowed}"})
-    rows = await _report(ctx, "lv", "--options", "lv_name", "--select", "segtype=thin-pool", p.vg)
+    own = await locator.own_options(_run, ctx.store)
+    rows = await locator.read_rows(_run, "lv", "lv_name", *own, "--select", "segtype=thin-pool", p.vg)
     return [ThinPool(lv=row["lv_name"]) for row in rows]
 
 
-async def _report(ctx: Context, kind: str, *options: str) -> list[dict[str, str]]:
-    """Returns LVM's rows, without those of guests' own groups."""
-    drives = guest_devices.attached(ctx.store)
-
-    def run(*arguments: str) -> str:
-        return programs.run(["lvm", *commands.completed(arguments)], _DEADLINE_S)
-
-    def read() -> str:
-        own = locator.without_guests(run(*locator.LISTING), drives)
-        return run(f"{kind}s", *commands.REPORT, *own, *options)
-
-    return report.rows(await asyncio.to_thread(read), kind)
+async def _run(*arguments: str) -> str:
+    return await asyncio.to_thread(programs.run, ["lvm", *commands.completed(arguments)], _DEADLINE_S)

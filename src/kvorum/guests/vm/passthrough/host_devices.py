@@ -21,7 +21,7 @@ from kvorum.guests.vm.config.hardware import Usb
 from kvorum.guests.vm.config.passthrough import HostPci
 from kvorum.guests.vm.passthrough import mappings, usb
 from kvorum.guests.vm.passthrough.claims import Binding, Claim, Claims
-from kvorum.guests.vm.passthrough.host_use import HostUse, obtainable_mib
+from kvorum.guests.vm.passthrough.host_use import HostUse, VolumeGroups, obtainable_mib
 from kvorum.guests.vm.passthrough.mappings import Entry, Kind, ResourceMapping
 from kvorum.guests.vm.passthrough.model import Directory, no_entry
 from kvorum.guests.vm.passthrough.pci import PciView
@@ -29,6 +29,7 @@ from kvorum.guests.vm.passthrough.reservations import Reservations
 from kvorum.guests.vm.passthrough.sysfs import VFIO, Function, Sysfs
 from kvorum.storage import Storages
 from kvorum.storage.host.probe import Probe
+from kvorum.storage.kinds.lvm.locator import known_uuids
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)
@@ -229,11 +230,10 @@ class HostDevices:
 
         return await asyncio.to_thread(find)
 
-    def _volume_groups(self) -> set[str]:
-        entries = self._storages.config().entries
-        return {
-            e.options["vgname"] for e in entries if "vgname" in e.options and e.available_on(self._store.node)
-        }
+    def _volume_groups(self) -> VolumeGroups:
+        entries = [each for each in self._storages.config().entries if each.available_on(self._store.node)]
+        names = {entry.options["vgname"] for entry in entries if "vgname" in entry.options}
+        return {name: known_uuids(self._storages.node_folder, name) for name in names}
 
     def _groups(self, claim: Claim) -> Sequence[int]:
         group = self.sysfs.mediated_group(claim.mediated) if claim.mediated else None

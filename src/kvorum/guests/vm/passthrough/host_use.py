@@ -13,15 +13,20 @@ import re
 import socket
 import stat
 import subprocess
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
 from pathlib import Path
+from types import MappingProxyType
+from typing import TypeAlias
 
 import psutil
 
 from kvorum.guests.obstacles import Obstacle
 from kvorum.guests.vm.passthrough.sysfs import children, text
 
+VolumeGroups: TypeAlias = Mapping[str, Collection[str]]
+"""Maps the name of each storage's group to its UUIDs. Without any, all groups of that name count."""
+NO_GROUPS: VolumeGroups = MappingProxyType({})
 PVS_DEADLINE_S = 20.0
 _OTHER = "choose another device"
 
@@ -44,7 +49,7 @@ class HostUse:
         lent: Collection[Path] = (),
         *,
         probe: bool = False,
-        volume_groups: Collection[str] = (),
+        volume_groups: VolumeGroups = NO_GROUPS,
         passed: Collection[Path] | None = None,
     ) -> None:
         self._root = root
@@ -106,7 +111,8 @@ class HostUse:
     def _layer_use(self, name: str, path: Path, folders: Collection[Path]) -> str:
         """Returns why a RAID or a logical volume is the node's own, although nothing has mounted it."""
         for group in self._volume_groups:
-            if re.match(rf"{re.escape(group.replace('-', '--'))}-(?!-)", text(path / "dm/name")):
+            has_name = re.match(rf"{re.escape(group.replace('-', '--'))}-(?!-)", text(path / "dm/name"))
+            if has_name and self._is_of_storage(group, text(path / "dm/uuid").removeprefix("LVM-")[:32]):
                 return f"is part of the volume group {group} of a storage"
         names = {f"/dev/{name}"}
         for fact in self._udev_facts(path):
@@ -119,6 +125,12 @@ class HostUse:
             for below in (link.name for link in children(path / "slaves") if link.name not in going):
                 return f"also lies on /dev/{below}"
         return ""
+
+    def _is_of_storage(self, group: str, uuid: str) -> bool:
+        """A guest's own group may have the name of a storage's."""
+        if (known := self._volume_groups.get(group)) is None:
+            return False
+        return not known or uuid.replace("-", "") in {each.replace("-", "") for each in known}
 
     def _udev_facts(self, path: Path) -> list[str]:
         return text(self._root / f"run/udev/data/b{text(path / 'dev')}").splitlines()
@@ -196,7 +208,7 @@ class HostUse:
         """Maps the disks of ``volume_groups`` to their group. Without an active volume, they seem idle."""
         if not self._volume_groups:
             return {}
-        command = ("pvs", "--readonly", "--nohints", "--noheadings", "--options", "pv_name,vg_name")
+        command = ("pvs", "--readonly", "--nohints", "--noheadings", "--options", "pv_name,vg_name,vg_uuid")
         try:
             output = subprocess.run(
                 command, capture_output=True, text=True, timeout=PVS_DEADLINE_S, check=False
@@ -204,7 +216,7 @@ class HostUse:
         except FileNotFoundError:
             return {}
         rows = (line.split() for line in output.stdout.splitlines())
-        return {row[0]: row[1] for row in rows if len(row) == 2 and row[1] in self._volume_groups}
+        return {row[0]: row[1] for row in rows if len(row) == 3 and self._is_of_storage(*row[1:])}
 
     # Network
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from kvorum.guests.obstacles import Mapped, Obstacle, Unavailable
 from kvorum.guests.vm.config.passthrough import MAX_FUNCTIONS, HostPci
 from kvorum.guests.vm.passthrough.claims import Binding, Claim
-from kvorum.guests.vm.passthrough.host_use import HostUse
+from kvorum.guests.vm.passthrough.host_use import NO_GROUPS, HostUse, VolumeGroups
 from kvorum.guests.vm.passthrough.mappings import Entry, ResourceMapping
 from kvorum.guests.vm.passthrough.sysfs import VFIO, Function, Sysfs
 
@@ -23,7 +23,7 @@ class PciView:
         claims: Mapping[int, Sequence[Claim]],
         *,
         probe: bool = False,
-        volume_groups: Collection[str] = (),
+        volume_groups: VolumeGroups = NO_GROUPS,
         passed: Collection[Path] | None = None,
     ) -> None:
         self._node, self._sysfs, self._claims, self._probe = node, sysfs, claims, probe

@@ -82,7 +82,7 @@ class LogicalStorage(DiskStorage, Activation, Bases):
     def __init__(self, entry: StorageEntry, resources: NodeResources) -> None:
         super().__init__(entry)
         name = entry.options["vgname"]
-        locator = Locator(resources.state_dir / "lvm", resources.drives)
+        locator = Locator(resources.state_dir, resources.drives)
         shared = resources.cache.setdefault(f"lvm:{name}", Group(name, locator))
         assert isinstance(shared, Group)
         self.group, self._resources = shared, resources

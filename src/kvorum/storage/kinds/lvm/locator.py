@@ -1,4 +1,4 @@
-"""Tells a storage's volume group from other groups of the same name. All functions block.
+"""Tells a storage's volume group from other groups of the same name. Plain functions block.
 
 LVM reads guests' disks too, and refuses a name that two groups have. Kvorum's commands then get
 ``--devices`` with the disks of the right group. A filter would not do: it replaces the administrator's, and
@@ -7,17 +7,22 @@ has no effect beside a devices file. The disks come from ``LISTING``, which obey
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.core import durable
 from kvorum.storage.errors import StorageError
-from kvorum.storage.host.guest_devices import is_guests
+from kvorum.storage.host.guest_devices import attached, is_guests
 from kvorum.storage.kinds.lvm import commands, report
+from kvorum.store import Store
 
 LISTING = ("pvs", *commands.REPORT, "--options", "pv_name,vg_name,vg_uuid")
+Run = Callable[..., Awaitable[str]]
+"""Runs the command of LVM that has these arguments, and returns its output."""
+_FOLDER = "lvm"
 
 
 class NoGroup(StorageError):
@@ -52,15 +57,33 @@ def without_guests(listing: str, drives: Collection[str]) -> tuple[str, ...]:
     return () if own == disks else only(own or ["/dev/null"])
 
 
+async def own_options(run: Run, store: Store) -> tuple[str, ...]:
+    """Returns the result of ``without_guests`` for this node."""
+    return await asyncio.to_thread(without_guests, await run(*LISTING), attached(store))
+
+
+async def read_rows(run: Run, kind: str, columns: str, *options: str) -> list[dict[str, str]]:
+    """Returns LVM's rows of one kind: ``pv``, ``vg`` or ``lv``."""
+    return report.rows(await run(f"{kind}s", *commands.REPORT, *options, "--options", columns), kind)
+
+
+def known_uuids(state: Path, name: str) -> list[str]:
+    """Returns the UUIDs that a group's name has stood for on this node. ``state`` is the node's folder."""
+    try:
+        return (state / _FOLDER / name).read_text(encoding="ascii", errors="replace").split()
+    except OSError:
+        return []
+
+
 class Locator:
     """Finds groups by their name.
 
     ``drives`` returns the devices that VMs have. A disk that a VM no longer has can't be recognized, so
-    ``folder`` keeps the UUIDs that each name has stood for on this node.
+    the node's folder ``state`` keeps the UUIDs that each name has stood for on this node.
     """
 
-    def __init__(self, folder: Path, drives: Callable[[], Collection[str]]) -> None:
-        self._folder, self._drives = folder, drives
+    def __init__(self, state: Path, drives: Callable[[], Collection[str]]) -> None:
+        self._state, self._drives = state, drives
 
     def find(self, name: str) -> Place:
         """Returns the node's own group of this name. Raises ``StorageError``, such as ``NoGroup``."""
@@ -80,7 +103,7 @@ class Locator:
             )
         if not groups:
             raise commands.failure("pvs", status, errors) if status else NoGroup.missing(name)
-        known = self._known(name)
+        known = known_uuids(self._state, name)
         uuid, *others = [uuid for uuid in groups if uuid in known] or groups
         if others:
             places = " and ".join(f"{uuid} on {disks[0]}" for uuid, disks in groups.items())
@@ -90,14 +113,9 @@ class Locator:
             )
         if uuid not in known:
             with contextlib.suppress(OSError):  # a full root file system must not switch the storage off
-                durable.write(self._folder / name, "".join(f"{each}\n" for each in (*known, uuid)).encode())
+                text = "".join(f"{each}\n" for each in (*known, uuid))
+                durable.write(self._state / _FOLDER / name, text.encode())
         return Place(uuid, tuple(groups[uuid]))
-
-    def _known(self, name: str) -> list[str]:
-        try:
-            return (self._folder / name).read_text(encoding="ascii", errors="replace").split()
-        except OSError:
-            return []
 
 
 def _present(listing: str) -> list[dict[str, str]]:
