@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -12,7 +13,7 @@ from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.guests import GuestManager
-from kvorum.problems.checks import clock, file_systems, host_name, packages, ports, storages
+from kvorum.problems.checks import clock, file_systems, host_name, packages, ports, sandbox, storages
 from kvorum.problems.checks.port_listener import PortListener
 from kvorum.problems.runner import Runner
 from kvorum.storage import Storages
@@ -35,6 +36,8 @@ def add_checks(
     store = manager.store
     checks.add("storages", partial(storages.check, node_storages, store.node), every_s=15)
     checks.add("packages", partial(packages.check, store, manager, device))
+    if installed or os.geteuid() == 0:  # the programs of another user have no privileges to lose
+        checks.add("sandbox", partial(sandbox.check, store.node), every_s=3600)
     if installed:
         checks.add("host-name", partial(host_name.check, store), every_s=30)
         checks.add("clock", partial(clock.check, store.node), every_s=30)
@@ -61,6 +64,8 @@ async def _follow_files(store: Store, checks: Checks) -> None:
     async for change in store.watch():
         if name := _CHECK_OF_FILE.get(change.path):
             checks.run_soon(name)
+        if change.path == "storage.cfg":
+            checks.run_soon("backup-keys")
         if change.path.endswith((".cfg", ".cron", ".fw")):
             checks.run_soon("files")
 

@@ -197,7 +197,7 @@ from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
 from kvorum.storage.claims import Claimant
-from kvorum.storage.problems import ceph_pools, unsafe_mounts, volume_groups
+from kvorum.storage.problems import ceph_pools, missing_keys, unsafe_mounts, volume_groups
 from kvorum.storage.renames import RenameClaims, Renames
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
@@ -357,6 +357,7 @@ def build(
     services.add(NodeGuests, node_guests)
 
     services.checks.add("ceph-pools", lambda: ceph_pools(storages, store.node), every_s=120.0)
+    services.checks.add("backup-keys", lambda: missing_keys(storages, store.node), every_s=900.0)
     services.checks.add("thin-pools", lambda: volume_groups(storages, store.node))
     services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
     parts = {

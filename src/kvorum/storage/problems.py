@@ -1,4 +1,4 @@
-"""Finds the problems of this node's mounts, volume groups and Ceph pools, for the list of problems."""
+"""Finds the problems of this node's mounts, volume groups, Ceph pools and backup servers."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from kvorum.storage.kinds.lvm import health
 from kvorum.storage.kinds.lvm.thick import LvmStorage
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.nfs.storage import NfsStorage
+from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.kinds.rbd.health import ceph_problems, fragility, key_type_problems
 from kvorum.storage.kinds.rbd.storage import RbdStorage
 from kvorum.storage.storages import Storages
@@ -70,6 +71,20 @@ async def ceph_pools(storages: Storages, node: str) -> list[Problem]:
     return problems
 
 
+async def missing_keys(storages: Storages, node: str) -> list[Problem]:
+    """Returns an entry for each storage on a backup server that has encrypted backups, but no key."""
+    problems: list[Problem] = []
+    with contextlib.suppress(KvorumError):
+        for entry in storages.config().entries:
+            with contextlib.suppress(KvorumError):  # another check reports a server that does not answer
+                if entry.type == PbsStorage.type and entry.available_on(node):
+                    kind = storages.get(entry.id)
+                    if isinstance(kind, PbsStorage) and kind.keyring.present is None:
+                        backups = await storages.content(entry.id, None, ("backup",))
+                        problems += [_no_key(entry.id)] if any(each.encrypted for each in backups) else []
+    return problems
+
+
 async def unsettled_ceph(storages: Storages, node: str) -> str:
     """Returns why a Ceph storage of a node might not survive the reboot of a server, as a clause, or ""."""
     for entry in storages.config().entries:
@@ -83,6 +98,20 @@ async def unsettled_ceph(storages: Storages, node: str) -> str:
         except KvorumError:
             return f"the Ceph cluster of storage '{entry.id}' does not tell its health"
     return ""
+
+
+def _no_key(storage: str) -> Problem:
+    return Problem(
+        code="backup-key-missing",
+        severity=Severity.WARNING,
+        object=Object.storage(storage),
+        message=f"Storage {storage} has encrypted backups, but no key, so its new backups are not encrypted.",
+        remedy=(
+            f"Run 'pvesm set {storage} --encryption-key FILE'. The keys that this cluster has used are in "
+            "/etc/pve/priv/storage/old-keys."
+        ),
+        values={"storage": storage},
+    )
 
 
 def _unsafe_smb(node: str, storage: str, missing: str) -> Problem:

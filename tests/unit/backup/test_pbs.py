@@ -38,6 +38,7 @@ from kvorum.storage.kinds.pbs import server as connection
 from kvorum.storage.kinds.pbs import settings
 from kvorum.storage.kinds.pbs.keys import KeyFile
 from kvorum.storage.methods.encryption import KeyChange
+from kvorum.storage.problems import missing_keys
 
 pytestmark = needs_qemu
 KEEP_ONE = {"prune-backups": "keep-last=1"}
@@ -416,6 +417,18 @@ async def test_a_backup_waits_for_a_lock_and_is_good_even_without_notes_and_prot
     backup = await site.save(**options)
     assert (backup.protected, backup.notes) == (False, "mine")
     assert "the backup is good, but not protected, so a retention may remove it" in site.log.text
+
+
+async def test_encrypted_backups_on_a_storage_without_a_key_are_a_problem(site):
+    async def codes():
+        return [problem.code for problem in await missing_keys(site.node.storages, "n1")]
+
+    assert await codes() == []
+    await site.use_key(KEY)
+    await site.save()
+    assert await codes() == []
+    await site.use_key(b"")
+    assert await codes() == ["backup-key-missing"]
 
 
 async def test_a_slow_server_holds_up_no_backup_of_another_vm_to_another_storage(site, monkeypatch):

@@ -209,6 +209,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "Für das Fence-Gerät {device} steht ein Geheimnis in /etc/pve/ha/fence.cfg: {options}.|Verschieben Sie es mit „ha-manager fence-set {device}“ dorthin, wo nur root es lesen kann.",
     "smb-mount-unsafe":
       "Knoten {node} hat den Storage {storage} ohne {options} eingehängt. Seine VMs können den Schreibzugriff auf ihre Festplatten verlieren, und ein Failover verzögert sich.|Fahren Sie auf {node} alle VMs herunter, die den Storage nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist. Entfernen Sie „brl“ aus den Optionen des Storage, falls es dort steht.",
+    "backup-key-missing":
+      "Der Storage {storage} hat verschlüsselte Backups, aber keinen Schlüssel. Seine neuen Backups sind deshalb nicht verschlüsselt.|Führen Sie „pvesm set {storage} --encryption-key FILE“ aus. Die Schlüssel, die dieser Cluster benutzt hat, liegen in /etc/pve/priv/storage/old-keys.",
+    "sandbox-unavailable":
+      "Knoten {node} liest Festplatten von Gästen und importierte Dateien ohne Sandbox.|Betreiben Sie Kvorum als root mit der Capability CAP_SYS_ADMIN, oder geben Sie ihm nur Dateien, denen Sie vertrauen.",
     "ceph-pool-filling":
       "Der Ceph-Pool des Storage {storage} ist zu {percent} % voll; ein voller Pool hält seine VMs an.|Löschen Sie Snapshots, trimmen Sie die Festplatten der Gäste oder geben Sie dem Pool mehr Platz.",
     "ceph-key-shared":
