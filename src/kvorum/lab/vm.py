@@ -199,9 +199,7 @@ class Vm:
                 code = status.get("exitcode", -status.get("signal", 0))
                 return CompletedProcess(command, code, _text(status, "out-data"), _text(status, "err-data"))
             running_s = time.monotonic() - (deadline - timeout_s)
-            await asyncio.sleep(
-                min(1.0, max(_POLL_S, running_s / 50))
-            )  # each answer slows the machine
+            await asyncio.sleep(min(1.0, max(_POLL_S, running_s / 50)))  # each answer slows the machine
         raise VmError(f"{' '.join(command)[:200]} did not end within {timeout_s:g} s")
 
     async def _ask(self, command: str, arguments: Mapping[str, object], deadline: float) -> Any:

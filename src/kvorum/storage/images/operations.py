@@ -77,9 +77,8 @@ async def overlay(path: Path, base: str, base_format: str) -> None:
     arguments, box = ["create", "-q", "-f", "qcow2", "-b", base, "-F", base_format, "--", str(path)], None
     if base_format != "raw":  # of a raw base, only the size is read
         await _touch(path)
-        box = qemu_img.sandbox(
-            [below := path.parent / base, *await qemu_img.bases(below, base_format)], [path]
-        )
+        below = path.parent / base
+        box = qemu_img.sandbox([below, *await qemu_img.bases(below, base_format)], [path])
     try:
         await qemu_img.run(arguments, CREATE_TIMEOUT_S, box)
     except qemu_img.Failed as error:
