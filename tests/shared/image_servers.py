@@ -15,6 +15,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from container_files import Member, member
+
 Json = dict[str, Any]
 
 
@@ -54,17 +56,13 @@ def product(key: str, builds: Mapping[str, bytes], aliases: str = "") -> tuple[J
     return {key: {"os": key.partition(":")[0].capitalize(), "aliases": aliases, "versions": versions}}, files
 
 
-def entry(name: str, content: bytes = b"", **attributes: Any) -> tuple[tarfile.TarInfo, bytes]:
+def entry(name: str, content: bytes = b"", **attributes: Any) -> Member:
     """Returns a member of a tar archive. A name that ends with a slash is a folder."""
-    info = tarfile.TarInfo(name)
-    info.size, info.mode = len(content), 0o755
-    info.type = tarfile.DIRTYPE if name.endswith("/") else tarfile.REGTYPE
-    for key, value in attributes.items():
-        setattr(info, key, value)
-    return info, content
+    type = tarfile.DIRTYPE if name.endswith("/") else tarfile.REGTYPE
+    return member(name, content, **{"mode": 0o755, "type": type} | attributes)
 
 
-def tar_of(*entries: tuple[tarfile.TarInfo, bytes]) -> bytes:
+def tar_of(*entries: Member) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for info, content in entries:
@@ -72,7 +70,7 @@ def tar_of(*entries: tuple[tarfile.TarInfo, bytes]) -> bytes:
     return buffer.getvalue()
 
 
-def oci_archive(layers: Sequence[bytes], config: Json) -> bytes:
+def oci_archive(layers: Sequence[bytes], config: Json, *, compress: bool = True) -> bytes:
     """Returns an image as a tar file. ``layers`` are tar files, and ``config`` has keys such as ``Cmd``."""
     blobs: list[bytes] = []
 
@@ -87,7 +85,9 @@ def oci_archive(layers: Sequence[bytes], config: Json) -> bytes:
         "config": blob(
             "config.v1+json", {"architecture": "amd64", "os": "linux", "config": config, "rootfs": root}
         ),
-        "layers": [blob("layer.v1.tar+gzip", gzip.compress(layer, 1)) for layer in layers],
+        "layers": [
+            blob("layer.v1.tar+gzip", gzip.compress(layer, 1) if compress else layer) for layer in layers
+        ],
     }
     index = {"schemaVersion": 2, "manifests": [blob("manifest.v1+json", manifest)]}
     return tar_of(

@@ -1415,6 +1415,7 @@ export interface Answers {
   "GET /kvorum/nodes/{}/aplinfo": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/aplinfo/update": { data: string };
   "POST /kvorum/nodes/{}/certificates": { data: { renewed: 0 | 1; fingerprint: string; page: string } };
+  "GET /kvorum/nodes/{}/container-devices": { data: Array<string> };
   "GET /kvorum/nodes/{}/copies": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/copies/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/copies/{}/recover": { data: string };

@@ -11,6 +11,7 @@ from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container import inside
 from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.templates import oci
 from kvorum.interface import Context, TaskLog
 from kvorum.storage import Storages, names
 
@@ -28,12 +29,29 @@ class FromTemplate:
 
     async def fill(self, tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
         """Unpack the template and set the container up. Returns the settings that its files tell."""
-        await inside.unpack(tree, self.archive, log, ignore_errors=self.ignore_errors)
+        of_image = {}
+        if image := await asyncio.to_thread(oci.read_image, self.archive):
+            of_image = await self._unpack_image(image, tree, config, log)
+        else:
+            await inside.unpack(tree, self.archive, log, ignore_errors=self.ignore_errors)
         found = await inside.personalise(
             tree, log, password=self.password, ssh_keys=self.ssh_keys, ostype=config.ostype
         )
         told = {"arch": found.arch, "ostype": found.ostype}
-        return {key: value for key, value in told.items() if value and key not in config.settings}
+        return {key: value for key, value in told.items() if value and key not in config.settings} | of_image
+
+    async def _unpack_image(
+        self, image: oci.Image, tree: inside.Tree, config: ContainerConfig, log: TaskLog
+    ) -> dict[str, str]:
+        """Unpack an OCI image. Returns the settings that run its program."""
+        folders = ("/dev", "/etc", "/proc", "/sys", oci.working_folder(image.process))
+        files = await inside.unpack_layers(tree, self.archive, image.layers, folders, log)
+        settings, warnings = oci.settings_of(
+            image, config, files.text("/etc/passwd"), files.text("/etc/group")
+        )
+        for warning in warnings:
+            log.warn(warning)
+        return settings
 
 
 async def find_template(ctx: Context, name: str) -> tuple[Path, int]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import tarfile
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -21,7 +20,7 @@ from storage_world import File, World
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import storages as output
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.container.templates import catalogue, index, registry, signature
+from kvorum.guests.container.templates import catalogue, index, oci, registry, signature
 from kvorum.interface import Identity, plain
 from kvorum.storage import Storages
 
@@ -233,8 +232,8 @@ async def test_an_oci_image_is_pulled_as_a_template(world: World, address: str) 
     assert sorted(tags) == ["1", "latest"]
     await world.call("POST", PULL, {"reference": f"{address}/web:1"})
     await world.run_task()
-    with tarfile.open(world.storage_dir / "template/cache/web_1.tar") as archive:
-        assert {"./index.json", "./oci-layout"} <= set(archive.getnames())
+    image = oci.read_image(world.storage_dir / "template/cache/web_1.tar")
+    assert image is not None and image.process.cmd == ["/httpd"] and len(image.layers) == 1
     with pytest.raises(KvorumError, match="already exists"):
         await world.call("POST", PULL, {"reference": f"{address}/web:latest", "filename": "web_1"})
 

@@ -153,6 +153,12 @@ def _paced(source: int, pace: Callable[[int], None] | None) -> Iterator[int]:
         os.close(output)
 
 
+def decompressing(start: bytes, processor_s: int, what: str) -> list[str]:
+    """Returns the command that turns data with this beginning into a tar stream. ``what`` begins an error."""
+    known = next((v for k, v in _DECOMPRESSORS.items() if start.startswith(k)), ("coreutils", "cat"))
+    return _sandboxed(known, processor_s, what)
+
+
 def _sandboxed(decompressor: Sequence[str], processor_s: int, what: str) -> list[str]:
     if not decompressor:
         return []

@@ -91,11 +91,17 @@ def tree_of(config: ContainerConfig, mounted: Mapping[str, Mounted]) -> Tree:
 
 
 def command(
-    place: Tree | int, program: Sequence[str] = (), *, read_only: bool = False, processor_s: int = 0
+    place: Tree | int,
+    program: Sequence[str] = (),
+    *,
+    read_only: bool = False,
+    processor_s: int = 0,
+    extension: Path | None = None,
 ) -> list[str]:
     """Returns the command that runs a program of the host in the jail, or else the server of ``files``.
 
     ``place`` is a stopped container's tree, or the id of a running container's first process.
+    ``extension`` is a script whose ``REQUESTS`` the server also answers.
     """
     volumes = {"/": place.root, **place.others} if isinstance(place, Tree) else {}
     order = {
@@ -108,6 +114,7 @@ def command(
         "read_only": read_only,
         "memory_bytes": _MEMORY_BYTES,
         "processor_s": processor_s,
+        "extension": str(extension or ""),
     }
     return [sys.executable, "-I", str(_MAIN), json.dumps(order)]
 

@@ -274,6 +274,10 @@ def main(order: dict[str, Any]) -> None:
     if order["processor_s"]:
         resource.setrlimit(resource.RLIMIT_CPU, (order["processor_s"],) * 2)
     os.umask(0o022)
+    if order["extension"]:
+        import runpy
+
+        _REQUESTS.update(runpy.run_path(order["extension"])["REQUESTS"])
     sys.meta_path.clear()  # no import can succeed from here on
     if order["pid"]:
         _enter_running(order["pid"])

@@ -7,6 +7,7 @@ import contextlib
 import json
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import asdict
+from pathlib import Path
 from subprocess import PIPE
 from typing import Any
 
@@ -67,7 +68,10 @@ class Session:
 
 
 @contextlib.asynccontextmanager
-async def opened(place: jail.Tree | int, shared: Sequence[int] = ()) -> AsyncIterator[Session]:
+async def opened(
+    place: jail.Tree | int, shared: Sequence[int] = (), *, extension: Path | None = None, processor_s: int = 0
+) -> AsyncIterator[Session]:
     """Enter a tree, or a running container by its first process. ``shared`` has open files for it."""
-    async with jail.started(jail.command(place), PIPE, PIPE, shared) as process:
+    command = jail.command(place, processor_s=processor_s, extension=extension)
+    async with jail.started(command, PIPE, PIPE, shared) as process:
         yield Session(process)

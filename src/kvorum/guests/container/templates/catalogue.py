@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import platform
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -32,7 +31,6 @@ INDEX_DEADLINE_S = 25.0
 DOWNLOAD_DEADLINE_S = 6 * 3600.0
 _FRESH_S = 3600.0
 _RETRY_S = 10.0
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,8 +142,7 @@ async def _read_index(server: Server) -> list[Template]:
             "datacenter.cfg"
         )
     try:
-        machine = platform.machine()
-        return await asyncio.to_thread(index.parse, data, _ARCHITECTURES.get(machine, machine))
+        return await asyncio.to_thread(index.parse, data, index.node_architecture())
     except ValueError as error:
         raise StorageError(f"'{redact_url(url)}' is not an index of images: {error}") from None
 

@@ -5,6 +5,7 @@ The index is /streams/v1/images.json of a "simplestreams" server, such as images
 
 from __future__ import annotations
 
+import platform
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -44,6 +45,12 @@ class Template:
     def name(self) -> str:
         """The name of the file on a storage."""
         return f"{self.package}_{self.build}_{self.architecture}.tar.xz"
+
+
+def node_architecture() -> str:
+    """Returns the name that Debian and OCI have for this node's processors."""
+    machine = platform.machine()
+    return {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine)
 
 
 def parse(data: bytes, architecture: str) -> list[Template]:
