@@ -24,7 +24,7 @@ pytestmark = pytest.mark.timeout(900)
 soak = pytest.mark.skipif(not os.environ.get("KVORUM_SOAK"), reason="takes minutes: KVORUM_SOAK=1")
 LONG_MS = 120_000
 """The time limit for a join, a migration, a failover or a boot."""
-SECTIONS = ("Overview", "Virtual machines", "Nodes", "Storage", "Protection", "Activity", "Settings")
+SECTIONS = ("Overview", "VMs and containers", "Nodes", "Storage", "Protection", "Activity", "Settings")
 RECORD_HEAD = """() => {
   window.heads = new Set();
   const text = (selector) => document.querySelector(selector)?.textContent ?? "";

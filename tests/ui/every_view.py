@@ -10,7 +10,9 @@ from playwright.sync_api import Page
 _LINKS = """() => [...document.querySelectorAll('.kv-sections a, .kv-tabs a')].map(link => link.hash)"""
 _OBJECTS = """() => ['#/node/', '#/guest/', '#/storage/'].map(
     kind => document.querySelector(`#tree a[href^='${kind}']`)?.hash
-).filter(Boolean)"""
+).concat([...document.querySelectorAll("#tree a[href^='#/guest/']")].find(
+    link => link.querySelector("[title^=Container]")
+)?.hash).filter(Boolean)"""
 _SETTLED = """async () => {
     const look = () => document.querySelector('#main')?.textContent.length + ' ' + document.all.length;
     const before = look();
@@ -34,7 +36,7 @@ def show(page: Page, view: str) -> None:
 
 
 def every_view(page: Page) -> Iterator[str]:
-    """Shows each tab of each section, and of the first node, guest and storage. Yields its URL fragment."""
+    """Shows each tab of each section, and of the first node, VM, container and storage. Yields its URL."""
     show(page, "#/")
     views = ["#/", *page.evaluate(_OBJECTS)]
     for view in views:

@@ -14,6 +14,7 @@ import fake_access
 import fake_backup
 import fake_backup_jobs
 import fake_cluster
+import fake_containers
 import fake_disks
 import fake_events
 import fake_ha
@@ -203,6 +204,7 @@ def application(world: World) -> web.Application:
     app.router.add_post(f"{guest}/status/{{action:start|stop|shutdown|reboot|reset}}", fake_vms.power)
     app.router.add_post(f"{guest}/migrate", fake_vms.migrate)
     fake_notifications.add_routes(app, api)
+    fake_containers.add_routes(app, api)
     fake_metrics.add_routes(app, api)
     fake_backup_jobs.add_routes(app, api)
     fake_problems.add_routes(app, api)

@@ -28,7 +28,8 @@ async def cluster_status(request: web.Request) -> web.Response:
 
 def guest_row(vmid: int, guest: Json) -> Json:
     running = guest["status"] == "running"
-    row: Json = {"id": f"qemu/{vmid}", "type": "qemu", "vmid": vmid, "name": guest["name"]}
+    type = guest.get("type", "qemu")
+    row: Json = {"id": f"{type}/{vmid}", "type": type, "vmid": vmid, "name": guest["name"]}
     row |= {
         "node": guest["node"],
         "status": guest["status"],
@@ -54,7 +55,7 @@ def resource_rows(world: World) -> list[Json]:
             row["hastate"] = state
     for name, available in world.storages.items():
         row = {"id": f"storage/pve/{name}", "type": "storage", "node": "pve", "storage": name}
-        row |= {"plugintype": "dir", "content": "images,iso,import", "shared": 0}
+        row |= {"plugintype": "dir", "content": "images,iso,import,vztmpl", "shared": 0}
         row |= {"status": "available" if available else "unknown"}
         rows.append(row | ({"disk": 30 * GIB, "maxdisk": 100 * GIB} if available else {}))
     for name in world.backups_elsewhere:

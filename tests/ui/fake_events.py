@@ -28,7 +28,7 @@ def current_state(world: World) -> State:
         row.pop("uptime", None)
     state |= {("task", task.upid): task.row() for task in reversed(world.tasks)}
     for vmid, guest in world.guests.items():
-        path = f"nodes/{guest['node']}/qemu-server/{vmid}.conf"
+        path = f"nodes/{guest['node']}/{guest.get('type', 'qemu-server')}/{vmid}.conf"
         details = world.details_of(vmid, guest)
         content = [guest["name"], dict(details.settings), dict(details.waiting), details.parent]
         state["store", path] = {"path": path, "version": 1, "told": [*content, json.dumps(details.snapshots)]}

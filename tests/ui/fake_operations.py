@@ -72,5 +72,5 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_post(f"{api}/kvorum/cluster/ha/maintenance", maintenance)
     app.router.add_post(f"{api}/kvorum/cluster/shutdown", shut_cluster_down)
     app.router.add_get(f"{api}/pools", pools)
-    for path in (node, f"{node}/qemu/{{vmid}}", f"{node}/storage/{{storage}}"):
+    for path in (node, f"{node}/qemu/{{vmid}}", f"{node}/lxc/{{vmid}}", f"{node}/storage/{{storage}}"):
         app.router.add_get(f"{path}/rrddata", samples)

@@ -61,5 +61,6 @@ def refusal(granted: Granted, request: web.Request) -> str | None:
 def visible_rows(granted: Granted, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Returns the resources that a user may see."""
     paths = {"qemu": ("/vms/{vmid}", "VM.Audit"), "node": ("/nodes/{node}", "Sys.Audit")}
+    paths["lxc"] = paths["qemu"]
     paths["storage"] = ("/storage/{storage}", "Datastore.Audit")
     return [row for row in rows if may(granted, paths[row["type"]][0].format(**row), paths[row["type"]][1])]

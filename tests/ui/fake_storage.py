@@ -24,9 +24,14 @@ async def node_storages(request: web.Request) -> web.Response:
     usage = {"enabled": 1, "active": 1, "total": 100 * GIB, "used": 40 * GIB, "avail": 60 * GIB}
     return data(
         [
-            {"storage": "local", "type": "dir", "content": "iso,vztmpl,backup,images,import", "shared": 0}
+            {
+                "storage": "local",
+                "type": "dir",
+                "content": "iso,vztmpl,backup,images,rootdir,import",
+                "shared": 0,
+            }
             | usage,
-            {"storage": "shared", "type": "dir", "content": "images", "shared": 1, **usage},
+            {"storage": "shared", "type": "dir", "content": "images,rootdir", "shared": 1, **usage},
         ]
     )
 
@@ -110,14 +115,14 @@ async def upload(request: web.Request) -> web.Response:
     form = await request.post()
     file = form["filename"]
     assert isinstance(file, web.FileField)
-    return _store_file(request, str(form["content"]), file.filename, len(file.file.read()))
+    return store_file(request, str(form["content"]), file.filename, len(file.file.read()))
 
 
 async def download(request: web.Request) -> web.Response:
     form = await request.post()
     if form.get("checksum", "").__str__().startswith("00"):
         return refuse(400, "Parameter verification failed.", checksum="the file has another one")
-    return _store_file(request, str(form["content"]), str(form["filename"]), GIB)
+    return store_file(request, str(form["content"]), str(form["filename"]), GIB)
 
 
 async def metadata(request: web.Request) -> web.Response:
@@ -131,8 +136,8 @@ async def delete(request: web.Request) -> web.Response:
     return data(world.begin(node, "imgdel", volume, [], lambda: setattr(world, "volumes", remaining)))
 
 
-def _store_file(request: web.Request, content: str, name: str, size: int) -> web.Response:
-    world, storage = request.app[WORLD], request.match_info["storage"]
+def store_file(request: web.Request, content: str, name: str, size: int, storage: str = "") -> web.Response:
+    world, storage = request.app[WORLD], storage or request.match_info["storage"]
     row: Json = {"volid": f"{storage}:{content}/{name}", "content": content, "format": "raw", "size": size}
     node = request.match_info["node"]
 

@@ -34,7 +34,7 @@ def take_all(page: Page, cluster: ServedCluster, folder: Path) -> None:
     page.screenshot(path=folder / "page.png")
 
     show(page, "#/datacenter/guests")
-    table = page.get_by_role("region", name="VMs")
+    table = page.get_by_role("region", name="Guests")
     expect(table).to_contain_text("192.0.2.110")
     table.screenshot(path=folder / "vms.png")
 

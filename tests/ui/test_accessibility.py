@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from every_view import every_view, settle, show
+from fake_containers import add_container
 from fake_problems import problem
 from playwright.sync_api import Page, expect
 
@@ -32,6 +33,10 @@ CHECK = """async selector => {
 }"""
 DIALOGS = (
     ("#/", "Create VM"),
+    ("#/", "Create container"),
+    ("#/guest/130/network", "Add"),
+    ("#/storage/pve/local", "Templates"),
+    ("#/storage/pve/local", "Pull OCI image"),
     ("#/guest/100", "Migrate…"),
     ("#/guest/100", "Protect this VM"),
     ("#/guest/100", "Shutdown"),
@@ -68,6 +73,7 @@ def audit(page: Page, server: Any) -> Iterator[Audit]:
     """The page of a cluster in which most tables have a row. The test fails if axe has found anything."""
     world = server.world
     world.storages = {"local": True}
+    add_container(world)
     world.guests[100]["tags"] = "prod"
     world.backup_jobs["nightly"] = {"exclude": "101", "storage": "local", "schedule": "02:00"}
     world.replication.append({"id": "100-0", "target": "pve2", "last_sync": int(time.time())})
@@ -88,6 +94,7 @@ def test_every_view(audit: Audit) -> None:
         audit.check(view, "#main" if views else "html")
         views.append(view)
     assert {"#/datacenter/certificates", "#/node/pve/network", "#/guest/100/backup"} <= set(views)
+    assert {"#/guest/130/resources", "#/guest/130/network"} <= set(views)
 
 
 def test_the_main_dialogs_and_the_frame_during_a_failure(audit: Audit, server: Any) -> None:

@@ -176,7 +176,7 @@ def test_the_forecast_includes_the_stopped_vms_that_ha_manages(page: Page, serve
         expect(panel).not_to_contain_text("102")
     open_section(page, "Protection")
     for text in texts:
-        expect(page.get_by_role("region", name="Protection of each VM")).to_contain_text(text)
+        expect(page.get_by_role("region", name="Protection of each guest")).to_contain_text(text)
 
 
 def test_the_page_notices_that_its_node_has_died_without_closing_a_connection(page: Page) -> None:

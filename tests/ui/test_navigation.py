@@ -14,7 +14,7 @@ from playwright.sync_api import Page, expect
 
 def test_each_section_has_its_heading_and_is_marked(page: Page) -> None:
     sections = page.get_by_role("navigation", name="Sections")
-    names = ["Virtual machines", "Nodes", "Storage", "Protection", "Activity", "Settings"]
+    names = ["VMs and containers", "Nodes", "Storage", "Protection", "Activity", "Settings"]
     expect(sections.get_by_role("link")).to_have_text(["Overview", *names])
     for name in names:
         open_section(page, name)
@@ -65,8 +65,8 @@ def test_a_phone_has_a_bar_and_a_user_gets_only_the_sections_of_their_rights(
     server.world.granted = {"/vms/100": dict.fromkeys(VM_USER, 1)}
     page = logged_in(open_page(390))
     bar = page.get_by_role("navigation", name="Shortcuts")
-    bar.get_by_role("link", name="VMs").click()
-    expect(page.locator("#main h1")).to_have_text("Virtual machines")
+    bar.get_by_role("link", name="Guests").click()
+    expect(page.locator("#main h1")).to_have_text("VMs and containers")
     bar.get_by_role("button", name="Search").click()
     expect(page.get_by_role("combobox", name="Search")).to_be_focused()
     page.get_by_role("button", name="Navigation").click()

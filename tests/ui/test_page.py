@@ -200,8 +200,8 @@ class TestDatacenter:
         expect(page).to_have_url(re.compile("#/datacenter/cluster$"))
         members = page.get_by_role("region", name="Cluster Nodes")
         expect(members.get_by_role("row").filter(has_text="pve2")).to_contain_text("10.0.0.2")
-        open_section(page, "Virtual machines")
-        expect(page.get_by_role("region", name="VMs").get_by_role("row")).to_have_count(6)
+        open_section(page, "VMs and containers")
+        expect(page.get_by_role("region", name="Guests").get_by_role("row")).to_have_count(6)
         page.go_back()
         expect(members).to_be_visible()
 
@@ -222,7 +222,7 @@ class TestDatacenter:
     def test_a_node_shows_its_status_and_an_offline_one_says_so(self, page: Page, server: Any) -> None:
         page.get_by_role("treeitem").get_by_text("pve3", exact=True).click()
         expect(page.get_by_role("region", name="Status")).to_contain_text("AMD Ryzen 7 5700G")
-        expect(page.get_by_role("region", name="VMs")).to_contain_text("archive")
+        expect(page.get_by_role("region", name="Guests")).to_contain_text("archive")
         server.world.online -= {"pve3"}
         expect(page.locator("#main")).to_contain_text("pve3 is offline")
 

@@ -60,7 +60,7 @@ def test_one_vm_is_protected_with_the_defaults_and_another_is_started_from_its_r
 ) -> None:
     nodes, dialog = cluster.nodes, root.get_by_role("dialog")
     open_section(root, "Protection")
-    web = root.get_by_role("region", name="Protection of each VM").get_by_role("row", name="100 web")
+    web = root.get_by_role("region", name="Protection of each guest").get_by_role("row", name="100 web")
     web.get_by_role("button", name="Protect 100 web").click()
     expect(dialog).to_contain_text("The CD will be ejected", timeout=LONG_MS)
     press(root, "Protect")

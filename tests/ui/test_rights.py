@@ -72,7 +72,7 @@ def test_no_section_refuses_a_user_with_few_rights(vm_user: Page) -> None:
 
 
 def test_the_start_page_lists_only_the_users_own_guests(vm_user: Page) -> None:
-    expect(vm_user.get_by_role("region", name="VMs").get_by_role("link", name="web")).to_be_visible()
+    expect(vm_user.get_by_role("region", name="Guests").get_by_role("link", name="web")).to_be_visible()
     expect(vm_user.get_by_role("treeitem")).to_have_count(3)
 
 

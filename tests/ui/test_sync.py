@@ -71,6 +71,6 @@ def test_every_view_has_the_state(page: Page, server: Any, fields: dict[str, Any
         expect(page.locator("#main").get_by_text(state)).to_be_visible()
         expect(page.locator("#main .kv-late", has_text=state)).to_have_count(0 if is_safe else 1)
     open_section(page, "Protection")
-    finding = page.get_by_role("region", name="Protection of each VM").locator("li", has_text=state)
+    finding = page.get_by_role("region", name="Protection of each guest").locator("li", has_text=state)
     expect(finding).to_be_visible()
     expect(finding.locator("[data-severity=none]")).to_have_count(1 if is_safe else 0)

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.timeout(120)
 @pytest.fixture
 def table(page: Page) -> Locator:
     go_to(page, "#/datacenter/guests")
-    return page.get_by_role("region", name="VMs")
+    return page.get_by_role("region", name="Guests")
 
 
 def act(table: Locator, name: str) -> None:
@@ -118,7 +118,7 @@ def test_the_search_preselects_the_target_of_a_migration(page: Page) -> None:
 def test_the_tree_groups_by_tag_and_by_pool(page: Page, server: Any) -> None:
     server.world.guests[100]["tags"] = "prod;www"
     server.world.guests[101] |= {"tags": "prod", "pool": "web"}
-    others = ["Other VMs", "mail", "build", "archive"]
+    others = ["Other guests", "mail", "build", "archive"]
     labels = page.get_by_role("tree").locator(".kv-label")
     page.get_by_role("button", name="By tag").click()
     expect(labels).to_have_text(["Datacenter", "prod", "web", "database", "www", "web", *others])

@@ -22,7 +22,9 @@ export function usePathNames({ guests, nodes }: Cluster): ReadonlyMap<string, st
     ...pools.map(({ poolid }) => [`/pool/${poolid}`, `${t.pools.pool} ${poolid}`] as const),
     ...storages.map(({ name }) => [`/storage/${name}`, `${t.column.storage} ${name}`] as const),
     ...nodes.map(({ name }) => [`/nodes/${name}`, `${t.node} ${name}`] as const),
-    ...guests.map((guest) => [`/vms/${guest.vmid}`, `${t.column.guest} ${labelOf(guest)}`] as const),
+    ...guests.map(
+      (guest) => [`/vms/${guest.vmid}`, `${t.guestTypes[guest.type]} ${labelOf(guest)}`] as const,
+    ),
   ]);
 }
 

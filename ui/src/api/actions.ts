@@ -2,7 +2,7 @@
 
 import type { Parameters } from "./client";
 import { callAndRefresh } from "./live";
-import { guestPath, nodePath, taskPath } from "./paths";
+import { guestPath, nodePath, taskPath, vmPath, type GuestPlace } from "./paths";
 
 export type PowerAction = "start" | "resume" | "shutdown" | "reboot" | "hibernate" | "stop" | "reset";
 
@@ -11,11 +11,14 @@ export type PowerAction = "start" | "resume" | "shutdown" | "reboot" | "hibernat
  *
  * "stop" is like a power cut, and "reset" is like pressing the reset button.
  */
-export async function power(node: string, vmid: number, action: PowerAction): Promise<string> {
-  const statusPath = `${guestPath(node, vmid)}/status` as const;
+export async function power(guest: GuestPlace, action: PowerAction): Promise<string> {
+  const statusPath = `${guestPath(guest)}/status` as const;
+  const ofVm = `${vmPath(guest.node, guest.vmid)}/status` as const;
   switch (action) {
     case "hibernate":
-      return callAndRefresh("POST", `${statusPath}/suspend`, { todisk: 1 });
+      return callAndRefresh("POST", `${ofVm}/suspend`, { todisk: 1 });
+    case "reset":
+      return callAndRefresh("POST", `${ofVm}/reset`);
     case "stop":
       // "overrule-shutdown" first cancels a running shutdown or reboot of the guest.
       return callAndRefresh("POST", `${statusPath}/stop`, { "overrule-shutdown": 1 });
@@ -32,7 +35,7 @@ export interface Migration {
 
 /** Starts the task that migrates a guest to another node, and returns the task's UPID. */
 export async function migrate(node: string, vmid: number, migration: Migration): Promise<string> {
-  return callAndRefresh("POST", `${guestPath(node, vmid)}/migrate`, {
+  return callAndRefresh("POST", `${vmPath(node, vmid)}/migrate`, {
     target: migration.target,
     online: migration.online ? 1 : undefined,
     "with-local-disks": migration.withLocalDisks ? 1 : undefined,

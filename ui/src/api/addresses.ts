@@ -1,31 +1,42 @@
-/** Asks a guest's agent for the guest's IP addresses. */
+/** Asks for a guest's IP addresses: a VM's agent, or a container's node. */
 
 import { useQuery } from "@tanstack/react-query";
 import { call } from "./client";
-import { guestPath } from "./paths";
+import { containerPath, vmPath, type GuestPlace } from "./paths";
+import type { May } from "./rights";
 import type { GuestConfig } from "./types";
 
 /** Addresses have no events, and a guest that boots gets them late. */
 const ADDRESS_POLL_MS = 30_000;
+const BOOTING_POLL_MS = 5_000;
 const LOCAL_ADDRESS = /^(127\.|169\.254\.|::1$|fe80:)/i;
 
-export const hasAgent = (config: GuestConfig): boolean =>
+const hasAgent = (config: GuestConfig): boolean =>
   /(^|,)(enabled=)?(1|on|yes|true)(,|$)/.test(String(config.agent ?? ""));
 
+/** Returns whether a guest's addresses can be found while it runs. */
+export const tellsAddresses = ({ type }: GuestPlace, config: GuestConfig): boolean =>
+  type === "lxc" || hasAgent(config);
+
+export const mayAskAddresses = ({ type, vmid }: GuestPlace, may: May): boolean =>
+  type === "lxc" || may(`/vms/${vmid}`, "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted");
+
 /** Returns the addresses under which others can reach a guest, IPv4 first. */
-export async function askAddresses(node: string, vmid: number): Promise<string[]> {
-  const path = `${guestPath(node, vmid)}/agent/network-get-interfaces` as const;
-  const { result } = await call("GET", path);
-  const all = result.flatMap((entry) => entry["ip-addresses"] ?? []).map((entry) => entry["ip-address"]);
+export async function askAddresses({ type, node, vmid }: GuestPlace): Promise<string[]> {
+  const cards: readonly { "ip-addresses"?: { "ip-address": string }[] }[] =
+    type === "lxc"
+      ? await call("GET", `${containerPath(node, vmid)}/interfaces`)
+      : (await call("GET", `${vmPath(node, vmid)}/agent/network-get-interfaces`)).result;
+  const all = cards.flatMap((entry) => entry["ip-addresses"] ?? []).map((entry) => entry["ip-address"]);
   return [...new Set(all)]
     .filter((address) => !LOCAL_ADDRESS.test(address))
     .sort((a, b) => Number(a.includes(":")) - Number(b.includes(":")));
 }
 
-export const useAddresses = (node: string, vmid: number, enabled: boolean) =>
+export const useAddresses = (guest: GuestPlace, enabled: boolean) =>
   useQuery({
-    queryKey: ["addresses", vmid, node],
-    queryFn: () => askAddresses(node, vmid),
+    queryKey: ["addresses", guest.vmid, guest.node],
+    queryFn: () => askAddresses(guest),
     enabled,
-    refetchInterval: ADDRESS_POLL_MS,
+    refetchInterval: ({ state }) => (state.data?.length === 0 ? BOOTING_POLL_MS : ADDRESS_POLL_MS),
   });

@@ -96,7 +96,7 @@ const TASK_KEYS: KeyPrefix[] = [
   ["last backups"],
 ];
 const CERTIFICATE_FILE = /^nodes\/([^/]+)\/[^/]+-ssl\.pem$/;
-const GUEST_FILE = /^nodes\/[^/]+\/qemu-server\/(\d+)\.conf$/;
+const GUEST_FILE = /^nodes\/[^/]+\/(?:qemu-server|lxc)\/(\d+)\.conf$/;
 
 /** Data that comes from a guest's configuration file. */
 const GUEST_KEYS = ["config", "pending", "snapshots", "guest", "migrate", "cloudinit"];

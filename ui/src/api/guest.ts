@@ -4,7 +4,7 @@ import { useQueries } from "@tanstack/react-query";
 import type { Answer, Having, Row } from "./answers";
 import { call } from "./client";
 import { callAndRefresh, refreshAll, startTask, useGuest, useLive } from "./live";
-import { guestPath, nodePath } from "./paths";
+import { guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
 
 /**
  * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start.
@@ -35,15 +35,15 @@ export type Settings = Record<string, string | number | undefined>;
  * outdated. The server then refuses a save, so the change is not overwritten.
  * The digest does not come from the cache, where a request that began before the change may still be running.
  */
-export const usePending = (node: string, vmid: number) =>
-  useGuest("pending", node, vmid, async (guest): Promise<PendingRow[]> => {
-    const { digest } = await call("GET", `${guest}/config`);
-    const rows = await call("GET", `${guest}/pending`);
+export const usePending = (guest: GuestPlace) =>
+  useGuest("pending", guest, async (path): Promise<PendingRow[]> => {
+    const { digest } = await call("GET", `${path}/config`);
+    const rows = await call("GET", `${path}/pending`);
     return [...rows, { key: "digest", value: digest }];
   });
 
 export const useSnapshots = (node: string, vmid: number) =>
-  useLive(["snapshots", vmid, node], `${guestPath(node, vmid)}/snapshot`, {
+  useLive(["snapshots", vmid, node], `${vmPath(node, vmid)}/snapshot`, {
     missing: null,
   });
 
@@ -56,19 +56,18 @@ export const useVolumes = (node: string, storage: string, content: string) =>
     { missing: [] },
   );
 
-/** Returns the ISO images on these storages of a node, and the first error. */
-export function useIsoImages(node: string, storages: readonly string[]) {
+/** Returns the files of one type on these storages of a node, and the first error. */
+export function useFiles(node: string, storages: readonly string[], content: "iso" | "vztmpl") {
   const answers = useQueries({
     queries: storages.map((storage) => ({
-      queryKey: ["volumes", node, storage, "iso"],
+      queryKey: ["volumes", node, storage, content],
       queryFn: () =>
-        call("GET", `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`, {
-          content: "iso",
-        }),
+        call("GET", `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`, { content }),
     })),
   });
   return {
     images: answers.flatMap(({ data }) => data ?? []),
+    isPending: answers.some(({ isPending }) => isPending),
     failure: answers.find(({ error }) => error)?.error?.message,
   };
 }
@@ -95,46 +94,42 @@ export function nextId(): Promise<string> {
 }
 
 /** Changes settings synchronously, without a task. */
-export async function setOptions(node: string, vmid: number, settings: Settings): Promise<void> {
-  await call("PUT", `${guestPath(node, vmid)}/config`, settings).finally(() => void refreshAll());
+export async function setOptions(guest: GuestPlace, settings: Settings): Promise<void> {
+  await call("PUT", `${guestPath(guest)}/config`, settings).finally(() => void refreshAll());
 }
 
 /** Replaces a guest's tags with what `change` makes of the present ones. */
-export async function changeTags(
-  node: string,
-  vmid: number,
-  change: (tags: string) => string,
-): Promise<void> {
-  const path = `${guestPath(node, vmid)}/config` as const;
+export async function changeTags(guest: GuestPlace, change: (tags: string) => string): Promise<void> {
+  const path = `${guestPath(guest)}/config` as const;
   const { tags: before = "", digest } = await call("GET", path);
   const tags = change(String(before));
   if (tags !== String(before))
     await call("PUT", path, tags === "" ? { delete: "tags", digest } : { tags, digest });
 }
 
-/** Changes settings in a task, which may create or remove volumes. Returns its UPID. */
-export async function setDevices(node: string, vmid: number, settings: Settings): Promise<string> {
-  return startTask("POST", `${guestPath(node, vmid)}/config`, settings);
+/** Makes a change that may create or remove volumes. Returns its task's UPID; a container's has no task. */
+export async function setDevices(guest: GuestPlace, settings: Settings): Promise<string | undefined> {
+  if (guest.type === "qemu") return startTask("POST", `${vmPath(guest.node, guest.vmid)}/config`, settings);
+  await setOptions(guest, settings);
 }
 
 /** Enlarges a disk. `size` has the form `+SIZE`. */
 export async function growDisk(
-  node: string,
-  vmid: number,
+  guest: GuestPlace,
   disk: string,
   size: string,
   digest?: string,
 ): Promise<string> {
-  return startTask("PUT", `${guestPath(node, vmid)}/resize`, { disk, size, digest });
+  return startTask("PUT", `${guestPath(guest)}/resize`, { disk, size, digest });
 }
 
 /** Moves a disk to another storage, even while the guest runs. `delete` removes the old volume. */
 export async function moveDisk(node: string, vmid: number, disk: string, options: Settings): Promise<string> {
-  return startTask("POST", `${guestPath(node, vmid)}/move_disk`, { disk, ...options });
+  return startTask("POST", `${vmPath(node, vmid)}/move_disk`, { disk, ...options });
 }
 
 export async function enrollEfiKeys(node: string, vmid: number): Promise<string> {
-  return startTask("POST", `/kvorum${guestPath(node, vmid)}/enroll-efi-keys`, {});
+  return startTask("POST", `/kvorum${vmPath(node, vmid)}/enroll-efi-keys`, {});
 }
 
 /**
@@ -142,31 +137,35 @@ export async function enrollEfiKeys(node: string, vmid: number): Promise<string>
  * would apply.
  */
 export const useCloudInit = (node: string, vmid: number) =>
-  useGuest("cloudinit", node, vmid, (guest) => call("GET", `${guest}/cloudinit`));
+  useGuest("cloudinit", { type: "qemu", node, vmid }, () => call("GET", `${vmPath(node, vmid)}/cloudinit`));
 
 /** Regenerates the guest's cloud-init drive. */
 export async function renewCloudInit(node: string, vmid: number): Promise<void> {
-  await callAndRefresh("PUT", `${guestPath(node, vmid)}/cloudinit`);
+  await callAndRefresh("PUT", `${vmPath(node, vmid)}/cloudinit`);
 }
 
-export async function createGuest(node: string, settings: Settings): Promise<string> {
-  return startTask("POST", `${nodePath(node)}/qemu`, settings);
+export async function createGuest(
+  node: string,
+  settings: Settings,
+  type: GuestType = "qemu",
+): Promise<string> {
+  return startTask("POST", `${nodePath(node)}/${type}`, settings);
 }
 
-export async function destroyGuest(node: string, vmid: number): Promise<string> {
-  return startTask("DELETE", guestPath(node, vmid));
+export async function destroyGuest(guest: GuestPlace): Promise<string> {
+  return startTask("DELETE", guestPath(guest));
 }
 
 export async function cloneGuest(node: string, vmid: number, options: Settings): Promise<string> {
-  return startTask("POST", `${guestPath(node, vmid)}/clone`, options);
+  return startTask("POST", `${vmPath(node, vmid)}/clone`, options);
 }
 
 export async function makeTemplate(node: string, vmid: number): Promise<string> {
-  return startTask("POST", `${guestPath(node, vmid)}/template`);
+  return startTask("POST", `${vmPath(node, vmid)}/template`);
 }
 
 export async function takeSnapshot(node: string, vmid: number, options: Settings): Promise<string> {
-  return startTask("POST", `${guestPath(node, vmid)}/snapshot`, options);
+  return startTask("POST", `${vmPath(node, vmid)}/snapshot`, options);
 }
 
 export async function rollBack(node: string, vmid: number, name: string, start: boolean): Promise<string> {
@@ -187,10 +186,10 @@ export async function describeSnapshot(
 }
 
 function snapshotPath(node: string, vmid: number, name: string) {
-  return `${guestPath(node, vmid)}/snapshot/${encodeURIComponent(name)}` as const;
+  return `${vmPath(node, vmid)}/snapshot/${encodeURIComponent(name)}` as const;
 }
 
 /** Removes a guest's lock. The server refuses while an operation is working on the guest. */
-export async function unlockGuest(node: string, vmid: number): Promise<void> {
-  await callAndRefresh("POST", `/kvorum${guestPath(node, vmid)}/unlock`);
+export async function unlockGuest(guest: GuestPlace): Promise<void> {
+  await callAndRefresh("POST", `/kvorum${guestPath(guest)}/unlock`);
 }

@@ -4,7 +4,7 @@ import { useQueries } from "@tanstack/react-query";
 import type { Answer, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, startTask, useLive } from "./live";
-import { guestPath, nodePath } from "./paths";
+import { vmPath, nodePath } from "./paths";
 
 export type ImportPlan = Answer<"/kvorum/nodes/{}/import-plan">;
 export type InterruptedImport = Row<"/kvorum/nodes/{}/imports">;
@@ -24,7 +24,7 @@ export const useInterruptedImports = (node: string) =>
   useLive(["volumes", node, "interrupted imports"], `/kvorum${nodePath(node)}/imports`, { missing: [] });
 
 export async function importVm(node: string, vmid: number, parameters: Parameters): Promise<string> {
-  return startTask("POST", `/kvorum${guestPath(node, vmid)}/import`, parameters);
+  return startTask("POST", `/kvorum${vmPath(node, vmid)}/import`, parameters);
 }
 
 export async function discardImport(node: string, source: string): Promise<string> {
@@ -32,5 +32,5 @@ export async function discardImport(node: string, source: string): Promise<strin
 }
 
 export async function moveToVirtio(node: string, vmid: number, parameters: Parameters): Promise<void> {
-  await callAndRefresh("POST", `/kvorum${guestPath(node, vmid)}/virtio`, parameters);
+  await callAndRefresh("POST", `/kvorum${vmPath(node, vmid)}/virtio`, parameters);
 }

@@ -9,10 +9,10 @@ import type { Answer, Known } from "./answers";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
-import { guestPath, nodePath, type GuestPath } from "./paths";
+import { guestPath, nodePath, vmPath, type GuestPath, type GuestPlace } from "./paths";
 import type { ServerEvent } from "./sse";
 import { listen, useFeed } from "./stream";
-import type { ClusterStatusRow, GuestStatus, Resource, TaskRow } from "./types";
+import type { ClusterStatusRow, GuestConfig, GuestStatus, Resource, TaskRow } from "./types";
 
 /**
  * The polling interval for an API method that this server doesn't have.
@@ -117,14 +117,28 @@ export const useLinks = () =>
 
 export const useNodeStatus = (node: string) => useLive(["node", node], `${nodePath(node)}/status`);
 
-export const useGuestStatus = (node: string, vmid: number, enabled: boolean) =>
-  useGuest("guest", node, vmid, (guest) => call("GET", `${guest}/status/current`), enabled);
+export const useGuestStatus = (guest: GuestPlace, enabled: boolean) =>
+  useGuest<GuestStatus>("guest", guest, (path) => call("GET", `${path}/status/current`), enabled);
 
-export const useGuestConfig = (node: string, vmid: number, enabled = true) =>
-  useGuest("config", node, vmid, (guest) => call("GET", `${guest}/config`), enabled);
+export const useGuestConfig = (guest: GuestPlace, enabled = true) =>
+  useGuest("config", guest, readConfig, enabled);
+
+/** Returns a guest's settings. A container's raw lines become settings too, with a line for each value. */
+export async function readConfig(path: GuestPath): Promise<GuestConfig> {
+  const answer: Record<string, unknown> = await call("GET", `${path}/config`);
+  const { lxc = [], ...settings } = answer;
+  const config = settings as GuestConfig;
+  for (const [key = "", value = ""] of lxc as string[][])
+    config[key] =
+      key in config
+        ? `${String(config[key])}
+${value}`
+        : value;
+  return config;
+}
 
 export const useMigrationCheck = (node: string, vmid: number) =>
-  useLive(["migrate", vmid, node], `${guestPath(node, vmid)}/migrate`, {
+  useLive(["migrate", vmid, node], `${vmPath(node, vmid)}/migrate`, {
     missing: null,
   });
 
@@ -261,15 +275,15 @@ function refreshNodeStatus(id: string): void {
  */
 export function useGuest<T>(
   key: string,
-  node: string,
-  vmid: number,
-  request: (guest: GuestPath) => Promise<T>,
+  guest: GuestPlace,
+  request: (path: GuestPath) => Promise<T>,
   enabled = true,
 ): Live<T> {
   const interval = useFeed(pollMs);
+  const { node, vmid } = guest;
   return useQuery({
     queryKey: [key, vmid, node],
-    queryFn: () => request(guestPath(node, vmid)),
+    queryFn: () => request(guestPath(guest)),
     refetchInterval: interval,
     enabled,
     placeholderData: (previous, query) => (query?.queryKey[1] === vmid ? previous : undefined),

@@ -1,6 +1,7 @@
 /** Paths of the API. Their types keep the fixed segments, from which `answers.ts` finds an answer's type. */
 
 export type NodePath = ReturnType<typeof nodePath>;
+export type VmPath = ReturnType<typeof vmPath>;
 export type GuestPath = ReturnType<typeof guestPath>;
 export type StoragePath = ReturnType<typeof storagePath>;
 
@@ -9,9 +10,27 @@ export function storagePath(node: string, storage: string) {
   return `${nodePath(node)}/storage/${encodeURIComponent(storage)}` as const;
 }
 
-/** Returns the path of a guest. */
-export function guestPath(node: string, vmid: number) {
+/** The API's names for a VM and for a container. */
+export type GuestType = "qemu" | "lxc";
+
+/** What a request about a guest must know. */
+export interface GuestPlace {
+  type: GuestType;
+  node: string;
+  vmid: number;
+}
+
+/** Returns the path of a guest, for the requests that both types have. */
+export function guestPath({ type, node, vmid }: GuestPlace) {
+  return type === "lxc" ? containerPath(node, vmid) : vmPath(node, vmid);
+}
+
+export function vmPath(node: string, vmid: number) {
   return `${nodePath(node)}/qemu/${vmid}` as const;
+}
+
+export function containerPath(node: string, vmid: number) {
+  return `${nodePath(node)}/lxc/${vmid}` as const;
 }
 
 /** Returns the path of a task. */

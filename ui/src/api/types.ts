@@ -68,7 +68,7 @@ export type Resource = Merged<Row<"/cluster/resources">>;
 /** GET /nodes/N/status; sizes are bytes. */
 export type NodeStatus = Answer<"/nodes/{}/status">;
 
-export type GuestStatus = Answer<"/nodes/{}/qemu/{}/status/current">;
+export type GuestStatus = Merged<Answer<`/nodes/{}/${"qemu" | "lxc"}/{}/status/current`>>;
 
 /** The answer of GET /nodes/N/qemu/ID/config: all settings in the file, and its digest. */
 export type GuestConfig = Record<string, Answer<"/nodes/{}/qemu/{}/config">[string]>;

@@ -1,12 +1,13 @@
-/** Restores a backup: over its VM, as a VM that no longer exists, or as a copy with another id. */
+/** Restores a backup: over its guest, as a guest that no longer exists, or as a copy with another id. */
 
 import { useEffect, useState } from "react";
 import { Alert } from "@patternfly/react-core";
 import type { BackupRow } from "../api/backup";
 import { createGuest, nextId } from "../api/guest";
+import type { GuestType } from "../api/paths";
 import { useGuestActions } from "../guest/GuestActions";
 import { StorageField } from "../hardware/drives";
-import { useLanguage } from "../i18n/text";
+import { useLanguage, WordsFor } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
@@ -22,13 +23,23 @@ interface Props {
   onClose: () => void;
 }
 
-export function RestoreDialog({ row, guests, onClose }: Props) {
+export function RestoreDialog(props: Props) {
+  const type = /:backup\/(vzdump-lxc-|ct\/)/.test(props.row.volid) ? "lxc" : "qemu";
+  return (
+    <WordsFor type={type}>
+      <Restore {...props} type={type} />
+    </WordsFor>
+  );
+}
+
+function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const { begin } = useGuestActions();
-  const original = guests.find((guest) => guest.vmid === row.vmid);
+  const original = guests.find((guest) => guest.vmid === row.vmid && guest.type === type);
   const isAway = original !== undefined && original.node !== row.node;
-  const needsNewId = isAway || row.vmid === undefined;
+  const needsNewId =
+    isAway || row.vmid === undefined || guests.some((guest) => guest.vmid === row.vmid && guest !== original);
   const [vmid, setVmid] = useState(needsNewId ? "" : String(row.vmid));
   const [storage, setStorage] = useState("");
   const [start, setStart] = useState(false);
@@ -47,11 +58,11 @@ export function RestoreDialog({ row, guests, onClose }: Props) {
       const identity = replaced ? { force: 1 } : returns ? {} : { unique: 1 };
       const options = {
         vmid,
-        archive: row.volid,
+        ...(type === "lxc" ? { ostemplate: row.volid, restore: 1 } : { archive: row.volid }),
         storage: storage || undefined,
         start: start ? 1 : undefined,
       };
-      follow(await createGuest(row.node, { ...options, ...identity }));
+      follow(await createGuest(row.node, { ...options, ...identity }, type));
       onClose();
     });
   return (
@@ -60,7 +71,7 @@ export function RestoreDialog({ row, guests, onClose }: Props) {
       attempt={state}
       submit={t.backup.restore}
       danger={replaced !== undefined}
-      ready={vmid !== "" && !isTaken && !isRunning}
+      ready={vmid !== "" && !isTaken && !isRunning && (type === "qemu" || storage !== "")}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
@@ -101,9 +112,9 @@ export function RestoreDialog({ row, guests, onClose }: Props) {
       )}
       <StorageField
         node={row.node}
-        content="images"
+        content={type === "lxc" ? "rootdir" : "images"}
         value={storage}
-        emptyLabel={t.backup.sameStorage}
+        emptyLabel={type === "lxc" ? undefined : t.backup.sameStorage}
         onChange={setStorage}
         error={errors.storage}
       />

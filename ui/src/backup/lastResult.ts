@@ -29,9 +29,9 @@ export function lastResult(
 }
 
 /** Returns whether a job includes a guest. */
-export function covers(job: BackupJob, { vmid, node, resource }: Guest): boolean {
+export function covers(job: BackupJob, { type, vmid, node, resource }: Guest): boolean {
   const lists = (key: "vmid" | "exclude") => (job[key] ?? "").split(/[\s,;]+/).includes(String(vmid));
-  if ((job.node ?? node) !== node) return false;
+  if (type === "lxc" || (job.node ?? node) !== node) return false;
   if (job.pool !== undefined) return job.pool === resource.pool;
   return job.vmid === undefined ? !lists("exclude") : lists("vmid");
 }

@@ -26,7 +26,7 @@ import {
 
 export default function CloudInitTab({ guest, refused }: { guest: Guest; refused: string | undefined }) {
   const t = useText();
-  const pending = usePending(guest.node, guest.vmid);
+  const pending = usePending(guest);
   const drive = useCloudInit(guest.node, guest.vmid);
   const [editedKey, setEditedKey] = useState<string>();
   const { attempt, failure, working } = useAttempt();
@@ -120,7 +120,7 @@ function EditDialog({ guest, name, settings, onClose }: EditProps) {
   const submit = () =>
     attempt(async () => {
       const deletion = name in settings ? { delete: name } : {};
-      await setOptions(guest.node, guest.vmid, {
+      await setOptions(guest, {
         ...(text === "" ? deletion : { [name]: text }),
         digest: settings.digest,
       });

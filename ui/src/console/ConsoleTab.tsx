@@ -1,4 +1,4 @@
-/** The console tab of a running guest. It shows either the display or one of the serial ports. */
+/** The console tab of a running guest. It shows a VM's display or serial port, or a container's terminal. */
 
 import { useState } from "react";
 import { Button, ToggleGroup, ToggleGroupItem } from "@patternfly/react-core";
@@ -34,11 +34,12 @@ export default function ConsoleTab({ guest, config, refused }: Props) {
       </div>
     );
   }
+  const name = labelOf(guest);
+  if (guest.type === "lxc") return <TerminalConsole key={guest.node} path={guestPath(guest)} label={name} />;
   if (config === undefined) return null;
   const consoles = consolesOf(config);
   const active = consoles.find((name) => name === picked) ?? consoles[0];
   if (active === undefined) return <p className="kv-quiet">{t.console.none}</p>;
-  const name = labelOf(guest);
   return (
     <>
       {consoles.length > 1 && (
@@ -64,7 +65,7 @@ export default function ConsoleTab({ guest, config, refused }: Props) {
       ) : (
         <TerminalConsole
           key={`${guest.node} ${active}`}
-          path={guestPath(guest.node, guest.vmid)}
+          path={guestPath(guest)}
           serial={active}
           label={name}
         />

@@ -3,7 +3,7 @@
 import { useCallback, useRef } from "react";
 import { Button, DropdownItem } from "@patternfly/react-core";
 import type RFB from "@novnc/novnc";
-import { guestPath } from "../api/paths";
+import { vmPath } from "../api/paths";
 import { useText } from "../i18n/text";
 import { Menu } from "../shell/Menu";
 import { loadDisplay } from "./clients";
@@ -28,7 +28,7 @@ interface Props {
 export function DisplayConsole({ node, vmid, name, spice }: Props) {
   const t = useText();
   const keyboardInput = useRef<HTMLInputElement>(null);
-  const path = guestPath(node, vmid);
+  const path = vmPath(node, vmid);
   const open = useCallback<Open<Display>>(
     async (screen, onEnded, onOpened) => {
       const [Client, offer] = await Promise.all([loadDisplay(), requestDisplay(path)]);

@@ -5,12 +5,12 @@
 
 import { useState } from "react";
 import { Button } from "@patternfly/react-core";
-import type { GuestPath } from "../api/paths";
+import type { VmPath } from "../api/paths";
 import { readFile } from "../api/client";
 import { useText } from "../i18n/text";
 import { saveFile } from "../shell/saveFile";
 
-export function SpiceFile({ path, vmid }: { path: GuestPath; vmid: number }) {
+export function SpiceFile({ path, vmid }: { path: VmPath; vmid: number }) {
   const t = useText();
   const [loading, setLoading] = useState(false);
   const [failure, setFailure] = useState("");

@@ -1,4 +1,4 @@
-/** Shows a guest's serial port or a node's shell in an xterm.js terminal. */
+/** Shows a VM's serial port, a container's console or a node's shell in an xterm.js terminal. */
 
 import { useCallback } from "react";
 import type { GuestPath, NodePath } from "../api/paths";
@@ -12,7 +12,7 @@ import { useConsole, type Open, type Session } from "./useConsole";
 const KEEPALIVE_MS = 30_000;
 const OK = "OK";
 
-/** The terminal. `path` is the API path of a guest or a node. For a guest, `serial` names the port. */
+/** The terminal. `path` is the API path of a guest or a node. For a VM, `serial` names the port. */
 export function TerminalConsole({
   path,
   serial,

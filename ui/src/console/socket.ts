@@ -2,13 +2,13 @@
 
 import type { ConsoleOffer } from "../api/guest";
 import { call } from "../api/client";
-import type { GuestPath, NodePath } from "../api/paths";
+import type { GuestPath, NodePath, VmPath } from "../api/paths";
 
 /** Requests a guest's display. */
-export const requestDisplay = (path: GuestPath): Promise<ConsoleOffer> =>
+export const requestDisplay = (path: VmPath): Promise<ConsoleOffer> =>
   call("POST", `${path}/vncproxy`, { websocket: 1 });
 
-/** Requests a node's shell, or a guest's serial port. */
+/** Requests a node's shell, a VM's serial port, or a container's terminal. */
 export const requestTerminal = (
   path: GuestPath | NodePath,
   serial: string | undefined,

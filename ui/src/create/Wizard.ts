@@ -1,5 +1,8 @@
-/** The wizard that creates a VM. Its code is not part of the page's first download. */
+/** The dialogs that create a VM or a container. Their code is not part of the page's first download. */
 
 import { laterDialog } from "../shell/later";
 
 export const Wizard = laterDialog(async () => (await import("./CreateWizard")).default);
+export const ContainerDialog = laterDialog(
+  async () => (await import("../container/CreateDialog")).CreateDialog,
+);

@@ -10,7 +10,7 @@ import { laterDialog } from "../shell/later";
 import { useChangeRefusal } from "../shell/ListPanel";
 import { Act, Panel } from "../shell/parts";
 import { hrefOf, type Route } from "../shell/route";
-import type { Cluster } from "../tree/model";
+import { isVm, type Cluster } from "../tree/model";
 import "../protection/protection.css";
 
 const CreateWizard = laterDialog(async () => (await import("../create/CreateWizard")).default);
@@ -24,7 +24,7 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
   const jobs = useJobs().data;
   const [isHidden, setHidden] = useState(() => localStorage.getItem(HIDDEN_KEY) !== null);
   const [creating, setCreating] = useState(false);
-  const [guest] = cluster.guests;
+  const guest = cluster.guests.find(isVm);
   const node = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
   if (isHidden || !node || (guest && jobs?.length !== 0 && !creating)) return null;
   const storage = node.storages.find(({ resource }) => resource.content?.split(",").includes("iso"))?.name;

@@ -5,7 +5,7 @@ import { Button } from "@patternfly/react-core";
 import { call, type Cause } from "../api/client";
 import { setOptions, unlockGuest } from "../api/guest";
 import { setMaintenance } from "../api/ha";
-import { guestPath } from "../api/paths";
+import { vmPath } from "../api/paths";
 import { useRights } from "../api/rights";
 import { useSession } from "../api/session";
 import { changeStorage } from "../api/storages";
@@ -67,12 +67,12 @@ function FixButton({ fix }: { fix: Fix }) {
   const e = ERROR_TEXTS[language];
   switch (fix.kind) {
     case "unlock": {
-      const { node, vmid } = fix.guest;
+      const { vmid } = fix.guest;
       const offer: Offer = {
         name: e.unlock,
         right: [`/vms/${vmid}`, "VM.Config.Options"],
         question: { title: e.unlock, text: e.unlockText },
-        run: () => unlockGuest(node, vmid),
+        run: () => unlockGuest(fix.guest),
       };
       const isRoot = session.state === "in" && session.user === "root@pam";
       return <OfferButton offer={offer} refused={isRoot ? undefined : e.sentences["root-only"]} />;
@@ -93,14 +93,10 @@ function FixButton({ fix }: { fix: Fix }) {
 }
 
 /** Ejects the CD that the error names. The error may be old, so the drive may hold something else by now. */
-async function eject({
-  guest: { node, vmid },
-  drive,
-  volume,
-}: Extract<Fix, { kind: "eject" }>): Promise<void> {
-  const config = await call("GET", `${guestPath(node, vmid)}/config`);
+async function eject({ guest, drive, volume }: Extract<Fix, { kind: "eject" }>): Promise<void> {
+  const config = await call("GET", `${vmPath(guest.node, guest.vmid)}/config`);
   if (drivesOf(config).some(([key, held]) => key === drive && held === volume))
-    await setOptions(node, vmid, withoutCds(config, [drive]));
+    await setOptions(guest, withoutCds(config, [drive]));
 }
 
 interface OfferProps {

@@ -15,7 +15,7 @@ import { plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { Facts } from "../shell/parts";
 import { useTaskFocus } from "../tasks/focus";
-import { labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
+import { isVm, labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 import { reachedBy, type BulkAction } from "./bulk";
 import { isTag, splitTags, withTags } from "./tagList";
 
@@ -55,7 +55,9 @@ function Frame({ action, selected, guests, ready = true, send, onClose, children
   const leftOut = selected.filter((guest) => !guests.includes(guest));
   return (
     <Dialog
-      title={t.bulk.titles[action](t.bulk.count(guests.length))}
+      title={t.bulk.titles[action](
+        guests.every(isVm) ? t.bulk.count(guests.length) : t.bulk.countGuests(guests.length),
+      )}
       attempt={state}
       submit={action === "tags" || action === "pool" ? t.ha.save : t.bulk.names[action].replace("…", "")}
       ready={ready && guests.length > 0}
@@ -181,8 +183,7 @@ function Tagging(props: FormProps) {
     const count = guests.filter(({ resource }) => splitTags(resource.tags).includes(tag)).length;
     return changes.get(tag) ?? (count === guests.length || (count > 0 && null));
   };
-  const send = () =>
-    sendEach(guests, labelOf, ({ node, vmid }) => changeTags(node, vmid, (tags) => withTags(tags, all)));
+  const send = () => sendEach(guests, labelOf, (guest) => changeTags(guest, (tags) => withTags(tags, all)));
   return (
     <Frame {...props} ready={all.size > 0 && invalid === undefined} send={send}>
       {known.length > 0 && (

@@ -22,7 +22,7 @@ export function ConfigTable({ config }: { config: GuestConfig }) {
         {rows.map(([key, value]) => (
           <tr key={key}>
             <th scope="row">{key}</th>
-            <td className="kv-mono">{value}</td>
+            <td className="kv-mono kv-notes">{String(value).replaceAll("\0", "\n")}</td>
           </tr>
         ))}
       </tbody>

@@ -10,7 +10,7 @@ import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
 import { power, type PowerAction } from "../api/actions";
 import { isUnanswered } from "../api/client";
 import { ErrorHelp } from "../errors/Failure";
-import { useText } from "../i18n/text";
+import { useText, WordsFor } from "../i18n/text";
 import { laterDialog } from "../shell/later";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
@@ -49,7 +49,7 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
     setDialog(undefined);
     setFailure(undefined);
     try {
-      const upid = await power(guest.node, guest.vmid, action);
+      const upid = await power(guest, action);
       showTaskLog(upid);
     } catch (error) {
       setFailure({ guest, action, error: error as Error });
@@ -61,12 +61,14 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
     <Context value={{ cluster, begin, failureAlert }}>
       {children}
       {dialog && (
-        <ActionDialog
-          dialog={dialog}
-          cluster={cluster}
-          onConfirm={(guest, action) => void runPowerAction(guest, action)}
-          onClose={() => setDialog(undefined)}
-        />
+        <WordsFor type={dialog.guest.type}>
+          <ActionDialog
+            dialog={dialog}
+            cluster={cluster}
+            onConfirm={(guest, action) => void runPowerAction(guest, action)}
+            onClose={() => setDialog(undefined)}
+          />
+        </WordsFor>
       )}
     </Context>
   );

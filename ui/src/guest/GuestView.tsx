@@ -2,7 +2,7 @@
 
 import { useState, type ReactNode } from "react";
 import { Alert, Button } from "@patternfly/react-core";
-import { hasAgent, useAddresses } from "../api/addresses";
+import { mayAskAddresses, tellsAddresses, useAddresses } from "../api/addresses";
 import { useHistory, type TaskScope } from "../api/history";
 import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { guestPath } from "../api/paths";
@@ -13,17 +13,17 @@ import { Failures } from "../ha/Failures";
 import { stateLabel } from "../ha/model";
 import { Graphs } from "../graphs/Graphs";
 import { DeviceFacts } from "../hardware/DeviceFacts";
-import { useText } from "../i18n/text";
+import { useText, WordsFor } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { ByteUsage, CpuUsage, Facts, Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
-import { hrefOf, type Tab } from "../shell/route";
+import { hrefOf, tabFor, type Tab } from "../shell/route";
 import { TaskList } from "../tasks/TaskList";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { GuestIcon, guestState, StateText } from "../tree/icons";
-import { isNamed, isOffline, stateOf, type Cluster, type Guest } from "../tree/model";
+import { isNamed, isOffline, isVm, stateOf, type Cluster, type Guest } from "../tree/model";
 import { ActionButtons } from "./ActionButtons";
 import { reachedBy } from "./bulk";
 import { BulkDialog } from "./BulkButtons";
@@ -39,6 +39,8 @@ const RECENT_TASKS = 6;
 const REQUESTED_TASKS = 25;
 const ConsoleTab = laterView(async () => (await import("../console/ConsoleTab")).default);
 const HardwareTab = laterView(async () => (await import("../hardware/HardwareTab")).default);
+const DevicesTab = laterView(async () => (await import("../container/DevicesTab")).DevicesTab);
+const ContainerFacts = laterView(async () => (await import("../container/ContainerFacts")).ContainerFacts);
 const CloudInitTab = laterView(async () => (await import("../cloudinit/CloudInitTab")).default);
 const OptionsTab = laterView(async () => (await import("../options/OptionsTab")).default);
 const SnapshotsTab = laterView(async () => (await import("../snapshots/SnapshotsTab")).default);
@@ -52,6 +54,8 @@ const HA_RECOVERS = new Set(["started", "fence"]);
 /** The privileges that allow changes in each tab. Any one of them is enough. */
 const EDIT_PRIVILEGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
   hardware: HARDWARE_RIGHTS,
+  resources: ["VM.Config.Memory", "VM.Config.CPU", "VM.Config.Disk"],
+  network: ["VM.Config.Network"],
   cloudinit: ["VM.Config.Cloudinit"],
   options: ["VM.Config.Options"],
   snapshots: ["VM.Snapshot", "VM.Snapshot.Rollback"],
@@ -65,11 +69,19 @@ interface Props {
   tab?: Tab<"guest"> | undefined;
 }
 
-export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Props) {
+export function GuestView({ guest, cluster, tab = "summary" }: Props) {
+  return (
+    <WordsFor type={guest.type}>
+      <View guest={guest} cluster={cluster} tab={tabFor(guest.type, tab)} />
+    </WordsFor>
+  );
+}
+
+function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> }) {
   const t = useText();
   const reachable = !isOffline(cluster, listedGuest.node);
-  const status = useGuestStatus(listedGuest.node, listedGuest.vmid, reachable);
-  const config = useGuestConfig(listedGuest.node, listedGuest.vmid, reachable);
+  const status = useGuestStatus(listedGuest, reachable);
+  const config = useGuestConfig(listedGuest, reachable);
   // An answer from before the failure of a node says nothing about the present.
   const liveStatus = !reachable || status.isPlaceholderData || status.isError ? undefined : status.data;
   const guest = withLiveState(listedGuest, liveStatus);
@@ -88,6 +100,8 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
     ),
     console: () => <ConsoleTab guest={guest} config={config.data} refused={refusal("VM.PowerMgmt")} />,
     hardware: () => <HardwareTab guest={guest} refusal={refusal} />,
+    resources: () => <DevicesTab key={tab} tab="resources" guest={guest} refusal={refusal} />,
+    network: () => <DevicesTab key={tab} tab="network" guest={guest} refusal={refusal} />,
     cloudinit: () => <CloudInitTab guest={guest} refused={refusal("VM.Config.Cloudinit")} />,
     options: () => <OptionsTab guest={guest} refused={refusal("VM.Config.Options")} />,
     snapshots: () => <SnapshotsTab guest={guest} refusal={refusal} />,
@@ -108,10 +122,11 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
       {status.error && reachable && <ReadFailure error={status.error} />}
-      {!reachable && guest.state !== "template" && !HA_RECOVERS.has(guest.resource.hastate ?? "") && (
-        <Recovery guest={guest} cluster={cluster} />
-      )}
-      <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} />
+      {!reachable &&
+        isVm(guest) &&
+        guest.state !== "template" &&
+        !HA_RECOVERS.has(guest.resource.hastate ?? "") && <Recovery guest={guest} cluster={cluster} />}
+      <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} type={guest.type} />
       {readOnly && (
         <Alert
           className="kv-readonly"
@@ -145,6 +160,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
   const { tasks: history, unreachableNodes } = useHistory(scope, REQUESTED_TASKS, false);
   const tasks = history?.slice(0, RECENT_TASKS);
   const t = useText();
+  const Devices = isVm(guest) ? DeviceFacts : ContainerFacts;
   const notes = config.data?.description;
   return (
     <div className="kv-stack">
@@ -156,7 +172,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
         <div className="kv-stack">
           <Protection guest={guest} cluster={cluster} />
           <Panel title={t.guest.configuration}>
-            {config.data && <DeviceFacts config={config.data} />}
+            {config.data && <Devices config={config.data} />}
             {isOffline(cluster, guest.node) ? (
               <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
             ) : (
@@ -171,7 +187,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
         </div>
       </div>
       {guest.state !== "template" && !isOffline(cluster, guest.node) && (
-        <Graphs kind="guest" path={guestPath(guest.node, guest.vmid)} />
+        <Graphs kind="guest" path={guestPath(guest)} />
       )}
       <Failures vmid={guest.vmid} />
       <Panel title={t.guest.tasks}>
@@ -199,12 +215,12 @@ function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
   return { ...guest, state: stateOf(status) };
 }
 
-/** Asks a running guest's agent for its IP addresses, if the user may. */
+/** Asks for a running guest's IP addresses, if the user may. */
 function useKnownAddresses(guest: Guest, config: GuestConfig | undefined) {
-  const mayAsk = useRights()(`/vms/${guest.vmid}`, "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted");
+  const mayAsk = mayAskAddresses(guest, useRights());
   const isShown = mayAsk && guest.state === "running" && config !== undefined;
-  const asks = isShown && hasAgent(config);
-  const { data, isError } = useAddresses(guest.node, guest.vmid, asks);
+  const asks = isShown && tellsAddresses(guest, config);
+  const { data, isError } = useAddresses(guest, asks);
   return { isShown, asks, isError, addresses: asks && !isError ? data : undefined };
 }
 
@@ -270,6 +286,12 @@ function StatusFacts({
           t.fact.memory,
           isKnown ? (
             <ByteUsage name={t.fact.memory} used={running ? (figures.mem ?? 0) : 0} total={figures.maxmem} />
+          ) : undefined,
+        ],
+        [
+          t.fact.disk,
+          running && !isVm(guest) && status?.disk ? (
+            <ByteUsage name={t.fact.disk} used={status.disk} total={status.maxdisk} />
           ) : undefined,
         ],
         [t.fact.uptime, running && figures.uptime !== undefined ? duration(figures.uptime) : undefined],

@@ -30,7 +30,7 @@ interface Props {
 /** Each address takes two requests, so a longer table shows none. */
 const MAX_ASKED = 50;
 
-/** The table of the section "Virtual machines". */
+/** The table of the section "VMs and containers". */
 export function AllGuestsTable({ cluster }: { cluster: Cluster }) {
   const running = cluster.guests.filter(({ state }) => state === "running");
   const { addresses } = useGuestAddresses(running, useRights(), running.length <= MAX_ASKED);
@@ -69,7 +69,9 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
       look="kv-guests"
       hasActions={false}
       selection={selection}
-      keywords={(guest) => [guest.resource.tags, details?.addressOf(guest)].join(" ")}
+      keywords={(guest) =>
+        [t.guestTypes[guest.type], guest.resource.tags, details?.addressOf(guest)].join(" ")
+      }
       columns={[
         [{ name: t.column.id, className: "kv-id" }, ({ vmid }) => String(vmid)],
         [t.column.name, ({ name }) => name],
@@ -77,7 +79,12 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
         ...(showNode ? [[t.column.node, ({ node }: Guest) => node] as const] : []),
         ...(hasPools ? [[wide(t.pools.pool), ({ resource }: Guest) => resource.pool] as const] : []),
         ...(details
-          ? [[wide(t.guest.protection), (guest: Guest) => details.safeguardsOf(guest).length] as const]
+          ? [
+              [
+                wide(t.guest.protection),
+                (guest: Guest) => details.safeguardsOf(guest).filter(({ isGap }) => !isGap).length,
+              ] as const,
+            ]
           : []),
         [wide(t.column.cpu), figure("cpu")],
         [wide(t.column.memory), figure("mem")],

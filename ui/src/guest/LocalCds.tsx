@@ -13,10 +13,10 @@ import { localCds, withoutCds } from "./migration";
 
 export function LocalCds({ guest, check }: { guest: Guest; check: MigrationCheck | null | undefined }) {
   const t = useText();
-  const config = useGuestConfig(guest.node, guest.vmid).data;
+  const config = useGuestConfig(guest).data;
   const { failure, attempt } = useAttempt();
   const allowed = useRights()(`/vms/${guest.vmid}`, "VM.Config.CDROM");
-  const eject = (key: string) => setOptions(guest.node, guest.vmid, withoutCds(config ?? {}, [key]));
+  const eject = (key: string) => setOptions(guest, withoutCds(config ?? {}, [key]));
   return localCds(check, config).map(([key, volume]) => (
     <Alert
       key={key}

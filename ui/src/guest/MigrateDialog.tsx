@@ -31,7 +31,7 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const { data: check, isPending } = useMigrationCheck(guest.node, guest.vmid);
-  const config = useGuestConfig(guest.node, guest.vmid).data;
+  const config = useGuestConfig(guest).data;
   const replicas = (useGuestJobs(guest) ?? []).filter((job) => job.last_sync).map((job) => job.target);
   const [initialNodes] = useState(cluster.nodes);
   const [pickedName, setPickedName] = useState(to);

@@ -25,7 +25,7 @@ export function RemoveDialog({ guest, onClose }: Props) {
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      follow(await destroyGuest(guest.node, guest.vmid));
+      follow(await destroyGuest(guest));
       onClose();
       goTo({ view: "node", node: guest.node });
     });

@@ -4,18 +4,33 @@ import type { ReactNode } from "react";
 import { useLastBackups } from "../api/backup";
 import { useGuestJobs, type ReplicationRow } from "../api/replication";
 import { stateLabel } from "../ha/model";
-import { useLanguage } from "../i18n/text";
+import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Act, Facts, Panel } from "../shell/parts";
 import { KeptReplicas } from "../replication/KeptReplicas";
 import { isOutOfSync, newestPoint, stateOf, syncText } from "../replication/model";
 import { hrefOf } from "../shell/route";
-import { isHibernated, isOffline, type Cluster, type Guest } from "../tree/model";
+import { isHibernated, isOffline, isVm, type Cluster, type Guest } from "../tree/model";
 import { privilegeFor } from "./choices";
 import { useGuestActions } from "./GuestActions";
 import { useRefusal } from "./refusal";
 
-export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster }) {
+interface Props {
+  guest: Guest;
+  cluster: Cluster;
+}
+
+export function Protection(props: Props) {
+  const t = useText();
+  if (isVm(props.guest)) return <VmProtection {...props} />;
+  return (
+    <Panel title={t.guest.protection}>
+      <p className="kv-late">{t.containers.unprotectedText}</p>
+    </Panel>
+  );
+}
+
+function VmProtection({ guest, cluster }: Props) {
   const { t, language } = useLanguage();
   const { vmid, state, resource } = guest;
   const backup = useLastBackups().data?.find((row) => row.vmid === vmid);

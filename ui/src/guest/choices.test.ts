@@ -3,6 +3,7 @@ import type { Cluster, Guest, GuestState } from "../tree/model";
 import { choicesFor } from "./choices";
 
 const guest = (state: GuestState, lock?: string): Guest => ({
+  type: "qemu",
   vmid: 100,
   name: "web",
   node: "pve",

@@ -1,7 +1,7 @@
 /** Lists the actions that a guest's buttons and the tree's menu offer. Pure. */
 
 import type { PowerAction } from "../api/actions";
-import { isHibernated, type Cluster, type Guest } from "../tree/model";
+import { isHibernated, isVm, type Cluster, type Guest } from "../tree/model";
 
 export type GuestAction = PowerAction | "migrate" | "protect" | "ha" | "clone" | "template" | "remove";
 
@@ -23,7 +23,7 @@ export interface Choice {
   privilege: string;
 }
 
-/** Returns all actions in the order of their buttons. */
+/** Returns all actions that the guest's type has, in the order of their buttons. */
 export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   const isTemplate = guest.state === "template";
   const running = guest.state !== "stopped" && !isTemplate;
@@ -49,7 +49,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     choice("clone", !hibernated),
     choice("template", guest.state === "stopped" && !hibernated),
     choice("remove", !running),
-  ];
+  ].filter(({ action }) => isVm(guest) || CONTAINER_ACTIONS.has(action));
 }
 
 /** Moves actions into the menu until the buttons fit one row. Only the first possible action stays. */
@@ -70,6 +70,15 @@ export function needsConfirmation(action: GuestAction): action is ConfirmedActio
 
 /** Returns whether the action can destroy data. */
 export const isDangerous = (action: GuestAction): boolean => ["stop", "reset", "remove"].includes(action);
+
+const CONTAINER_ACTIONS: ReadonlySet<GuestAction> = new Set([
+  "start",
+  "resume",
+  "shutdown",
+  "reboot",
+  "stop",
+  "remove",
+]);
 
 const MENU_ACTIONS: ReadonlySet<GuestAction> = new Set([
   "stop",

@@ -41,7 +41,7 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
   const ha = readHa(status.data, cluster.nodes);
   const managedIds = new Set(ha.managed.filter(({ request }) => request !== undefined).map(({ sid }) => sid));
   const unmanaged = cluster.guests.filter(
-    ({ vmid, state }) => state !== "template" && !managedIds.has(`vm:${vmid}`),
+    ({ type, vmid, state }) => type === "qemu" && state !== "template" && !managedIds.has(`vm:${vmid}`),
   );
   const rightsRefusal = hasRight("/", "Sys.Console") ? undefined : t.rights.lacks("Sys.Console");
   const refused = cluster.quorate ? rightsRefusal : t.cluster.needsQuorum;

@@ -44,6 +44,7 @@ const ALL = [QUORUM, MASTER, agent("n1", "active"), agent("n2", "idle"), silent(
 const guest = (vmid: number, name: string): Guest => ({
   vmid,
   name,
+  type: "qemu",
   node: "n1",
   state: "running",
   lock: undefined,

@@ -95,9 +95,11 @@ function SettingsDialog({
   const submit = () =>
     attempt(async () => {
       const changes = { ...getChanges(), digest: config.digest };
-      if (asTask) follow(await setDevices(guest.node, guest.vmid, changes));
-      else if (Object.entries(changes).some(([key, value]) => key !== "digest" && value !== undefined))
-        await setOptions(guest.node, guest.vmid, changes);
+      if (asTask) {
+        const upid = await setDevices(guest, changes);
+        if (upid) follow(upid);
+      } else if (Object.entries(changes).some(([key, value]) => key !== "digest" && value !== undefined))
+        await setOptions(guest, changes);
       onClose();
     });
   return (
@@ -298,14 +300,14 @@ function ChoiceDialog({
   );
 }
 
-function GrowDialog({ guest, config, onClose, disk }: GuestProps & { disk: string }) {
+export function GrowDialog({ guest, config, onClose, disk }: GuestProps & { disk: string }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [gib, setGib] = useState("");
   const { errors, attempt, ...state } = useAttempt("size");
   const submit = () =>
     attempt(async () => {
-      follow(await growDisk(guest.node, guest.vmid, disk, `+${gib}G`, config.digest));
+      follow(await growDisk(guest, disk, `+${gib}G`, config.digest));
       onClose();
     });
   return (
@@ -365,7 +367,7 @@ function AttachDialog({
   );
 }
 
-function RemoveDialog({ guest, config, onClose, device }: GuestProps & { device: Device }) {
+export function RemoveDialog({ guest, config, onClose, device }: GuestProps & { device: Device }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { attempt, failure, working } = useAttempt();
@@ -382,8 +384,8 @@ function RemoveDialog({ guest, config, onClose, device }: GuestProps & { device:
         : [t.hardware.removeOf(device.key), t.hardware.removeText, t.hardware.remove];
   const submit = () =>
     attempt(async () => {
-      const upid = await setDevices(guest.node, guest.vmid, { delete: device.key, digest: config.digest });
-      if (destroys) follow(upid);
+      const upid = await setDevices(guest, { delete: device.key, digest: config.digest });
+      if (destroys && upid) follow(upid);
       onClose();
     });
   return (

@@ -19,9 +19,14 @@ export function DeviceFacts({ config, first = [] }: { config: GuestConfig; first
     if (BUILT_IN.includes(kind)) return [[nameOf(device, t), describe(kind, key, current, t)]];
     return NUMBERED.includes(kind) ? [[`${nameOf(device, t)} ${key}`, describe(kind, key, current, t)]] : [];
   });
+  return <ConfigFacts config={config} facts={[...first, ...facts]} />;
+}
+
+export function ConfigFacts({ config, facts }: { config: GuestConfig; facts: Fact[] }) {
+  const t = useText();
   return (
     <>
-      <Facts facts={[...first, ...facts]} />
+      <Facts facts={facts} />
       <details className="kv-more">
         <summary>{t.guest.allSettings}</summary>
         <ConfigTable config={config} />

@@ -1,14 +1,12 @@
 /** A guest's hardware: each device with its pending changes and its actions. */
 
 import { useState } from "react";
-import { Alert, Button, DropdownItem } from "@patternfly/react-core";
-import { setOptions, usePending, type PendingRow } from "../api/guest";
+import { DropdownItem } from "@patternfly/react-core";
+import { usePending, type PendingRow } from "../api/guest";
 import { useMappings } from "../api/mappings";
 import { useSession } from "../api/session";
-import { Failure } from "../errors/Failure";
 import { rightFor, type Refusal } from "../guest/refusal";
 import { useText } from "../i18n/text";
-import { Settings } from "../options/Settings";
 import { Loading } from "../shell/Loading";
 import { Menu } from "../shell/Menu";
 import { Act, Panel } from "../shell/parts";
@@ -17,7 +15,7 @@ import { virtioStep } from "../vmware/model";
 import { VirtioGuide } from "../vmware/VirtioGuide";
 import { describe, nameOf } from "./describe";
 import { DeviceDialog, type DeviceRequest } from "./DeviceDialog";
-import { DeviceIcon } from "./DeviceIcon";
+import { DeviceTable, REMOVABLE_KINDS } from "./DeviceTable";
 import { HostDeviceDialog, type HostDeviceKind } from "./HostDeviceDialog";
 import { MakeDialog, type SpecialKind } from "./MakeDialog";
 import {
@@ -27,7 +25,6 @@ import {
   devicesOf,
   nextSettingsOf,
   usedKeysOf,
-  hasPendingChanges,
   type DeviceKind,
   type Device,
 } from "./model";
@@ -46,28 +43,15 @@ const SINGLE_DEVICES: readonly (readonly [SpecialKind, string])[] = [
 
 export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal: Refusal }) {
   const t = useText();
-  const pending = usePending(guest.node, guest.vmid);
+  const pending = usePending(guest);
   const [request, setRequest] = useState<DeviceRequest>();
   const [specialKind, setSpecialKind] = useState<SpecialKind>();
   const [addsUsb, setAddsUsb] = useState(false);
   const [hostDevice, setHostDevice] = useState<{ kind: HostDeviceKind; editedKey?: string }>();
   const [move, setMove] = useState<{ disk: string; toGuest: boolean }>();
-  const [failure, setFailure] = useState<Error>();
   if (pending.data === undefined) return <Loading error={pending.error} />;
   const rows: PendingRow[] = pending.data;
-  const devices = devicesOf(rows);
   const readOnly = guest.state === "template";
-  const revert = async (device: Device) => {
-    setFailure(undefined);
-    try {
-      await setOptions(guest.node, guest.vmid, {
-        revert: device.pendingKeys.join(","),
-        digest: nextSettingsOf(rows).digest,
-      });
-    } catch (error) {
-      setFailure(error as Error);
-    }
-  };
   const step = readOnly || refusal("VM.Config.Disk") ? undefined : virtioStep(nextSettingsOf(rows));
   const usedKeys = usedKeysOf(rows);
   const specialKinds: SpecialKind[] = [
@@ -91,28 +75,28 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
         )
       }
     >
-      <Failure text={failure} />
-      {devices.some(hasPendingChanges) && (
-        <Alert isInline isPlain variant="info" title={t.hardware.waiting} />
-      )}
       {step && <VirtioGuide guest={guest} step={step} />}
-      <Settings>
-        {devices.map((device) => (
-          <Row
-            key={device.key}
+      <DeviceTable
+        guest={guest}
+        rows={rows}
+        devices={devicesOf(rows)}
+        nameOf={(device) => nameOf(device, t)}
+        describe={({ kind, key }, settings) => describe(kind, key, settings, t)}
+        refusedFor={({ kind }) => refusal(rightFor(kind))}
+        actions={(device, label, refused) => (
+          <DeviceMenu
             device={device}
-            refused={refusal(rightFor(device.kind))}
-            readOnly={readOnly}
+            refused={refused}
+            label={label}
             onRequest={(next) => {
               const kind = next.action === "edit" ? hostKindOf(device.key) : undefined;
               if (kind) setHostDevice({ kind, editedKey: device.key });
               else setRequest(next);
             }}
             onMove={(toGuest) => setMove({ disk: device.key, toGuest })}
-            onRevert={() => void revert(device)}
           />
-        ))}
-      </Settings>
+        )}
+      />
       {specialKind && (
         <MakeDialog guest={guest} rows={rows} kind={specialKind} onClose={() => setSpecialKind(undefined)} />
       )}
@@ -132,66 +116,6 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
     </Panel>
   );
 }
-
-interface RowProps {
-  device: Device;
-  refused: string | undefined;
-  /** Whether nothing can be changed, as for a template. */
-  readOnly: boolean;
-  onRequest: (request: DeviceRequest) => void;
-  /** Opens the dialog that moves the disk to another storage or, if `toGuest` is true, to another guest. */
-  onMove: (toGuest: boolean) => void;
-  onRevert: () => void;
-}
-
-function Row({ device, refused, readOnly, onRequest, onMove, onRevert }: RowProps) {
-  const t = useText();
-  const { kind, key, current, next } = device;
-  const name = nameOf(device, t);
-  const shownKey = !(current && key in current) && !(next && key in next) ? "" : key;
-  const before = current && describe(kind, key, current, t);
-  const after = next && describe(kind, key, next, t);
-  return (
-    <tr data-waits={hasPendingChanges(device)}>
-      <th scope="row">
-        <DeviceIcon kind={kind} />
-        {name} {REMOVABLE_KINDS.has(kind) && <span className="kv-vmid">{shownKey}</span>}
-      </th>
-      <td>
-        {before !== undefined && <span className={after === before ? undefined : "kv-before"}>{before}</span>}
-        {after !== before && <span className="kv-after">{after ?? t.hardware.goes}</span>}
-      </td>
-      <td className="kv-acts">
-        <span>
-          {hasPendingChanges(device) && (
-            <Button variant="link" isInline isDisabled={refused !== undefined} onClick={onRevert}>
-              {t.hardware.revert}
-            </Button>
-          )}
-          {!readOnly && (
-            <DeviceMenu
-              device={device}
-              refused={refused}
-              label={`${name} ${shownKey}`.trim()}
-              onRequest={onRequest}
-              onMove={onMove}
-            />
-          )}
-        </span>
-      </td>
-    </tr>
-  );
-}
-
-const REMOVABLE_KINDS: ReadonlySet<DeviceKind> = new Set([
-  "cd",
-  "cloudinit",
-  "disk",
-  "nic",
-  "serial",
-  "unused",
-  "other",
-]);
 
 interface DeviceMenuProps {
   device: Device;

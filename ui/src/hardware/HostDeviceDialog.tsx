@@ -64,7 +64,7 @@ export function HostDeviceDialog({ guest, rows, kind, editedKey, onClose }: Prop
   );
   const { errors, attempt, ...state } = useAttempt(key);
   const save = () =>
-    setOptions(guest.node, guest.vmid, {
+    setOptions(guest, {
       [key]: printProperties(values, defaultKey),
       digest: settings.digest,
     });

@@ -63,9 +63,8 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
   const ready = kind === "rng" || (isKnown && storage !== "" && (kind !== "import" || source !== ""));
   const submit = () =>
     attempt(async () => {
-      follow(
-        await setDevices(guest.node, guest.vmid, { ...settingsByKind[kind](), digest: settings.digest }),
-      );
+      const upid = await setDevices(guest, { ...settingsByKind[kind](), digest: settings.digest });
+      if (upid) follow(upid);
       onClose();
     });
   return (

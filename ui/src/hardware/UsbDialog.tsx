@@ -53,7 +53,7 @@ export function UsbDialog({ guest, rows, onClose }: Props) {
     attempt(async () => {
       const value = device ? `host=${byPort ? device.port : device.id}` : mapping;
       if (value === undefined) return;
-      await setOptions(guest.node, guest.vmid, { [key]: value, digest: nextSettingsOf(rows).digest });
+      await setOptions(guest, { [key]: value, digest: nextSettingsOf(rows).digest });
       onClose();
     });
   return (

@@ -53,7 +53,7 @@ function describeMemory(settings: Values, t: Dictionary): string {
   return settings.balloon === undefined ? total : t.hardware.from(formatMib(settings.balloon), total);
 }
 
-function formatMib(text: string): string {
+export function formatMib(text: string): string {
   const number = Number(text);
   return number >= 1024 && number % 256 === 0 ? `${number / 1024} GiB` : `${text} MiB`;
 }
@@ -68,7 +68,7 @@ function describeCpu(settings: Values, t: Dictionary): string {
   return [t.hardware.cpus(cores * sockets, sockets, cores), model, ...extras].filter(Boolean).join(", ");
 }
 
-function describeDisk(value: string): string {
+export function describeDisk(value: string): string {
   const { file = "", size, ...options } = readProperties(value, "file");
   const rest = Object.entries(options)
     .filter(([key]) => key !== "media")

@@ -1,7 +1,7 @@
 /** The fields of disks and CD drives, for the hardware's dialogs and the wizard. */
 
 import { useEffect, useState } from "react";
-import { useIsoImages, useStorages, useVolumes } from "../api/guest";
+import { useFiles, useStorages, useVolumes } from "../api/guest";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
@@ -193,7 +193,7 @@ export function CdFields({ node, prefix = "", label, hint, cd, onChange, error }
   const { t, language } = useLanguage();
   const listed = useStorages(node);
   const storages = storagesFor(listed.data, "iso").map(({ storage }) => storage);
-  const { images, failure } = useIsoImages(node, storages);
+  const { images, failure } = useFiles(node, storages, "iso");
   const options = images.map(({ volid, size }) => ({
     value: volid,
     label: [fileName(volid), bytes(size, language), storages.length > 1 && volid.split(":")[0]]

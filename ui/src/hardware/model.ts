@@ -34,8 +34,15 @@ export interface Device {
   pendingKeys: string[];
 }
 
-/** The devices that every guest has, and the settings of each. */
-export const BUILT_IN: readonly (readonly [kind: DeviceKind, ...keys: string[]])[] = [
+/** Says which settings of a type of guest are devices. */
+export interface Layout {
+  /** The devices that every such guest has, and the settings of each. */
+  builtIn: readonly (readonly [kind: DeviceKind, ...keys: string[]])[];
+  kindOf: (row: PendingRow) => DeviceKind | undefined;
+}
+
+/** The devices that every VM has. */
+export const BUILT_IN: Layout["builtIn"] = [
   ["memory", "memory", "balloon", "shares"],
   ["cpu", "cores", "sockets", "cpu", "vcpus", "cpulimit", "cpuunits", "affinity", "numa"],
   ["bios", "bios"],
@@ -50,8 +57,11 @@ const OTHER = /^(efidisk|tpmstate|usb|hostpci|rng|audio|virtiofs|parallel|numa)\
 const ORDER: readonly DeviceKind[] = ["cd", "cloudinit", "disk", "nic", "serial", "other", "unused"];
 
 /** Returns the rows of the hardware table in display order. */
-export function devicesOf(rows: readonly PendingRow[]): Device[] {
-  const builtIn = BUILT_IN.map(([kind, ...keys]) => {
+export function devicesOf(
+  rows: readonly PendingRow[],
+  layout: Layout = { builtIn: BUILT_IN, kindOf },
+): Device[] {
+  const builtIn = layout.builtIn.map(([kind, ...keys]) => {
     const deviceRows = rows.filter(({ key }) => keys.includes(key));
     return {
       kind,
@@ -62,7 +72,7 @@ export function devicesOf(rows: readonly PendingRow[]): Device[] {
     };
   });
   const devices = rows.flatMap((row): Device[] => {
-    const kind = kindOf(row);
+    const kind = layout.kindOf(row);
     if (kind === undefined) return [];
     const [current, next] = [valuesOf([row], "current"), valuesOf([row], "next")];
     const ifPresent = (settings: Values) => (row.key in settings ? settings : undefined);
@@ -77,7 +87,11 @@ export function devicesOf(rows: readonly PendingRow[]): Device[] {
     ];
   });
   const rank = ({ kind }: Device) => ORDER.indexOf(kind);
-  devices.sort((a, b) => rank(a) - rank(b) || a.key.localeCompare(b.key, "en", { numeric: true }));
+  const isRoot = ({ key }: Device) => Number(key === "rootfs");
+  devices.sort(
+    (a, b) =>
+      rank(a) - rank(b) || isRoot(b) - isRoot(a) || a.key.localeCompare(b.key, "en", { numeric: true }),
+  );
   return [...builtIn, ...devices];
 }
 

@@ -145,11 +145,32 @@ export const deGuest: Shape<typeof enGuest> = {
       "machine.layout": "Anordnung der Geräte",
       localtime: "Uhr in Ortszeit",
       reboot: "Neustart erlaubt",
+      hostname: "Hostname",
+      entrypoint: "Erstes Programm",
+      env: "Umgebung",
+      features: "Features",
+      nameserver: "Nameserver",
+      searchdomain: "DNS-Domain",
+      timezone: "Zeitzone",
+      cmode: "Konsolenmodus",
+    },
+    features: {
+      nesting: "Für Docker und für ein aktuelles systemd.",
+      keyctl: "Für Programme, die den Schlüsselbund des Kernels nutzen, etwa Docker.",
+      fuse: "Für Dateisysteme wie rclone oder sshfs.",
+      mknod: "Für Programme, die harmlose Gerätedateien anlegen.",
     },
     otherSystem: "Anderes",
     lacksParts:
       "Windows 11 braucht die Firmware OVMF (UEFI) und ein TPM. Fügen Sie beides unter Hardware hinzu.",
     hints: {
+      entrypoint: "Mit seinen Argumenten. Leer: /sbin/init.",
+      env: "Ein NAME=WERT pro Zeile, für das erste Programm.",
+      nameserver: "IP-Adressen, durch Leerzeichen getrennt. Leer: die des Knotens.",
+      searchdomain: "Leer: die des Knotens.",
+      timezone: "Etwa Europe/Berlin, oder „host“ für die des Knotens.",
+      cmode:
+        "tty zeigt eine Anmeldung, console die Ausgabe des ersten Programms, shell eine Root-Shell ohne Anmeldung.",
       tags: "Wörter, getrennt durch „;“.",
       startup:
         "Etwa order=1,up=30,down=60: die Position, die Pause nach dem Start und die Zeit zum Herunterfahren, in Sekunden.",

@@ -85,9 +85,10 @@ export const deProtection: ProtectionText = {
     finished: "Alle Schritte sind erledigt.",
   },
   coverage: {
-    title: "Absicherung der VMs",
-    gaps: (count, all) => `Lücken bei ${count} von ${all} VMs`,
-    noGaps: "Keine VM hat eine Lücke",
+    title: "Absicherung der Gäste",
+    gaps: (count, all) => `Lücken bei ${count} von ${all} Gästen`,
+    noGaps: "Kein Gast hat eine Lücke",
+    onlyVms: "für Container nicht möglich",
     levels: { fine: "in Ordnung", neutral: "Hinweis", gap: "Lücke", broken: "Problem" },
     replica: "Replikat",
     failure: "Bei Ausfall",

@@ -27,6 +27,7 @@ export const deStorage: Shape<typeof enStorage> = {
     typesText: {
       iso: "Für das CD-Laufwerk einer VM.",
       import: "Für die Festplatte einer neuen VM.",
+      vztmpl: "Das System eines neuen Containers.",
     },
     name: "Dateiname",
     storedAs: (name) => `Wird als ${name} gespeichert.`,

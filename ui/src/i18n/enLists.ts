@@ -17,14 +17,14 @@ export const enLists = {
     hint: "Search or run an action ( / )",
     results: "Results",
     noMatch: (text: string) => `Nothing matches “${text}”.`,
-    asking: (count: number) => `Asking VMs for their addresses (${count} left)…`,
+    asking: (count: number) => `Asking guests for their addresses (${count} left)…`,
     /** The word before a migration's target, as in "migrate web to n2". */
     to: "to",
     /** More words under which the search finds a tab of the datacenter, or the wizard. */
     keywords: {
       summary: "problems overview",
       cluster: "shutdown join quorum votes qdevice links corosync",
-      storage: "nfs smb cifs zfs btrfs directory restic pbs",
+      storage: "nfs smb cifs zfs btrfs directory restic pbs templates",
       coverage: "protection gaps deleted restore",
       backups: "jobs schedule retention",
       ha: "high availability rules groups failover",
@@ -57,10 +57,11 @@ export const enLists = {
     },
     choose: { tags: "Choose tags", pool: "Choose a pool" },
     count: (count: number) => (count === 1 ? "1 VM" : `${count} VMs`),
+    countGuests: (count: number) => (count === 1 ? "1 container" : `${count} guests`),
     leftOut: "Left out",
-    reachesNone: "The state of the selected VMs, or your privileges, don't allow this.",
+    reachesNone: "The type or state of the selected guests, or your privileges, don't allow this.",
     shutdownText:
-      "Each VM is asked to shut down. If it doesn't within three minutes, it keeps running, unless it is under HA.",
+      "Each guest is asked to shut down. If it doesn't within three minutes, it keeps running, unless it is under HA.",
     migrateText:
       "Running VMs keep running, and local disks are copied. The task's log names each VM that can't move.",
     backupText: "The VMs keep running. Each node starts a task of its own.",
@@ -77,12 +78,12 @@ export const enLists = {
   },
   pools: {
     pool: "Pool",
-    text: "A pool groups VMs, so that a permission or a backup job covers all of them. To fill it, select VMs under Virtual machines, and click “Pool”.",
+    text: "A pool groups guests, so that a permission or a backup job covers all of them. To fill it, select some under “VMs and containers”, and click “Pool”.",
     add: "Add a pool",
     without: "No pool",
     createFirst: "There is no pool yet. Add one under Settings → Pools.",
-    rights: "The pool's permissions and backup jobs apply to its VMs.",
-    notEmpty: "Take the VMs out of the pool first.",
+    rights: "The pool's permissions and backup jobs apply to its guests.",
+    notEmpty: "Take the guests out of the pool first.",
     removeAsk: (name: string) => `Remove pool ${name}?`,
     removeText: "The permissions on the pool are removed too.",
   },

@@ -80,9 +80,10 @@ export const enProtection = {
     finished: "All steps are done.",
   },
   coverage: {
-    title: "Protection of each VM",
-    gaps: (count: number, all: number) => `Gaps in ${count} of ${all} VMs`,
-    noGaps: "No VM has a gap",
+    title: "Protection of each guest",
+    gaps: (count: number, all: number) => `Gaps in ${count} of ${all} guests`,
+    noGaps: "No guest has a gap",
+    onlyVms: "not possible for containers",
     levels: { fine: "fine", neutral: "note", gap: "gap", broken: "problem" },
     replica: "Replica",
     failure: "If its node fails",

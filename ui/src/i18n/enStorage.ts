@@ -24,6 +24,7 @@ export const enStorage = {
     typesText: {
       iso: "For a VM's CD drive.",
       import: "For the disk of a new VM.",
+      vztmpl: "The system of a new container.",
     },
     name: "File name",
     storedAs: (name: string) => `It is stored as ${name}.`,

@@ -1,6 +1,8 @@
 /** Selects the page's language. The user's choice comes first, then the browser's language, then English. */
 
 import { createContext, useContext, useLayoutEffect, useMemo, useState, type ReactNode } from "react";
+import type { GuestType } from "../api/paths";
+import { deForContainers, enForContainers, reworded } from "./forContainers";
 import { de } from "./de";
 import { setWords } from "./current";
 import { en, type Dictionary } from "./en";
@@ -40,6 +42,21 @@ export function TextProvider({ children }: { children: ReactNode }) {
     [language],
   );
   return <LanguageContext value={state}>{children}</LanguageContext>;
+}
+
+const FOR_CONTAINERS = { en: reworded(en, enForContainers), de: reworded(de, deForContainers) };
+
+/** Makes the views that both types of guests share speak of a container, if `type` is one. */
+export function WordsFor({ type, children }: { type: GuestType; children: ReactNode }) {
+  const state = useLanguage();
+  const value = useMemo(
+    () => ({
+      ...state,
+      t: type === "lxc" ? FOR_CONTAINERS[state.language] : LANGUAGES[state.language].dictionary,
+    }),
+    [state, type],
+  );
+  return <LanguageContext value={value}>{children}</LanguageContext>;
 }
 
 /** Returns the dictionary of the selected language. */

@@ -7,11 +7,12 @@ import { useState, type ReactNode } from "react";
 import { Button, Checkbox, FormGroup, TextArea } from "@patternfly/react-core";
 import { setOptions, usePending, type PendingRow } from "../api/guest";
 import { Edited } from "../guest/Edited";
+import { printProperties, readProperties } from "../guest/properties";
 import { splitTags } from "../guest/tagList";
 import { nextSettingsOf } from "../hardware/model";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
-import { CheckField, SelectField } from "../shell/fields";
+import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
@@ -20,6 +21,7 @@ import {
   bootDevices,
   bootOrder,
   defaultOf,
+  FEATURES,
   isOn,
   OPTION_GROUPS,
   OPTIONS,
@@ -32,7 +34,7 @@ import { layoutName, layoutNames, systemName, systemNames } from "./systems";
 
 export default function OptionsTab({ guest, refused }: { guest: Guest; refused: string | undefined }) {
   const t = useText();
-  const pending = usePending(guest.node, guest.vmid);
+  const pending = usePending(guest);
   const [editedKey, setEditedKey] = useState<OptionKey>();
   if (pending.data === undefined) return <Loading error={pending.error} />;
   const rows = new Map(pending.data.map((row) => [row.key, row]));
@@ -44,16 +46,18 @@ export default function OptionsTab({ guest, refused }: { guest: Guest; refused: 
           <div key={group}>
             <h3>{t.options.groups[group]}</h3>
             <Settings>
-              {OPTIONS.filter((option) => option.group === group).map((option) => (
-                <Setting
-                  key={option.key}
-                  name={t.options.names[option.key]}
-                  isDisabled={refused !== undefined}
-                  onEdit={() => setEditedKey(option.key)}
-                >
-                  <Value option={option} row={rows.get(option.key)} settings={nextSettings} />
-                </Setting>
-              ))}
+              {OPTIONS[guest.type]
+                .filter((option) => option.group === group)
+                .map((option) => (
+                  <Setting
+                    key={option.key}
+                    name={t.options.names[option.key]}
+                    isDisabled={refused !== undefined}
+                    onEdit={() => setEditedKey(option.key)}
+                  >
+                    <Value option={option} row={rows.get(option.key)} settings={nextSettings} />
+                  </Setting>
+                ))}
             </Settings>
           </div>
         ))}
@@ -91,6 +95,7 @@ function Value({ option, row, settings }: ValueProps) {
           .join(", ") || "–"
       );
     if (option.key === "machine.layout") return layoutName(text);
+    if (option.kind === "variables") return text?.replaceAll("\0", "\n") ?? "–";
     if (option.key === "tags") return splitTags(text).join(", ") || "–";
     if (option.key === "ostype" && text !== undefined) return systemName(text, t);
     return text === undefined || text.trim() === "" ? "–" : text.trim();
@@ -109,7 +114,7 @@ interface DialogProps {
 
 function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
   const t = useText();
-  const option: OptionRow = OPTIONS.find(({ key }) => key === name) ?? {
+  const option: OptionRow = OPTIONS[guest.type].find(({ key }) => key === name) ?? {
     key: name,
     group: "system",
     kind: "text",
@@ -121,13 +126,25 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
   const submit = () =>
     attempt(async () => {
       const deletion = value === "" && name in settings ? { delete: name } : {};
-      await setOptions(guest.node, guest.vmid, {
+      await setOptions(guest, {
         ...(value === "" ? deletion : { [name]: value }),
         digest: settings.digest,
       });
       onClose();
     });
   const error = errors[name];
+  const lines = (separator: string) => (
+    <FormGroup label={label} fieldId={name}>
+      <TextArea
+        id={name}
+        value={value.replaceAll(separator, "\n")}
+        rows={8}
+        resizeOrientation="vertical"
+        onChange={(_, text) => setValue(text.replaceAll("\n", separator))}
+      />
+      <Help id={name} hint={hintOf(name, t.options.hints)} error={error} />
+    </FormGroup>
+  );
   const fields: Record<OptionRow["kind"], () => ReactNode> = {
     text: () => (
       <Field
@@ -139,18 +156,9 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
         error={error}
       />
     ),
-    notes: () => (
-      <FormGroup label={label} fieldId={name}>
-        <TextArea
-          id={name}
-          value={value}
-          rows={8}
-          resizeOrientation="vertical"
-          onChange={(_, text) => setValue(text)}
-        />
-        <Help id={name} error={error} />
-      </FormGroup>
-    ),
+    notes: () => lines("\n"),
+    variables: () => lines("\0"),
+    features: () => <Features value={value} error={error} onChange={setValue} />,
     flag: () => (
       <CheckField
         id={name}
@@ -166,7 +174,9 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
         value={value}
         options={[
           { value: "", label: t.hardware.standard },
-          ...(name === "ostype" ? systemNames(t) : layoutNames(option.choices ?? [])),
+          ...(name === "ostype"
+            ? systemNames(t)
+            : (name === "cmode" ? plain : layoutNames)(option.choices ?? [])),
         ]}
         onChange={setValue}
         hint={
@@ -196,6 +206,27 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
 
 function hintOf(name: string, hints: Readonly<Record<string, string>>): string | undefined {
   return hints[name];
+}
+
+/** Switches a container's features. Others that the setting has, such as `mount`, are kept. */
+function Features({ value, error, onChange }: Omit<BootProps, "settings"> & { error: string | undefined }) {
+  const t = useText();
+  const features = readProperties(value, "");
+  return (
+    <FormGroup role="group" label={t.options.names.features} fieldId="features">
+      {FEATURES.map((name) => (
+        <CheckField
+          key={name}
+          id={name}
+          label={name}
+          description={t.options.features[name]}
+          checked={isOn(features[name], "0")}
+          onChange={(on) => onChange(printProperties({ ...features, [name]: on ? "1" : "" }, ""))}
+        />
+      ))}
+      <Help id="features" error={error} />
+    </FormGroup>
+  );
 }
 
 interface BootProps {

@@ -1,6 +1,8 @@
 /** The options of a guest: their kinds, and their rows in the list. Pure. */
 
-export type OptionKind = "text" | "flag" | "choice" | "boot" | "notes";
+import type { GuestType } from "../api/paths";
+
+export type OptionKind = "text" | "flag" | "choice" | "boot" | "notes" | "features" | "variables";
 
 export const OPTION_GROUPS = ["general", "start", "system"] as const;
 
@@ -13,12 +15,31 @@ export interface OptionRow {
   choices?: readonly string[];
 }
 
-export const OPTIONS = [
-  { key: "name", group: "general", kind: "text" },
+const COMMON = [
   { key: "description", group: "general", kind: "notes" },
   { key: "tags", group: "general", kind: "text" },
   { key: "onboot", group: "start", kind: "flag", defaultValue: "0" },
   { key: "startup", group: "start", kind: "text" },
+  { key: "protection", group: "general", kind: "flag", defaultValue: "0" },
+] as const;
+
+const CONTAINER_OPTIONS = [
+  { key: "hostname", group: "general", kind: "text" },
+  ...COMMON,
+  { key: "entrypoint", group: "start", kind: "text" },
+  { key: "env", group: "start", kind: "variables" },
+  { key: "features", group: "system", kind: "features" },
+  { key: "nameserver", group: "system", kind: "text" },
+  { key: "searchdomain", group: "system", kind: "text" },
+  { key: "timezone", group: "system", kind: "text" },
+  { key: "cmode", group: "system", kind: "choice", choices: ["tty", "console", "shell"] },
+] as const satisfies readonly OptionRow[];
+
+export const FEATURES = ["nesting", "keyctl", "fuse", "mknod"] as const;
+
+const VM_OPTIONS = [
+  { key: "name", group: "general", kind: "text" },
+  ...COMMON,
   {
     key: "ostype",
     group: "system",
@@ -41,7 +62,6 @@ export const OPTIONS = [
   },
   { key: "boot", group: "start", kind: "boot" },
   { key: "agent", group: "system", kind: "flag", defaultValue: "0" },
-  { key: "protection", group: "general", kind: "flag", defaultValue: "0" },
   { key: "hotplug", group: "system", kind: "text" },
   { key: "acpi", group: "system", kind: "flag", defaultValue: "1" },
   { key: "tablet", group: "system", kind: "flag", defaultValue: "1" },
@@ -50,7 +70,12 @@ export const OPTIONS = [
   { key: "reboot", group: "start", kind: "flag", defaultValue: "1" },
 ] as const satisfies readonly OptionRow[];
 
-export type OptionKey = (typeof OPTIONS)[number]["key"];
+export type OptionKey = (typeof VM_OPTIONS | typeof CONTAINER_OPTIONS)[number]["key"];
+
+export const OPTIONS: Record<GuestType, readonly (OptionRow & { key: OptionKey })[]> = {
+  qemu: VM_OPTIONS,
+  lxc: CONTAINER_OPTIONS,
+};
 
 /** Returns a flag's default. A Windows guest's clock is in local time. */
 export function defaultOf(option: OptionRow, ostype: string | undefined): string | undefined {

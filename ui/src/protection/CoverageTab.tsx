@@ -24,7 +24,7 @@ import { SortedTable } from "../shell/SortedTable";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
-import { isOffline, labelOf, type Cluster } from "../tree/model";
+import { isOffline, isVm, labelOf, type Cluster } from "../tree/model";
 import {
   allLocations,
   coverageOf,
@@ -127,7 +127,7 @@ function Guests({ rows, cluster }: { rows: readonly Coverage[]; cluster: Cluster
                   </td>
                 ))}
                 <td className="kv-acts">
-                  {needsUser(row.worst) && !isOffline(cluster, guest.node) && (
+                  {needsUser(row.worst) && isVm(guest) && !isOffline(cluster, guest.node) && (
                     <Act
                       name={t.guest.protect}
                       label={p.protect(labelOf(guest))}

@@ -90,7 +90,7 @@ export function ProtectDialog({ guest, cluster, onClose }: Props) {
 function useFacts(guest: Guest, cluster: Cluster): { facts?: Facts; error?: Error | undefined } {
   const { node, vmid } = guest;
   const may = useRights();
-  const config = useGuestConfig(node, vmid);
+  const config = useGuestConfig(guest);
   const check = useMigrationCheck(node, vmid);
   const jobs = useReplication(node, vmid);
   const status = useHaStatus();

@@ -12,7 +12,7 @@ import type { ProtectionText } from "../i18n/protection";
 import type { Language } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { isOutOfSync, stateOf, syncText } from "../replication/model";
-import { isOffline, sharedStorages, type Cluster, type Guest } from "../tree/model";
+import { isOffline, isVm, sharedStorages, type Cluster, type Guest } from "../tree/model";
 
 /** How much a finding needs the user, the least first. */
 export const LEVELS = ["fine", "neutral", "gap", "broken"] as const;
@@ -61,6 +61,7 @@ export function coverageOf(cluster: Cluster, sources: Sources, t: Dictionary, p:
   const rows = cluster.guests
     .filter(({ state }) => state !== "template")
     .map((guest) => {
+      if (!isVm(guest)) return containerCoverage(guest, hasPeers, p);
       const fate = fates.get(guest.vmid);
       const hasJob = enabled.some((job) => covers(job, guest));
       const backup = backupFinding(backups.get(guest.vmid), hasJob, sources.now, t, p);
@@ -74,6 +75,12 @@ export function coverageOf(cluster: Cluster, sources: Sources, t: Dictionary, p:
       return { guest, backup, replicas, ha, worst: LEVELS[rankOf(all)] ?? "fine", gaps };
     });
   return rows.sort((a, b) => Number(b.worst === "broken") - Number(a.worst === "broken") || b.gaps - a.gaps);
+}
+
+function containerCoverage(guest: Guest, hasPeers: boolean, p: ProtectionText): Coverage & { gaps: number } {
+  const gap: Finding = { level: "gap", text: p.coverage.onlyVms };
+  const others = hasPeers ? [gap] : [];
+  return { guest, backup: gap, replicas: others, ha: others, worst: "gap", gaps: 1 + others.length };
 }
 
 function backupFinding(

@@ -31,8 +31,7 @@ export async function carryOut(
   switch (step.kind) {
     case "eject":
       await setOptions(
-        node,
-        vmid,
+        facts.guest,
         withoutCds(
           facts.config,
           step.drives.map(([key]) => key),

@@ -2,6 +2,7 @@
 
 import { useEffect, useRef, useState } from "react";
 import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";
+import type { GuestType } from "../api/paths";
 import { useRights } from "../api/rights";
 import { useGuestActions } from "../guest/GuestActions";
 import { useText } from "../i18n/text";
@@ -14,8 +15,14 @@ import { useGuestAddresses } from "./useGuestAddresses";
 
 const MAX_MATCHES = 12;
 
-/** `onCreate` opens the wizard. It is missing if the user may not create guests. */
-export function Search({ cluster, onCreate }: { cluster: Cluster; onCreate: (() => void) | undefined }) {
+/** `onCreate` opens the dialog for a new guest. It is missing if the user may not create guests. */
+export function Search({
+  cluster,
+  onCreate,
+}: {
+  cluster: Cluster;
+  onCreate: ((type: GuestType) => void) | undefined;
+}) {
   const t = useText();
   const may = useRights();
   const { begin } = useGuestActions();
@@ -40,7 +47,7 @@ export function Search({ cluster, onCreate }: { cluster: Cluster; onCreate: (() 
     if ("route" in target) goTo(target.route);
     else if ("guest" in target) begin(target.guest, target.action, target.to);
     else if ("node" in target) beginNodeAction(target.node.name, target.action);
-    else onCreate?.();
+    else onCreate?.(target.create);
   };
   const onKeyDown = (event: React.KeyboardEvent) => {
     if (event.key === "ArrowDown") setCursor(Math.min(activeIndex + 1, matches.length - 1));

@@ -1,12 +1,13 @@
 /** Finds guests, addresses, nodes, storages, settings and actions for the search box. Pure. */
 
+import type { GuestType } from "../api/paths";
 import type { May } from "../api/rights";
 import { choicesFor, runsAtOnce, type GuestAction } from "../guest/choices";
 import { refusalOf } from "../guest/refusal";
 import type { Dictionary } from "../i18n/en";
 import { nodeRefusal, type NodeAction } from "../node/refusal";
 import { wordsOf } from "../shell/listing";
-import { maySee, sectionOf, TABS, type Route } from "../shell/route";
+import { guestTabs, maySee, sectionOf, TABS, type Route } from "../shell/route";
 import { labelOf, sharedStorages, type Cluster, type Guest, type Node, type Storage } from "../tree/model";
 
 /** What the choice of a result does. */
@@ -14,7 +15,7 @@ export type Target =
   | { route: Route }
   | { guest: Guest; action: GuestAction; to?: string }
   | { node: Node; action: NodeAction }
-  | { create: true };
+  | { create: GuestType };
 
 export interface Result {
   label: string;
@@ -64,14 +65,15 @@ function* nodes(words: string[], { cluster, t }: Scope): Iterable<Result> {
   }
 }
 
-/** Guests whose id or name begins with the first word come first. A state matches only as a whole word. */
+/** Guests whose id or name begins with the first word come first. A state or a type matches only as a whole word. */
 function* guests(words: string[], { cluster, addresses, t }: Scope): Iterable<Result> {
   const [first = ""] = words;
   const rank = ({ vmid, name }: Guest) =>
     Number(![String(vmid), name.toLowerCase()].some((text) => text.startsWith(first)));
   const matching = cluster.guests.filter((guest) => {
     const { tags, pool } = guest.resource;
-    const others = words.filter((word) => word !== t.state[guest.state].toLowerCase());
+    const wholeWords = [t.state[guest.state].toLowerCase(), t.guestTypes[guest.type].toLowerCase()];
+    const others = words.filter((word) => !wholeWords.includes(word));
     const own = looksLikeAddress(first) ? (addresses.get(guest.vmid) ?? []) : [];
     return has(others, labelOf(guest), guest.node, tags, pool, ...own);
   });
@@ -109,8 +111,11 @@ function* settings(words: string[], { may, mayCreate, t }: Scope): Iterable<Resu
     if (maySee(route, may) && withoutName(words, `${t.tab[tab]} ${keywords[tab] ?? ""}`, 2)?.length === 0)
       yield { label: t.tab[tab], detail: t.section[sectionOf(route)], target: { route } };
   }
-  if (mayCreate && withoutName(words, `${t.wizard.open} ${t.search.keywords.create}`, 2)?.length === 0)
-    yield { label: t.wizard.open, detail: "", target: { create: true } };
+  for (const type of mayCreate ? (["qemu", "lxc"] as const) : []) {
+    const label = type === "qemu" ? t.wizard.open : t.containers.create;
+    const name = `${label} ${t.search.keywords.create} ${type === "lxc" ? "ct lxc docker oci" : ""}`;
+    if (withoutName(words, name, 2)?.length === 0) yield { label, detail: "", target: { create: type } };
+  }
 }
 
 /** Returns the words that don't begin a word of `name`; undefined if no word names it. */
@@ -156,7 +161,7 @@ function* guestTasks(words: string[], { cluster, may, t }: Scope): Iterable<Resu
       )
         yield { label: t.guest[action], detail, subject: guest, target: { guest, action } };
     }
-    for (const tab of TABS.guest.slice(1)) {
+    for (const tab of guestTabs(guest.type).slice(1)) {
       const route = { view: "guest", vmid: guest.vmid, tab } as const;
       if (matches(t.tab[tab], guest) && maySee(route, may))
         yield { label: t.tab[tab], detail, subject: guest, target: { route } };

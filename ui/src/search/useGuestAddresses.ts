@@ -1,9 +1,8 @@
-/** Collects the addresses of many guests, for the search and for the table of VMs. */
+/** Collects the addresses of many guests, for the search and for the table of guests. */
 
 import { useEffect, useEffectEvent, useState } from "react";
-import { askAddresses, hasAgent } from "../api/addresses";
-import { call } from "../api/client";
-import { liveData } from "../api/live";
+import { askAddresses, mayAskAddresses, tellsAddresses } from "../api/addresses";
+import { liveData, readConfig } from "../api/live";
 import { guestPath } from "../api/paths";
 import type { May } from "../api/rights";
 import type { Guest } from "../tree/model";
@@ -36,21 +35,19 @@ export function useGuestAddresses(guests: readonly Guest[], may: May, isWanted: 
   return { addresses, unasked: isWanted ? reachable.filter(({ vmid }) => !addresses.has(vmid)).length : 0 };
 }
 
-/** Returns the IP addresses that a guest's agent reports, its MAC addresses, and the IP addresses for cloud-init. */
-async function addressesOf({ node, vmid, state }: Guest, may: May): Promise<string[]> {
+/** Returns the IP addresses that a guest has now, and the MAC and IP addresses in its settings. */
+async function addressesOf(guest: Guest, may: May): Promise<string[]> {
+  const { node, vmid, state } = guest;
   const cached = <T>(key: string, queryFn: () => Promise<T>) =>
     liveData.query({ queryKey: [key, vmid, node], queryFn, staleTime: KEEP_MS }).catch(() => undefined);
-  const config = (await cached("config", () => call("GET", `${guestPath(node, vmid)}/config`))) ?? {};
+  const config = (await cached("config", () => readConfig(guestPath(guest)))) ?? {};
   const configured = Object.entries(config)
     .filter(([key]) => /^(net|ipconfig)\d+$/.test(key))
     .flatMap(
       ([, value]) =>
         String(value).match(/\b[0-9a-f]{2}(:[0-9a-f]{2}){5}\b|(?<=\bip6?=)[0-9a-f.:]+(?=\/)/gi) ?? [],
     );
-  const asksAgent =
-    state === "running" &&
-    hasAgent(config) &&
-    may(`/vms/${vmid}`, "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted");
-  const reported = asksAgent ? await cached("addresses", () => askAddresses(node, vmid)) : undefined;
+  const asks = state === "running" && tellsAddresses(guest, config) && mayAskAddresses(guest, may);
+  const reported = asks ? await cached("addresses", () => askAddresses(guest)) : undefined;
   return [...(reported ?? []), ...configured];
 }

@@ -138,7 +138,10 @@ function MissingGuest({ vmid }: { vmid: number }) {
   const t = useText();
   const { upid = "" } = useTaskFocus();
   const task = useTasks().data?.find((listed) => listed.upid === upid) ?? readUpid(upid);
-  const isComing = task?.type === "qmcreate" && task.id === String(vmid) && taskState(task) !== "failed";
+  const isComing =
+    (task?.type === "qmcreate" || task?.type === "vzcreate") &&
+    task.id === String(vmid) &&
+    taskState(task) !== "failed";
   return isComing ? <Loading /> : <p>{t.gone.guest(vmid)}</p>;
 }
 

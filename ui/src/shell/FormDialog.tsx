@@ -24,6 +24,10 @@ export interface FieldSpec {
   isDisabled?: boolean;
   /** Whether the field is folded away under "More settings". */
   isRare?: boolean;
+  /** Whether the field shares its row with the next such field. */
+  isHalf?: boolean;
+  /** The unit of a size. The user may also type another one. */
+  unit?: "MiB" | "GiB" | "MB/s" | "number";
 }
 
 interface Props {
@@ -35,12 +39,14 @@ interface Props {
   /** Gets the values of the fields that are shown. The dialog closes after a success. */
   save: (values: Values) => Promise<unknown>;
   onClose: () => void;
+  /** Is told of each input, for a caller that loads data for it. */
+  onEdit?: (name: string, value: string) => void;
   large?: boolean;
   /** Stands above the fields. */
   children?: ReactNode;
 }
 
-export function FormDialog({ initial, fields, save, onClose, children, ...frame }: Props) {
+export function FormDialog({ initial, fields, save, onClose, onEdit, children, ...frame }: Props) {
   const t = useText();
   const [edits, setEdits] = useState<Values>({});
   const values = { ...initial, ...edits };
@@ -54,9 +60,22 @@ export function FormDialog({ initial, fields, save, onClose, children, ...frame 
       spec={spec}
       value={shown[spec.name] ?? ""}
       error={errors[spec.name]}
-      onChange={(value) => setEdits((earlier) => ({ ...earlier, [spec.name]: value }))}
+      onChange={(value) => {
+        setEdits((earlier) => ({ ...earlier, [spec.name]: value }));
+        onEdit?.(spec.name, value);
+      }}
     />
   );
+  const drawAll = (some: readonly FieldSpec[]) =>
+    rowsOf(some).map(([first, second]) =>
+      second ? (
+        <div key={first.name} className="kv-pair">
+          {[first, second].map(draw)}
+        </div>
+      ) : (
+        draw(first)
+      ),
+    );
   return (
     <Dialog
       {...frame}
@@ -67,15 +86,25 @@ export function FormDialog({ initial, fields, save, onClose, children, ...frame 
       onClose={onClose}
     >
       {children}
-      {specs.filter(({ isRare }) => !isRare).map(draw)}
+      {drawAll(specs.filter(({ isRare }) => !isRare))}
       {rare.length > 0 && (
         <details className="kv-more" open={rare.some(({ name }) => name in errors) || undefined}>
           <summary>{t.lists.moreSettings}</summary>
-          <div>{rare.map(draw)}</div>
+          <div>{drawAll(rare)}</div>
         </details>
       )}
     </Dialog>
   );
+}
+
+function rowsOf(specs: readonly FieldSpec[]): [FieldSpec, FieldSpec?][] {
+  const rows: [FieldSpec, FieldSpec?][] = [];
+  for (const spec of specs) {
+    const last = rows.at(-1);
+    if (spec.isHalf && last?.[0].isHalf && last.length === 1) last.push(spec);
+    else rows.push([spec]);
+  }
+  return rows;
 }
 
 interface InputProps {
@@ -104,7 +133,7 @@ function Input({ spec, value, error, onChange }: InputProps) {
     );
   }
   if (kind === undefined || kind === "whole")
-    return <Field {...common} holds={kind} placeholder={placeholder} />;
+    return <Field {...common} holds={spec.unit ?? kind} placeholder={placeholder} />;
   if (kind === "secret") return <Field {...common} secret="new-password" placeholder={placeholder} />;
   const described = { id, value, "aria-describedby": hint || error ? `${id}-help` : undefined };
   return (

@@ -4,8 +4,10 @@ import { useState } from "react";
 import { Button, Tooltip } from "@patternfly/react-core";
 import PlusIcon from "@patternfly/react-icons/dist/esm/icons/plus-icon";
 import BarsIcon from "@patternfly/react-icons/dist/esm/icons/bars-icon";
+import CubeIcon from "@patternfly/react-icons/dist/esm/icons/cube-icon";
+import type { GuestType } from "../api/paths";
 import { isGrantedWithin, useGranted } from "../api/rights";
-import { Wizard } from "../create/Wizard";
+import { ContainerDialog, Wizard } from "../create/Wizard";
 import { useText } from "../i18n/text";
 import { ProblemCount } from "../problems/ProblemsPanel";
 import { Search } from "../search/Search";
@@ -24,13 +26,14 @@ interface Props {
 export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
   const t = useText();
   const route = useRoute();
-  const [creating, setCreating] = useState(false);
+  const [creating, setCreating] = useState<GuestType>();
   // The wizard preselects the node being viewed, or else the node that serves the page.
   const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
   const node = "node" in route ? route.node : localNode?.name;
   const granted = useGranted().data;
   const mayCreate = ["/vms", "/pool"].some((path) => isGrantedWithin(granted, path, "VM.Allocate"));
-  const onCreate = mayCreate ? () => setCreating(true) : undefined;
+  const onCreate = mayCreate ? setCreating : undefined;
+  const Dialog = creating === "lxc" ? ContainerDialog : Wizard;
   return (
     <header className="kv-masthead">
       <Button
@@ -49,28 +52,36 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
       </a>
       <Search cluster={cluster} onCreate={onCreate} />
       <ProblemCount cluster={cluster} />
-      <CreateButton onCreate={onCreate} />
+      <CreateButton type="qemu" onCreate={onCreate} />
+      <CreateButton type="lxc" onCreate={onCreate} />
       {creating && node !== undefined && (
-        <Wizard cluster={cluster} node={node} onClose={() => setCreating(false)} />
+        <Dialog cluster={cluster} node={node} onClose={() => setCreating(undefined)} />
       )}
       <UserMenu user={user} />
     </header>
   );
 }
 
-function CreateButton({ onCreate }: { onCreate: (() => void) | undefined }) {
+function CreateButton({
+  type,
+  onCreate,
+}: {
+  type: GuestType;
+  onCreate: ((type: GuestType) => void) | undefined;
+}) {
   const t = useText();
+  const label = type === "qemu" ? t.wizard.open : t.containers.create;
   const button = (
     <Button
       className="kv-create"
       size="sm"
       variant="secondary"
-      aria-label={t.wizard.open}
-      icon={<PlusIcon />}
+      aria-label={label}
+      icon={type === "qemu" ? <PlusIcon /> : <CubeIcon />}
       isAriaDisabled={onCreate === undefined}
-      onClick={onCreate}
+      onClick={() => onCreate?.(type)}
     >
-      <span className="kv-create-word">{t.wizard.open}</span>
+      <span className="kv-create-word">{label}</span>
     </Button>
   );
   return onCreate ? button : <Tooltip content={t.rights.lacks("VM.Allocate")}>{button}</Tooltip>;

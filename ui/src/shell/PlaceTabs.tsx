@@ -3,13 +3,15 @@
 import { useEffect, useRef } from "react";
 import { Tab, Tabs, TabsComponent, TabTitleText } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
+import type { GuestType } from "../api/paths";
 import { useRights } from "../api/rights";
 import { hrefOf, maySee, tabsBeside, type TabRoute } from "./route";
 
-export function PlaceTabs({ route }: { route: TabRoute }) {
+/** A guest's tabs depend on its `type`. */
+export function PlaceTabs({ route, type }: { route: TabRoute; type?: GuestType }) {
   const may = useRights();
   const active = route.tab ?? "summary";
-  const tabs = tabsBeside(route).filter((other) => other.tab === active || maySee(other, may));
+  const tabs = tabsBeside(route, type).filter((other) => other.tab === active || maySee(other, may));
   // Another set of tabs gets a new list, which would otherwise keep its scroll buttons.
   return tabs.length > 1 && <TabLinks key={tabs.map(({ tab }) => tab).join()} tabs={tabs} active={active} />;
 }

@@ -4,6 +4,7 @@
  */
 
 import { useSyncExternalStore } from "react";
+import type { GuestType } from "../api/paths";
 import type { May } from "../api/rights";
 
 /**
@@ -46,6 +47,8 @@ export const TABS = {
     "summary",
     "console",
     "hardware",
+    "resources",
+    "network",
     "cloudinit",
     "options",
     "snapshots",
@@ -56,6 +59,24 @@ export const TABS = {
 } as const;
 
 export type Tab<View extends keyof typeof TABS = keyof typeof TABS> = (typeof TABS)[View][number];
+
+const CONTAINER_TABS: readonly Tab<"guest">[] = [
+  "summary",
+  "console",
+  "resources",
+  "network",
+  "options",
+  "tasks",
+];
+
+/** Returns the tab that a type of guest has in place of `tab`. Links don't know their guest's type. */
+export function tabFor(type: GuestType, tab: Tab<"guest">): Tab<"guest"> {
+  if (type === "qemu") return tab === "resources" || tab === "network" ? "hardware" : tab;
+  return tab === "hardware" ? "resources" : CONTAINER_TABS.includes(tab) ? tab : "summary";
+}
+
+export const guestTabs = (type: GuestType): Tab<"guest">[] =>
+  TABS.guest.filter((tab) => tabFor(type, tab) === tab);
 
 type Need = readonly [path: string, ...privileges: string[]];
 
@@ -82,15 +103,14 @@ const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
   journal: [["/nodes/*", "Sys.Syslog"]],
 };
 
-/** The privilege that a tab needs on its node or guest. */
-const OWN_NEEDS: Partial<Record<Tab<"node" | "guest">, string>> = {
+/** The privilege that a tab needs on its node. */
+const NODE_NEEDS: Partial<Record<Tab<"node">, string>> = {
   disks: "Sys.Audit",
   network: "Sys.Audit",
   devices: "Sys.Audit",
   updates: "Sys.Audit",
   shell: "Sys.Console",
   journal: "Sys.Syslog",
-  console: "VM.Console",
 };
 
 export interface DatacenterRoute {
@@ -115,9 +135,9 @@ const homeOf = (tab: Tab<"datacenter"> = "summary"): Section =>
 export const sectionOf = ({ section, tab }: DatacenterRoute): Section => section ?? homeOf(tab);
 
 /** Returns the tabs of a node, of a guest, or of the section that `route` is in. */
-export function tabsBeside(route: TabRoute): TabRoute[] {
+export function tabsBeside(route: TabRoute, type: GuestType = "qemu"): TabRoute[] {
   if (route.view === "node") return TABS.node.map((tab) => ({ ...route, tab }));
-  if (route.view === "guest") return TABS.guest.map((tab) => ({ ...route, tab }));
+  if (route.view === "guest") return guestTabs(type).map((tab) => ({ ...route, tab }));
   const section = sectionOf(route);
   return tabsOf(section).map((tab) => ({ view: "datacenter", section, tab }));
 }
@@ -126,9 +146,9 @@ export function tabsBeside(route: TabRoute): TabRoute[] {
 export function maySee(route: TabRoute, may: May): boolean {
   if (route.view === "datacenter")
     return DATACENTER_NEEDS[route.tab ?? "summary"]?.some((need) => may(...need)) ?? true;
-  const privilege = OWN_NEEDS[route.tab ?? "summary"];
-  const path = route.view === "node" ? `/nodes/${route.node}` : `/vms/${route.vmid}`;
-  return privilege === undefined || may(path, privilege);
+  if (route.view === "guest") return route.tab !== "console" || may(`/vms/${route.vmid}`, "VM.Console");
+  const privilege = NODE_NEEDS[route.tab ?? "summary"];
+  return privilege === undefined || may(`/nodes/${route.node}`, privilege);
 }
 
 /**

@@ -159,7 +159,7 @@ function ConvertOffer({ guest, onDone }: { guest: Guest; onDone: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { attempt, failure, working } = useAttempt();
-  const config = useGuestConfig(guest.node, guest.vmid).data ?? {};
+  const config = useGuestConfig(guest).data ?? {};
   const { formatOn } = useDefaultFormat(guest.node);
   const disks = Object.entries(config).flatMap(([key, value]) => {
     const [, storage = "", file = ""] = /^([^:,]+):([^,]+)/.exec(String(value)) ?? [];

@@ -9,7 +9,8 @@ import { deleteVolume, useContent } from "../api/storage";
 import { endUpload, repeatUpload, useUploads, type Upload } from "../api/uploads";
 import { lastTestText } from "../backup/lastTest";
 import { RestoreDialog } from "../backup/RestoreDialog";
-import { Wizard } from "../create/Wizard";
+import { CatalogueDialog, PullDialog } from "../container/TemplateDialogs";
+import { ContainerDialog, Wizard } from "../create/Wizard";
 import { ErrorHelp, ReadFailure } from "../errors/Failure";
 import { isDiskImage } from "../hardware/disk";
 import { useLanguage, useText } from "../i18n/text";
@@ -22,7 +23,7 @@ import { Act, Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
-import type { Cluster, Storage } from "../tree/model";
+import type { Cluster, Guest, Storage } from "../tree/model";
 import { isVmwareVm } from "../vmware/model";
 import { VmsPanel } from "../vmware/VmsPanel";
 import { isAppliance } from "./appliance";
@@ -33,7 +34,7 @@ import { UploadDialog } from "./UploadDialog";
 
 type DialogState =
   | { action: "upload"; file?: File }
-  | { action: "download" }
+  | { action: "download" | "catalogue" | "pull" }
   | { action: "delete" | "restore" | "import" | "create"; volume: VolumeRow };
 
 interface Props {
@@ -73,16 +74,15 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
   const path = `/storage/${name}`;
   const contentTypes = uploadableTypes(resource.content ?? "");
   const canUpload = hasRight(path, "Datastore.AllocateTemplate");
-  const canDownload =
-    canUpload &&
-    (hasRight(`/nodes/${node}`, "Sys.AccessNetwork") ||
-      (hasRight("/", "Sys.Audit") && hasRight("/", "Sys.Modify")));
+  const canPull = canUpload && hasRight(`/nodes/${node}`, "Sys.AccessNetwork");
+  const canDownload = canPull || (canUpload && hasRight("/", "Sys.Audit") && hasRight("/", "Sys.Modify"));
   const granted = useGranted().data;
   const canRestore = ["VM.Allocate", "VM.Backup"].some((right) => isGrantedWithin(granted, "/vms", right));
   const canImport = hasRight("/vms/*", "VM.Allocate");
   const { guests } = cluster;
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
+  const Create = dialog?.action === "create" && dialog.volume.content === "vztmpl" ? ContainerDialog : Wizard;
   const dialogProps = { node, storage: name, contentTypes, onClose: close };
   const onDrop = (event: DragEvent) => {
     const file = event.dataTransfer.files[0];
@@ -97,6 +97,20 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
         aside={
           contentTypes.length > 0 && (
             <span className="kv-actions">
+              {contentTypes.includes("vztmpl") && (
+                <>
+                  <TransferButton
+                    label={t.containers.templates}
+                    missingRights={canUpload ? undefined : "Datastore.AllocateTemplate"}
+                    onClick={() => setDialog({ action: "catalogue" })}
+                  />
+                  <TransferButton
+                    label={t.containers.pull}
+                    missingRights={canPull ? undefined : "Datastore.AllocateTemplate, Sys.AccessNetwork"}
+                    onClick={() => setDialog({ action: "pull" })}
+                  />
+                </>
+              )}
               <TransferButton
                 label={t.files.download}
                 missingRights={canDownload ? undefined : "Datastore.AllocateTemplate, Sys.AccessNetwork"}
@@ -119,7 +133,7 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
           <Volumes
             rows={sortVolumes(files)}
             now={content.dataUpdatedAt / 1000}
-            guests={guests.map(({ vmid }) => vmid)}
+            guests={guests}
             onRestore={canRestore ? (volume) => setDialog({ action: "restore", volume }) : undefined}
             onImport={canImport ? (volume) => setDialog({ action: "import", volume }) : undefined}
             onCreate={canImport ? (volume) => setDialog({ action: "create", volume }) : undefined}
@@ -135,6 +149,8 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
         <UploadDialog {...dialogProps} rows={content.data ?? []} dropped={dialog.file} />
       )}
       {dialog?.action === "download" && <DownloadDialog {...dialogProps} />}
+      {dialog?.action === "catalogue" && <CatalogueDialog {...dialogProps} />}
+      {dialog?.action === "pull" && <PullDialog {...dialogProps} />}
       {dialog?.action === "restore" && (
         <RestoreDialog row={{ ...dialog.volume, node }} guests={guests} onClose={close} />
       )}
@@ -142,7 +158,7 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
         <ImportDialog node={node} storage={name} volid={dialog.volume.volid} onClose={close} />
       )}
       {dialog?.action === "create" && (
-        <Wizard cluster={cluster} node={node} source={dialog.volume.volid} onClose={close} />
+        <Create cluster={cluster} node={node} source={dialog.volume.volid} onClose={close} />
       )}
       {dialog?.action === "delete" && (
         <DeleteDialog node={node} storage={name} volume={dialog.volume} onClose={close} />
@@ -221,8 +237,7 @@ interface VolumesProps {
   rows: readonly VolumeRow[];
   /** In Unix seconds. */
   now: number;
-  /** The ids of all existing guests. */
-  guests: readonly number[];
+  guests: readonly Guest[];
   onRestore: ((volume: VolumeRow) => void) | undefined;
   onImport: ((volume: VolumeRow) => void) | undefined;
   onCreate: ((volume: VolumeRow) => void) | undefined;
@@ -247,7 +262,9 @@ function Volumes({ rows, now, guests, onRestore, onImport, onCreate, onDelete }:
         shown.map((row) => {
           const { volid, content = "", size, ctime, vmid } = row;
           const owner =
-            vmid !== undefined && content === "images" && guests.includes(vmid) ? vmid : undefined;
+            content === "images" || content === "rootdir"
+              ? guests.find((guest) => guest.vmid === vmid)
+              : undefined;
           return (
             <tr key={volid}>
               <th scope="row" className="kv-file-name">
@@ -288,9 +305,19 @@ function Volumes({ rows, now, guests, onRestore, onImport, onCreate, onDelete }:
                       onClick={() => onCreate(row)}
                     />
                   )}
+                  {content === "vztmpl" && onCreate && (
+                    <Act
+                      name={t.containers.create}
+                      label={t.containers.createFrom(fileName(volid))}
+                      onClick={() => onCreate(row)}
+                    />
+                  )}
                   {owner !== undefined ? (
-                    <span className="kv-quiet" title={t.files.ofGuest(owner)}>
-                      VM {owner}
+                    <span
+                      className="kv-quiet"
+                      title={owner.type === "qemu" ? t.files.ofGuest(owner.vmid) : undefined}
+                    >
+                      {t.guestTypes[owner.type]} {owner.vmid}
                     </span>
                   ) : (
                     onDelete &&

@@ -49,11 +49,11 @@ export function ChecksumField({
   );
 }
 
-const CONTENT = ["images", "iso", "backup", "import", "snippets"] as const;
+const CONTENT = ["images", "rootdir", "iso", "vztmpl", "backup", "import", "snippets"] as const;
 /** The default content of a new storage. */
-export const DEFAULT_CONTENT: readonly string[] = ["images", "iso", "backup"];
+export const DEFAULT_CONTENT: readonly string[] = ["images", "rootdir", "iso", "backup"];
 
-/** Returns those of a kind's types of content that the page offers. The types for containers are not. */
+/** Returns those of a kind's types of content that the page offers. */
 export const offeredContent = (supported: readonly string[]) =>
   CONTENT.filter((type) => supported.includes(type));
 

@@ -6,12 +6,13 @@ import type { VolumeRow } from "../api/guest";
 const NAME_PATTERNS = {
   iso: /\.(iso|img)$/i,
   import: /\.(qcow2|raw|vmdk|ova|ovf)$/i,
+  vztmpl: /\.tar(\.(gz|xz|zst|bz2))?$/i,
 } as const;
 export type UploadContent = keyof typeof NAME_PATTERNS;
 
 /** Returns the content types of a storage for which files can be uploaded. */
 export function uploadableTypes(content: string): UploadContent[] {
-  return (["iso", "import"] as const).filter((type) => content.split(",").includes(type));
+  return (["iso", "import", "vztmpl"] as const).filter((type) => content.split(",").includes(type));
 }
 
 /** Returns the type of a file by its name, or undefined if the name doesn't tell. */
@@ -30,6 +31,7 @@ export function nameForKind(kind: UploadContent, name: string, qcow2 = true): st
 const ENDINGS: Readonly<Record<UploadContent, string>> = {
   iso: ".iso, .img",
   import: ".qcow2, .raw, .vmdk, .ova, .ovf",
+  vztmpl: ".tar, .tar.gz, .tar.xz, .tar.zst, .tar.bz2",
 };
 
 /** Returns the name that the server gives a file. Special characters become `_`. */
@@ -102,11 +104,10 @@ export function sortVolumes(rows: readonly VolumeRow[]): VolumeRow[] {
   );
 }
 
-/** Returns the names of a storage's content types. The types for containers are left out, since there are none. */
+/** Returns the names of a storage's content types. */
 export function contentText(content: string, labels: Readonly<Record<string, string>>): string {
   return content
     .split(",")
-    .filter((type) => type !== "vztmpl" && type !== "rootdir")
     .map((type) => labels[type] ?? type)
     .join(", ");
 }

@@ -3,13 +3,14 @@
  * Each icon also gives its state as text, for tooltips and screen readers.
  */
 
+import CubeIcon from "@patternfly/react-icons/dist/esm/icons/cube-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import LockIcon from "@patternfly/react-icons/dist/esm/icons/lock-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
-import { isHibernated, type Guest, type Node, type Storage } from "./model";
+import { isHibernated, isVm, type Guest, type Node, type Storage } from "./model";
 
 export function NodeIcon({ node }: { node: Node }) {
   const t = useText();
@@ -24,10 +25,10 @@ export function NodeIcon({ node }: { node: Node }) {
 
 export function GuestIcon({ guest }: { guest: Guest }) {
   const t = useText();
-  const text = guestState(guest, t);
+  const text = isVm(guest) ? guestState(guest, t) : `${t.guestTypes.lxc}, ${guestState(guest, t)}`;
   return (
     <span className="kv-icon" data-state={guest.state} title={text}>
-      <DesktopIcon />
+      {isVm(guest) ? <DesktopIcon /> : <CubeIcon />}
       {guest.lock ? <LockIcon className="kv-lock" /> : <span className="kv-dot" />}
       <span className="kv-sr">{text}</span>
     </span>

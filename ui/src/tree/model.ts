@@ -1,5 +1,6 @@
 /** The tree of the cluster (datacenter, nodes, guests), as the list of rows that are visible. */
 
+import type { GuestType } from "../api/paths";
 import type { ClusterStatusRow, Resource } from "../api/types";
 import { splitTags } from "../guest/tagList";
 
@@ -7,6 +8,7 @@ export type GuestState = "running" | "stopped" | "paused" | "suspended" | "templ
 export type NodeState = "online" | "offline" | "unknown";
 
 export interface Guest {
+  type: GuestType;
   vmid: number;
   name: string;
   node: string;
@@ -14,6 +16,9 @@ export interface Guest {
   lock: string | undefined;
   resource: Resource;
 }
+
+/** Only VMs have snapshots, backups, replication, migration and HA. */
+export const isVm = ({ type }: Pick<Guest, "type">): boolean => type === "qemu";
 
 /**
  * Returns whether the guest is hibernated: its memory is saved on disk, and the next start resumes from it.
@@ -103,9 +108,9 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
 
 export const isLoopback = (address: string): boolean => address.startsWith("127.") || address === "::1";
 
-/** Returns whether a guest has a name of its own. The server calls any other guest "VM 100". */
+/** Returns whether a guest has a name of its own. The server calls any other guest "VM 100" or "CT 100". */
 export const isNamed = ({ vmid, name }: Pick<Guest, "vmid" | "name">): boolean =>
-  name !== "" && name !== `VM ${vmid}`;
+  !["", `VM ${vmid}`, `CT ${vmid}`, `CT${vmid}`].includes(name);
 
 /** Returns a guest's id and name, such as "100 web", or only the id if the guest has no name. */
 export const labelOf = (guest: Pick<Guest, "vmid" | "name">): string =>
@@ -126,11 +131,13 @@ function unlistedNode(name: string, resource: Resource | undefined): Node {
 }
 
 function readGuest(resource: Resource): Guest[] {
-  if (resource.type !== "qemu" || resource.vmid === undefined || !resource.node) return [];
+  const { type } = resource;
+  if ((type !== "qemu" && type !== "lxc") || resource.vmid === undefined || !resource.node) return [];
   return [
     {
+      type,
       vmid: resource.vmid,
-      name: resource.name ?? `VM ${resource.vmid}`,
+      name: resource.name ?? `${type === "lxc" ? "CT" : "VM"} ${resource.vmid}`,
       node: resource.node,
       state: guestState(resource),
       lock: resource.lock,
@@ -192,6 +199,7 @@ export function looksSame(a: Row, b: Row): boolean {
   const [x, y] = [a.guest, b.guest];
   return (
     x.vmid === y.vmid &&
+    x.type === y.type &&
     x.name === y.name &&
     x.state === y.state &&
     x.lock === y.lock &&

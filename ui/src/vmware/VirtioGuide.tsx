@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";
-import { useIsoImages, useStorages } from "../api/guest";
+import { useFiles, useStorages } from "../api/guest";
 import { moveToVirtio } from "../api/imports";
 import { storagesFor } from "../hardware/disk";
 import { useVmwareText } from "../i18n/vmware";
@@ -43,7 +43,7 @@ type DialogProps = Pick<Props, "guest"> & { onClose: () => void };
 function PrepareDialog({ guest: { node, vmid }, onClose }: DialogProps) {
   const { virtio } = useVmwareText();
   const storages = storagesFor(useStorages(node).data, "iso").map(({ storage }) => storage);
-  const images = useIsoImages(node, storages).images.map(({ volid }) => volid);
+  const images = useFiles(node, storages, "iso").images.map(({ volid }) => volid);
   const options = [
     { value: "", label: virtio.noIso },
     ...images.map((value) => ({ value, label: fileName(value) })),

@@ -1,0 +1,162 @@
+"""Tests containers on the page: their views, their dialogs, and their templates."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from fake_containers import CARD, DEBIAN, add_container
+from guest_steps import choose, last_request, press, row, visit
+from page_steps import click_tab, go_to
+from playwright.sync_api import Page, expect
+
+pytestmark = pytest.mark.timeout(120)
+PATH = "/nodes/pve/lxc/130"
+
+
+@pytest.fixture(autouse=True)
+def _container(server: Any) -> None:
+    server.world.storages = {"local": True}
+    add_container(server.world)
+
+
+def save(page: Page, server: Any, button: str = "OK") -> dict[str, str]:
+    """Submits the dialog, and returns the parameters of its request."""
+    press(page, button)
+    expect(page.get_by_role("dialog")).to_be_hidden()
+    return last_request(server)[2]
+
+
+def add(page: Page, item: str) -> None:
+    page.get_by_role("region", name="Resources").get_by_role("button", name="Add").click()
+    page.get_by_role("menuitem", name=item).click()
+
+
+def test_a_container_has_its_own_tabs_and_actions(page: Page, server: Any) -> None:
+    page.get_by_role("treeitem", name="dns").click()
+    tabs = ["Summary", "Console", "Resources", "Network", "Options", "Tasks"]
+    expect(page.locator(".kv-tabs").get_by_role("tab")).to_have_text(tabs)
+    expect(page.get_by_role("region", name="Status")).to_contain_text("192.0.2.130")
+    expect(page.get_by_role("region", name="Configuration")).to_contain_text("debian, unprivileged")
+    expect(page.get_by_role("region", name="Protection")).to_contain_text("Not protected")
+    expect(page.get_by_role("toolbar").get_by_role("button")).to_have_text(["Shutdown", "Reboot", "More"])
+    click_tab(page, "Console")
+    expect(page.locator(".xterm")).to_contain_text("login:")
+    page.get_by_role("button", name="More").click()
+    expect(page.get_by_role("menuitem")).to_have_text(["Start", "Stop", "Delete…"])
+    page.get_by_role("menuitem", name="Stop").click()
+    expect(page.get_by_role("dialog")).to_contain_text("All programs in the container")
+    press(page, "Stop")
+    expect(page.locator("#main")).to_contain_text("The container is off")
+    page.get_by_role("button", name="More").click()
+    page.get_by_role("menuitem", name="Delete…").click()
+    page.locator("#typed").fill("130")
+    press(page, "Delete")
+    expect(page.get_by_role("treeitem", name="dns")).to_be_hidden()
+    assert [request[:2] for request in server.world.requests[-2:]] == [
+        ("POST", f"{PATH}/status/stop"),
+        ("DELETE", PATH),
+    ]
+
+
+def test_lists_have_containers_and_call_none_protected(page: Page, server: Any) -> None:
+    server.world.backup_jobs["all"] = {"all": 1, "storage": "local", "schedule": "02:00"}
+    go_to(page, "#/datacenter/coverage")
+    expect(row(page, "130 dns").get_by_text("not possible for containers")).to_have_count(3)
+    expect(row(page, "130 dns").get_by_role("button")).to_have_count(0)
+    go_to(page, "#/datacenter/guests")
+    expect(row(page, "dns")).to_contain_text("192.0.2.130")
+    expect(row(page, "dns")).to_contain_text("not protected")
+    for name in ("100 web", "130 dns"):
+        page.get_by_label(f"Select {name}").check()
+    page.get_by_role("button", name="Back up…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Left out130 dns")
+    press(page, "Cancel")
+    page.get_by_role("button", name="Tags…").click()
+    page.locator("#tags").fill("lan")
+    save(page, server, "Save")
+    assert last_request(server) == ("PUT", f"{PATH}/config", {"tags": "lan"})
+    page.get_by_role("combobox", name="Search").fill("container")
+    expect(page.locator("#found").get_by_role("option")).to_contain_text(["130 dns", "Create container"])
+
+
+def test_resources_are_added_enlarged_and_reverted(page: Page, server: Any) -> None:
+    visit(page, "130/hardware")
+    add(page, "Mount point")
+    page.get_by_label("Path in the container").fill("/data")
+    assert save(page, server) == {"mp0": "shared:8,mp=/data,backup=1"}
+    choose(page, "Root volume rootfs", "Enlarge…")
+    page.locator("#size").fill("2")
+    assert save(page, server, "Enlarge…") == {"disk": "rootfs", "size": "+2G"}
+    expect(row(page, "Root volume")).to_contain_text("10 GiB")
+    add(page, "Directory of the node")
+    page.get_by_label("Directory on the node").fill("/mnt/media")
+    page.get_by_label("Path in the container").fill("/media")
+    page.get_by_label("Keep the owners").check()
+    assert save(page, server) == {"mp1": "/mnt/media,mp=/media,idmap=passthrough"}
+    expect(row(page, "mp1")).to_contain_text("/media ← /mnt/media")
+    add(page, "Device")
+    page.get_by_label("Device of the node").select_option(label="/dev/net/tun (VPN)")
+    assert save(page, server) == {"dev0": "/dev/net/tun,mode=0666"}
+    expect(row(page, "dev0")).to_be_visible()
+    choose(page, "Processors", "Edit")
+    page.get_by_label("Cores").fill("4")
+    assert save(page, server) == {"cores": "4"}
+    expect(row(page, "Processors").locator(".kv-after")).to_have_text("4 cores")
+    page.get_by_role("button", name="Revert").click()
+    expect(page.locator(".kv-after")).to_have_count(0)
+
+
+def test_a_change_keeps_the_options_that_the_dialog_lacks(page: Page, server: Any) -> None:
+    visit(page, "130/network")
+    choose(page, "Network card net0", "Edit")
+    page.get_by_label("IPv4 address").fill("192.0.2.7/24")
+    page.get_by_label("IPv4 gateway").fill("192.0.2.1")
+    assert save(page, server) == {"net0": f"{CARD.replace('dhcp', '192.0.2.7/24')},gw=192.0.2.1"}
+    expect(row(page, "net0")).to_contain_text("192.0.2.7/24")
+    page.get_by_role("region", name="Network").get_by_role("button", name="Add").click()
+    assert save(page, server) == {"net1": "name=eth1,bridge=vmbr0,ip=dhcp"}
+    expect(row(page, "net1")).to_be_visible()
+    click_tab(page, "Options")
+    page.get_by_role("button", name="Edit: Features").click()
+    page.get_by_label("keyctl").check()
+    assert save(page, server) == {"features": "nesting=1,mount=nfs,keyctl=1"}
+    expect(row(page, "Features")).to_contain_text("keyctl")
+    page.get_by_role("button", name="Edit: Environment").click()
+    page.locator("#env").fill("A=1\nB=2")
+    assert save(page, server) == {"env": "A=1\0B=2"}
+
+
+def test_the_defaults_download_debian_and_start_a_container(page: Page, server: Any) -> None:
+    page.get_by_role("button", name="Create container").click()
+    expect(page.get_by_label("Template")).to_have_value(DEBIAN)
+    page.get_by_label("Host name").fill("wiki")
+    page.get_by_label("Password of root").fill("secret 1")
+    assert save(page, server, "Create") == {
+        "vmid": "103", "hostname": "wiki", "ostemplate": f"local:vztmpl/{DEBIAN}", "password": "secret 1",
+        "rootfs": "shared:8", "cores": "2", "memory": "1024", "swap": "512", "features": "nesting=1",
+        "net0": "name=eth0,bridge=vmbr0,ip=dhcp", "unprivileged": "1", "onboot": "1", "start": "1",
+    }  # fmt: skip
+    expect(page.locator("#main h1")).to_contain_text("wiki")
+
+
+def test_a_storage_gets_templates_and_images_and_restores_a_container(page: Page, server: Any) -> None:
+    backup = "local:backup/vzdump-lxc-100-2026_03_13-21_00_04.tar.zst"
+    server.world.volumes.append({"volid": backup, "content": "backup", "vmid": 100, "ctime": 1773435604})
+    go_to(page, "#/storage/pve/local")
+    page.get_by_role("button", name="Templates").click()
+    page.get_by_label("Template", exact=True).select_option(index=0)
+    assert save(page, server, "Download")["template"].startswith("alpine")
+    page.get_by_role("button", name="Pull OCI image").click()
+    page.get_by_label("Image", exact=True).fill("docker pull nginx")
+    press(page, "List the tags")
+    page.get_by_label("Tag", exact=True).select_option("alpine")
+    assert save(page, server, "Pull") == {"reference": "nginx:alpine"}
+    page.get_by_role("button", name="Create container from nginx_alpine.tar").click()
+    expect(page.get_by_label("Template")).to_have_value("local:vztmpl/nginx_alpine.tar")
+    press(page, "Cancel")
+    page.get_by_role("button", name="Restore vzdump-lxc").click()
+    expect(page.locator("#vmid")).to_have_value("103")  # 100 is a VM
+    page.get_by_role("dialog").get_by_label("Storage").select_option("local")
+    sent = {"vmid": "103", "ostemplate": backup, "restore": "1", "storage": "local", "unique": "1"}
+    assert save(page, server, "Restore") == sent and last_request(server)[1] == "/nodes/pve/lxc"

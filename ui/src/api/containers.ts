@@ -1,0 +1,43 @@
+/** The requests for container templates and OCI images, and for the devices that a container can get. */
+
+import { useQuery } from "@tanstack/react-query";
+import type { Row } from "./answers";
+import { call } from "./client";
+import { startTask, useLive } from "./live";
+import { nodePath, storagePath, taskPath } from "./paths";
+
+export type CatalogueRow = Row<"/nodes/{}/aplinfo">;
+
+const TASK_POLL_MS = 500;
+
+/** Returns the templates that a node can download. The node may have to ask its image server. */
+export const useCatalogue = (node: string, enabled = true) =>
+  useQuery({
+    queryKey: ["catalogue", node],
+    queryFn: () => call("GET", `${nodePath(node)}/aplinfo`),
+    enabled,
+  });
+
+export const downloadTemplate = (node: string, storage: string, template: string): Promise<string> =>
+  startTask("POST", `${nodePath(node)}/aplinfo`, { storage, template });
+
+export const listTags = (node: string, reference: string): Promise<string[]> =>
+  call("GET", `${nodePath(node)}/query-oci-repo-tags`, { reference });
+
+export const pullImage = (node: string, storage: string, reference: string): Promise<string> =>
+  startTask("POST", `${storagePath(node, storage)}/oci-registry-pull`, { reference });
+
+/** Returns the paths of the node's devices that containers commonly get. */
+export const useContainerDevices = (node: string) =>
+  useLive(["container devices", node], `/kvorum${nodePath(node)}/container-devices`, { missing: [] });
+
+/** Waits for the end of a task, and throws its error. Returns false at once if `isWanted` says so. */
+export async function succeeds(node: string, upid: string, isWanted: () => boolean): Promise<boolean> {
+  while (isWanted()) {
+    const { status, exitstatus = "" } = await call("GET", `${taskPath(node, upid)}/status`);
+    if (status !== "running" && !/^(OK|WARNINGS)/.test(exitstatus)) throw new Error(exitstatus);
+    if (status !== "running") return isWanted();
+    await new Promise((resolve) => setTimeout(resolve, TASK_POLL_MS));
+  }
+  return false;
+}

@@ -1,0 +1,52 @@
+/** The fields that the dialogs for a new container and for its devices share. */
+
+import { useBridges, useStorages } from "../api/guest";
+import { bridgesOf, storagesFor } from "../hardware/disk";
+import { useContainerText } from "../i18n/containers";
+import { useLanguage } from "../i18n/text";
+import { bytes } from "../i18n/units";
+import { plain } from "../shell/fields";
+import type { FieldSpec } from "../shell/FormDialog";
+
+/** Returns the fields by their names, and the storage and bridge to propose on a node. */
+export function useFields(node: string) {
+  const { t, language } = useLanguage();
+  const { fields: f, create, noBridge } = useContainerText();
+  const answer = useStorages(node);
+  const storages = storagesFor(answer.data, "rootdir");
+  const bridges = bridgesOf(useBridges(node).data)
+    .map(({ iface }) => iface)
+    .sort();
+  const half = { isHalf: true };
+  const fields = {
+    storage: {
+      name: "storage",
+      label: t.hardware.storage,
+      kind: "select",
+      options: storages.map(({ storage, avail }) => ({
+        value: storage,
+        label: avail === undefined ? storage : t.hardware.withRoom(storage, bytes(avail, language)),
+      })),
+      hint: answer.data && storages.length === 0 ? t.hardware.noStorage(node) : answer.error?.message,
+      isRequired: true,
+      ...half,
+    },
+    gib: { name: "gib", label: create.gib, unit: "GiB", isRequired: true, ...half },
+    cores: { name: "cores", label: f.cores, kind: "whole", ...half },
+    memory: { name: "memory", label: t.hardware.memoryMib, unit: "MiB", isRequired: true, ...half },
+    swap: { name: "swap", label: f.swap, unit: "MiB", ...half },
+    bridge: {
+      name: "bridge",
+      label: t.hardware.bridge,
+      kind: "select",
+      options: [...plain(bridges), { value: "", label: noBridge }],
+      ...half,
+    },
+    ip: { name: "ip", label: f.ip, hint: f.ipHint, ...half },
+    gw: { name: "gw", label: f.gw, ...half },
+    tag: { name: "tag", label: t.hardware.vlan, kind: "whole", isRare: true, ...half },
+  } satisfies Record<string, FieldSpec>;
+  // A storage for disks alone is usually the one that is meant for guests.
+  const usual = storages.find(({ content }) => !/iso|vztmpl|backup/.test(content)) ?? storages[0];
+  return { fields, proposed: { storage: usual?.storage ?? "", bridge: bridges[0] ?? "" } };
+}
