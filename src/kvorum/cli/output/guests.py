@@ -58,9 +58,14 @@ def config(value: object, presentation: Presentation) -> str:
     for key, item in sorted(value.items()):
         if key not in ("digest", "lxc") and item is not None:
             text = _encode_description(str(item)) if key == "description" else cell(item)
-            lines.append(f"{key}: {text}\n".replace("\0", r"\0"))  # NUL separates the variables of ``env``
+            lines.append(f"{key}: {text}\n")
     lines += [f"{key}: {item}\n" for key, item in value.get("lxc") or ()]
-    return "".join(lines)
+    return _without_nul("".join(lines))
+
+
+def _without_nul(text: str) -> str:
+    """Spell the NUL characters between the variables of ``env`` as the file does."""
+    return text.replace("\0", r"\0")
 
 
 def _encode_description(text: str) -> str:
@@ -102,7 +107,7 @@ def pending(value: object, presentation: Presentation) -> str:
             ) + f"new {key}: {cell(new)}\n"
         else:
             text += f"cur {key}: {cell(current)}\n"
-    return text
+    return _without_nul(text)
 
 
 def snapshots(value: object, presentation: Presentation) -> str:

@@ -33,7 +33,9 @@ from kvorum.guests.volumes.unfinished import Unfinished
 
 log = logging.getLogger(__name__)
 
-_FREE = frozenset({"description", "hookscript", "lock", "onboot", "protection", "startup", "tags"})
+_FREE = frozenset(
+    {"description", "hookscript", "lock", "onboot", "protection", "startup", "tags", "template"}
+)
 """The settings that leave a running container as it is."""
 
 

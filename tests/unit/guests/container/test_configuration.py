@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from guests_world import Lines
@@ -18,6 +18,7 @@ from tenants import Rights, Tenants
 
 from kvorum.access import read_users
 from kvorum.cli.missing_commands import unsupported_message
+from kvorum.cli.output import guests as output
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.guest_types import GuestType
@@ -339,6 +340,12 @@ async def test_the_features_of_vms_leave_a_running_container_alone(
     for finisher in (world.node.snapshots.finisher, world.node.hibernator.finisher):
         await finisher.finish(None)
         assert not finisher.needs_recovery.is_set()
+
+
+def test_pct_prints_raw_lines_last_and_no_nul() -> None:
+    answer = {"swap": 0, "lxc": [["lxc.b", "1"], ["lxc.a", ""]], "env": "A=1\0B=2", "digest": "0"}
+    assert output.config(answer, Mock()) == "env: A=1\\0B=2\nswap: 0\nlxc.b: 1\nlxc.a: \n"
+    assert output.pending([{"key": "env", "pending": "A=1\0B=2"}], Mock()) == "new env: A=1\\0B=2\n"
 
 
 async def test_what_containers_lack_is_said_in_one_sentence(world: World) -> None:
