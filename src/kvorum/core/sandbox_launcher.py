@@ -13,10 +13,15 @@ from __future__ import annotations
 import ctypes
 import os
 import resource
-import signal
 import stat
 import sys
-from collections.abc import Callable, Collection
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import signal
+    from collections.abc import Callable, Collection
+else:  # those two modules would take a quarter of the script's time
+    import _signal as signal
 
 FAILED = 125
 NOBODY = 65534
