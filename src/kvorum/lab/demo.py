@@ -20,10 +20,11 @@ from dataclasses import asdict, dataclass
 from typing import IO
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab import plan
+from kvorum.lab import plan, templates
 from kvorum.lab.client import Lab, LabError
 from kvorum.lab.demo_figures import Chunk, Leg, audit, counts, downtime_ms, longest_gap_s, round_trip
 from kvorum.lab.demo_watch import ECHO_INTERVAL_S, EchoWatch, PageWatch, SerialWatch, in_order
+from kvorum.lab.guest.packages import FetchFailed
 from kvorum.lab.guest.ring import address_of
 from kvorum.lab.image import ImageFailed, build
 
@@ -116,6 +117,16 @@ class DemoCluster:
         if not (isinstance(rows, list) and any(row.get("storage") == STORAGE for row in rows)):
             options = ("--path", SHARED_MOUNT, "--shared", "1", "--content", "images")
             self.run(self.nodes[0], "pvesm", "add", "dir", STORAGE, *options)
+
+    def add_templates(self, node: str) -> None:
+        """Put templates for containers on a node's storage ``local``, because the lab can't download any."""
+        try:
+            archives = (templates.busybox(), templates.debian())
+        except FetchFailed as error:
+            raise KvorumError(f"can't build the templates for containers: {error}") from error
+        for archive in archives:
+            shutil.copyfile(archive, self.lab.places.shared / archive.name)
+            self.run(node, "mv", f"{SHARED_MOUNT}/{archive.name}", "/var/lib/vz/template/cache/")
 
     def add_guest_route(self) -> None:
         """Give the lab's switch a route to the guest network, 198.19.0.0/16."""
@@ -251,6 +262,7 @@ def start_only(lab: Lab, out: IO[str]) -> None:
     with guest.watched() as watches:
         guest.start(watches)
     first, second, *_ = cluster.nodes
+    cluster.add_templates(first)
     print(next_steps(lab.status(), command(lab.places), guest.vmid, first, second), file=out)
 
 

@@ -23,7 +23,7 @@ _BUSYBOX_FOLDERS = (
 )
 _BUSYBOX_FILES = {
     "etc/inittab": (
-        "::sysinit:/bin/ifup -a\n::ctrlaltdel:/bin/reboot\nconsole::respawn:/bin/sh\ntty1::respawn:/bin/sh\n"
+        "::sysinit:/bin/ifup -af\n::ctrlaltdel:/bin/reboot\nconsole::respawn:/bin/sh\ntty1::respawn:/bin/sh\n"
     ),
     "etc/network/interfaces": "auto lo\niface lo inet loopback\n",
     "etc/os-release": 'ID=busybox\nNAME="BusyBox"\n',

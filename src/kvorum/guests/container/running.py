@@ -14,7 +14,6 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.waiting import until_first
 from kvorum.guests.container import inside
 from kvorum.guests.container.config import ROOT, ContainerConfig
-from kvorum.guests.container.inside.jail import tree_of
 from kvorum.guests.container.lxc import cards, compiler, host, limits, staging
 from kvorum.guests.container.lxc import log as lxc_log
 from kvorum.guests.container.lxc.files import Files, read
@@ -30,9 +29,9 @@ log = logging.getLogger(__name__)
 
 KILL_S = 5.0
 """How long killed processes get to end before their volumes are cut off, and then twice that again."""
-CLEAN_UP_S = 10.0
 REPEAT_SHUTDOWN_S = 2.0
 """An init system that is only just starting misses the signal to shut down, so it is sent again."""
+_REBOOTING = "rebooting"
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +114,9 @@ class RunningContainer(Running):
             self.running_since = files.init_pid.stat().st_mtime
             self.processors = limits.parse_processors(read(self._unit.payload.path / limits.FILES["cores"]))
             self._is_paused = read(self._unit.payload.path / "cgroup.freeze").strip() == "1"
-        elif not files.reboot.exists():
+        elif pid == _REBOOTING:
+            files.reboot.touch()
+        else:
             self.end_reason = "its start was interrupted"
         self._has_booted.set()
 
@@ -157,7 +158,7 @@ class RunningContainer(Running):
 
     async def _set_up_inside(self, config: ContainerConfig, log_line: LogLine) -> None:
         if ROOT in self._mounted:  # a root that is a folder of the node is the administrator's
-            await inside.set_up(tree_of(config, self._mounted), config, _TaskLog(log_line))
+            await inside.set_up(inside.tree_of(config, self._mounted), config, _TaskLog(log_line))
 
     # Running
 
@@ -306,23 +307,19 @@ class RunningContainer(Running):
             log.info("%s: reboot: %s", self._config.label, text)
 
         files = self._files
-        files.write(files.reboot, "")
-        files.init_pid.unlink(missing_ok=True)
+        files.write(files.init_pid, _REBOOTING)
         await self._kill()
         await self._end_processes()
+        files.reboot.unlink(missing_ok=True)
         if remount:
             await self._volumes.release(self.vmid, force=True)
             self._mounted = await self._volumes.attach(self._config, log_line)
         await self._boot(log_line)
-        if self.pid:
-            files.reboot.unlink()
-        else:
-            raise GuestError("its first process ended at once")
 
     async def _end_processes(self) -> None:
         self.pid, self._is_paused = 0, False
         await self._unit.kill(KILL_S)
-        await self._unit.remove(CLEAN_UP_S)
+        await self._unit.remove()
         await self.detach()
 
     async def release(self) -> None:

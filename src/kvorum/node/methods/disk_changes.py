@@ -133,7 +133,11 @@ async def make_directory(ctx: Context, p: NewDirectory) -> Work:
     async def make(changes: Changes, devices: list[str], log: TaskLog) -> None:
         await changes.make_directory(p.name, devices[0], p.filesystem, log)
 
-    options = {"path": str(path), "is_mountpoint": "1", "content": "images,rootdir,vztmpl,iso,backup,import,snippets"}
+    options = {
+        "path": str(path),
+        "is_mountpoint": "1",
+        "content": "images,rootdir,vztmpl,iso,backup,import,snippets",
+    }
     disks = [(p.device, p.serial)]
     return await _work(
         ctx, p, "dircreate", disks, ("dir", options), lambda: asyncio.to_thread(is_taken), make

@@ -62,12 +62,12 @@ class Files:
 
     @property
     def init_pid(self) -> Path:
-        """Has the pid of the container's first process. It is written when a boot is complete."""
+        """Has the pid of the first process when a boot is complete, and ``rebooting`` during a reboot."""
         return self.settings.with_name("init.pid")
 
     @property
     def reboot(self) -> Path:
-        """Exists from a reboot inside the container until the container runs again."""
+        """The hook creates it when the container has ended in order to reboot."""
         return self.settings.with_name("reboot")
 
     @property

@@ -7,9 +7,9 @@ import signal
 
 from kvorum.core.plain_text import visible
 
-_ERROR = re.compile(
-    r"^lxc-start \S+ \S+ ERROR +\S+ - \S+ - (.*)$|^lxc-start: (?:\S+: )?\S+: \S+: \d+ (.*)$", re.M
-)
+_ERROR = re.compile(r"^lxc-start \S+ \S+ ERROR +\S+ - \S+ - (.*)$", re.MULTILINE)
+_ROOT = re.compile(r"/usr/lib/[-\w]+/lxc/rootfs(?=/)")
+"""Where LXC assembles the container's mounts."""
 _CONSEQUENCES = (
     "Failed to setup container",
     "Failed to spawn container",
@@ -35,7 +35,7 @@ def has_started(log: str) -> bool:
 
 def reason(log: str) -> str:
     """Returns LXC's last errors, without those that only follow from them; "" if there are none."""
-    errors = (match[1] or match[2] for match in _ERROR.finditer(log))
+    errors = (_ROOT.sub("", text).replace('" onto "', '" on "') for text in _ERROR.findall(log))
     causes = dict.fromkeys(text.strip() for text in errors if not any(c in text for c in _CONSEQUENCES))
     return visible("; ".join(list(causes)[-_QUOTED_ERRORS:]))
 

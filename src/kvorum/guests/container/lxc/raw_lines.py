@@ -54,25 +54,28 @@ def translated(config: ContainerConfig) -> list[tuple[str, str]]:
         if key == "lxc.idmap":
             continue
         if objection := _objection(config, key, line.unquoted):
-            raise refusal(config, line, objection)
+            raise _refusal(config, line, objection)
         lines.append((key, line.unquoted))
     return lines
 
 
-def refusal(config: ContainerConfig, line: RawLine, objection: str) -> GuestConfigError:
-    """Returns the error for a line that prevents the start."""
-    where = config.document.location(line.line)
-    return GuestConfigError(f"{config.label} can't start: {where}: {line.key} {objection}").meaning(
-        Failure.NEVER
-    )
+def blamed_in(config: ContainerConfig, reason: str) -> GuestConfigError | None:
+    """Returns the error for the raw line that LXC's ``reason`` for a failed start is about, if any."""
+    for line in sorted(config.raw, key=lambda line: -len(line.value)):
+        key, value = _RENAMED.get(line.key, line.key), line.unquoted
+        if "Failed to parse" in reason and f'"{key} = {value}' in reason:
+            return _refusal(config, line, f"can't have the value '{value}'; correct the line, or remove it")
+        source = "".join(value.split()[:1])
+        failure = re.search(rf'([^;]*) - Failed to mount "{re.escape(source)}"', reason)
+        if key == "lxc.mount.entry" and failure:
+            cause = failure[1].strip()
+            return _refusal(config, line, f"can't mount '{source}' ({cause}); correct the line, or remove it")
+    return None
 
 
-def quoted_in(config: ContainerConfig, message: str) -> RawLine | None:
-    """Returns the raw line that a message of LXC's parser quotes, if there is one."""
-    quoted = (
-        line for line in config.raw if f'"{_RENAMED.get(line.key, line.key)} = {line.unquoted}' in message
-    )
-    return max(quoted, key=lambda line: len(line.value), default=None)
+def _refusal(config: ContainerConfig, line: RawLine, objection: str) -> GuestConfigError:
+    message = f"{config.label} can't start: {config.document.location(line.line)}: {line.key} {objection}"
+    return GuestConfigError(message).meaning(Failure.NEVER)
 
 
 def _objection(config: ContainerConfig, key: str, value: str) -> str:

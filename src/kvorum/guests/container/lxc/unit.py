@@ -27,6 +27,8 @@ SLICE = "lxc.slice"
 START_S = 120.0
 COMMAND_S = 30.0
 _SHUTDOWN_S = 60
+_END_S = 10.0
+"""How long LXC's monitor gets to clean up after the container's processes have ended."""
 _NEEDED = ["lxc.service", "lxcfs.service"]
 """lxc.service loads AppArmor's profiles. At its own stop, it shuts down every container that still runs."""
 
@@ -47,6 +49,10 @@ def start_command(files: Files, config: ContainerConfig) -> list[str]:
     return ["/usr/bin/lxc-start", "--foreground", "--name", str(files.vmid), *options, "--", *words]
 
 
+def _failure(config: ContainerConfig, reason: str) -> KvorumError:
+    return raw_lines.blamed_in(config, reason) or StartFailed(f"{config.label} did not start: {reason}")
+
+
 class Unit:
     """The unit of one container. It exists only while the container runs."""
 
@@ -59,7 +65,7 @@ class Unit:
         """Has the container's processes and limits, without LXC's monitor."""
 
     async def start(self, config: ContainerConfig) -> int:
-        """Start the container, and return the pid of its first process, or 0 if that has ended already.
+        """Start the container, and return the pid of its first process, or 0 if its work is done already.
 
         Raises ``StartFailed`` with LXC's reason.
         """
@@ -72,7 +78,7 @@ class Unit:
             "NotifyAccess": ("s", "all"),
             "ExecStop": ("a(sasb)", [[stop[0], stop, True]]),
             "StandardOutput": ("s", "null"),
-            "StandardErrorFileToAppend": ("s", str(files.log)),
+            "StandardError": ("s", "null"),  # a container without a console inherits both
             "Delegate": ("b", True),
             "KillMode": ("s", "mixed"),
             "TasksMax": ("t", 2**64 - 1),
@@ -85,20 +91,17 @@ class Unit:
         try:
             await self._start(self.name, start_command(files, config), properties)
             # The monitor answers only after it has executed the first process.
-            return int(await run("lxc-info", "--name", str(files.vmid), "--pid", "--no-humanize") or 0)
+            if pid := (await run("lxc-info", "--name", str(files.vmid), "--pid", "--no-humanize")).strip():
+                return int(pid)
         except KvorumError as error:
             failure = str(error)
-        if log.has_started(read(files.log)):
-            return 0
-        raise self.failure(config, failure)
-
-    def failure(self, config: ContainerConfig, otherwise: str = "") -> KvorumError:
-        """Returns the error for a container that did not start. ``otherwise`` stands in for LXC's reason."""
-        reason = log.reason(read(self._files.log)) or otherwise or "LXC gives no reason"
-        if "Failed to parse" in reason and (line := raw_lines.quoted_in(config, reason)):
-            objection = f"can't have the value '{line.value}'; correct the line, or remove it"
-            return raw_lines.refusal(config, line, objection)
-        return StartFailed(f"{config.label} did not start: {reason}")
+        await self.remove()
+        text = read(files.log)
+        if not log.has_started(text):
+            raise _failure(config, log.reason(text) or failure or "LXC gives no reason")
+        if crash := log.crash(text):
+            raise _failure(config, crash)
+        return 0
 
     async def start_beside(self, name: str, description: str, command: Sequence[str]) -> None:
         """Start a helper in a unit of its own, which ends with the container. Raises ``KvorumError``."""
@@ -161,10 +164,10 @@ class Unit:
             return await asyncio.to_thread(self.payload.wait_empty, deadline_s)
         return True
 
-    async def remove(self, grace_s: float) -> None:
-        """End the unit. LXC's monitor gets ``grace_s`` to clean up by itself."""
+    async def remove(self) -> None:
+        """Wait for the unit's end, and force it if it takes too long."""
         with contextlib.suppress(OSError):
-            if not await asyncio.to_thread(self.cgroup.wait_empty, grace_s):
+            if not await asyncio.to_thread(self.cgroup.wait_empty, _END_S):
                 self.cgroup.kill()
         with contextlib.suppress(KvorumError):  # systemd has forgotten a unit that has ended
             await self._systemd.stop(self.name, timeout=COMMAND_S)

@@ -1,0 +1,116 @@
+"""Tests containers on Debian's own kernel, which has the cgroup controllers, AppArmor and VLANs."""
+
+from __future__ import annotations
+
+import base64
+import json
+import shutil
+
+import pytest
+from depth import soak_only
+from lab_servers import Server
+
+from kvorum.lab import templates
+from kvorum.lab.plan import Plan
+from kvorum.lab.vm import Vm
+
+CONFIG = """\
+rootfs: local:100/vm-100-disk-0.raw
+unprivileged: 1
+memory: 48
+swap: 0
+cpulimit: 0.9
+net0: name=eth0,bridge=vmbr0,tag=20,trunks=30,rate=1
+dev0: /dev/kmsg,deny-write=1,mode=0666
+"""
+PREPARE = """
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+mount -t securityfs securityfs /sys/kernel/security
+echo +cpu +cpuset +io +memory >/sys/fs/cgroup/cgroup.subtree_control
+mkdir /sys/fs/cgroup/unit /tmp/root
+modprobe -a bridge veth fuse
+ip link add vmbr0 up type bridge vlan_filtering 1
+apparmor_parser /etc/apparmor.d/usr.bin.lxc-start
+lxcfs /var/lib/lxcfs </dev/null >/dev/null 2>&1 &
+base64 -d | tar -xz -C /tmp/root
+until test -e /var/lib/lxcfs/proc; do sleep 0.2; done
+"""
+# The machine has no systemd, so this takes the steps of a boot itself, and gives LXC a cgroup.
+BOOT = """
+import asyncio, subprocess, sys
+from pathlib import Path
+from types import SimpleNamespace
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.lxc import cards, compiler, files, host, log, staging, unit
+
+async def boot():
+    config, own = ContainerConfig.parse(100, sys.argv[1]), files.Files(100)
+    compiled = compiler.compile_config(config, host.read_node(), own, (), staging.device_numbers(config))
+    assert not compiled.warnings, compiled.warnings
+    host.reserve_ids(config.id_map)
+    await cards.create(100, "net0", config.cards["net0"], print)
+    texts = {own.config: compiled.config, own.seccomp: compiled.seccomp, own.hook: compiled.hook, own.log: ""}
+    for path, text in texts.items():
+        own.write(path, text)
+    root = SimpleNamespace(path=Path("/tmp/root"), shifted=False)
+    async with staging.staged(own.stage, config, {"rootfs": root}):
+        join = 'echo 0 >/sys/fs/cgroup/unit/cgroup.procs; exec "$@" </dev/null >/dev/null 2>&1'
+        monitor = subprocess.Popen(["sh", "-c", join, "sh", *unit.start_command(own, config)])
+        while not log.has_started(files.read(own.log)):
+            assert monitor.poll() is None, log.reason(files.read(own.log))
+            await asyncio.sleep(0.2)
+
+asyncio.run(boot())
+"""
+
+
+@pytest.mark.timeout(900)
+def test_limits_apparmor_and_vlans_confine_a_container(real_kernel: Vm) -> None:
+    def inside(script: str) -> tuple[int, str]:
+        done = real_kernel.run("lxc-attach", "-n", "100", "--", "sh", "-c", script, check=False)
+        return done.returncode, (done.stdout + done.stderr).strip()
+
+    real_kernel.shell(
+        PREPARE, input=base64.b64encode(templates.busybox().read_bytes()).decode(), timeout_s=300
+    )
+    real_kernel.python(BOOT, CONFIG, timeout_s=600)
+    pid = real_kernel.shell("lxc-info -n 100 -p -H").strip()
+    profile, status = (real_kernel.shell(f"cat /proc/{pid}/{file}") for file in ("attr/current", "status"))
+    assert profile.startswith("lxc-100_") and "(enforce)" in profile
+    assert "Seccomp:\t2" in status
+    assert "ermission denied" in inside("mount -t ramfs none /mnt")[1]  # only the profile forbids it
+    assert inside("mount -t tmpfs none /mnt") == (0, "")
+    assert "not permitted" in inside("echo x >/dev/kmsg")[1]
+
+    assert inside("grep MemTotal /proc/meminfo")[1].split()[1] == str(48 << 10)
+    assert inside("echo max >/sys/fs/cgroup/memory.max")[0] != 0
+    assert inside("dd if=/dev/zero of=/dev/null bs=64M count=1; exit $?")[0] == 128 + 9
+    assert real_kernel.shell("cat /sys/fs/cgroup/unit/payload/cpu.max") == "90000 100000\n"
+
+    (port,) = json.loads(real_kernel.shell("bridge -json vlan show dev veth100i0"))
+    assert {vlan["vlan"]: "PVID" in vlan.get("flags", ()) for vlan in port["vlans"]} == {20: True, 30: False}
+    assert "rate 8Mbit" in real_kernel.shell("tc qdisc show dev veth100i0")
+    real_kernel.shell("lxc-stop -n 100 --kill")
+
+
+@soak_only("emulates a whole server for an hour")
+@pytest.mark.timeout(10800)
+def test_a_server_shuts_twenty_containers_down_and_starts_them_again(make_lab) -> None:
+    server = Server(make_lab(Plan(0, servers=1)), "s1")
+    assert "lxcbr0" not in server.run("ip", "-brief", "link")
+    server.run("pvenode", "network", "bridge")
+    shutil.copyfile(templates.busybox(), server.lab.places.shared / templates.BUSYBOX)
+    server.run("cp", f"/mnt/shared/{templates.BUSYBOX}", "/var/lib/vz/template/cache/")
+    vmids = [str(vmid) for vmid in range(100, 120)]
+    for vmid in vmids:
+        settings = ("--rootfs", "local:0.05", "--net0", "name=eth0,bridge=vmbr0", "--onboot", "1")
+        server.run("pct", "create", vmid, f"local:vztmpl/{templates.BUSYBOX}", *settings)
+        assert "WARN" not in server.run("pct", "start", vmid)
+        farewell = "echo '::shutdown:/bin/touch /shut-down' >>/etc/inittab; kill -HUP 1"
+        server.run("pct", "exec", vmid, "sh", "-c", farewell)
+
+    server.lab.reboot(server.name)
+    for vmid in vmids:
+        server.until(f"pct exec {vmid} test -e /shut-down", timeout_s=600)
+    assert server.run("systemctl", "--failed", "--plain", "--no-legend") == ""
+    assert "crashed" not in server.run("journalctl", "--unit", "pvedaemon")

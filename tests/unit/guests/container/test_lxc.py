@@ -1,0 +1,226 @@
+"""Tests what Kvorum computes for LXC. tests/lab/test_containers.py runs containers."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kvorum.cli.containers import with_dashes
+from kvorum.guests.container.config import DEFAULT_ID_MAP, ContainerConfig, IdMap, IdRange, Mount
+from kvorum.guests.container.lxc import compiler, host, limits, log, owners, raw_lines, staging
+from kvorum.guests.container.lxc.files import HEADER, Files
+from kvorum.guests.container.lxc.usage import Meter
+from kvorum.guests.errors import GuestConfigError, GuestError
+
+NODE = limits.Node(frozenset(limits.FILES), (0, 1, 2, 3), has_apparmor=True)
+BARE_NODE = limits.Node(frozenset(), (0, 1), has_apparmor=False)
+
+
+def configured(text: str) -> ContainerConfig:
+    return ContainerConfig.parse(100, f"rootfs: local:100/vm-100-disk-0.raw\n{text}\n")
+
+
+def compiled(text: str, node: limits.Node = NODE) -> compiler.Compiled:
+    config = configured(text)
+    config.check_complete()
+    return compiler.compile_config(config, node, Files(100), (1, 3), dict.fromkeys(config.devices, "c 226:0"))
+
+
+@pytest.mark.parametrize(
+    ("setting", "line"),
+    [
+        ("unprivileged: 1", "lxc.idmap = g 0 100000 65536"),
+        ("", "lxc.apparmor.profile = generated"),
+        ("memory: 64", f"lxc.cgroup2.memory.max = {64 << 20}"),
+        ("swap: 0", "lxc.cgroup2.memory.swap.max = 0"),
+        ("cores: 2", "lxc.cgroup2.cpuset.cpus = 1,3"),
+        ("cpulimit: 1.5", "lxc.cgroup2.cpu.max = 150000 100000"),
+        ("cpulimit: 0.001", "lxc.cgroup2.cpu.max = 1000 100000"),
+        ("features: mount=nfs;cifs", "lxc.apparmor.raw = mount fstype=cifs,"),
+        ("dev0: /dev/dri/card0,deny-write=1", "lxc.cgroup2.devices.allow = c 226:0 r"),
+        ("console: 0", "lxc.environment = container_ttys=pts/0 pts/1"),
+        ("entrypoint: /bin/app", "lxc.signal.halt = SIGTERM"),
+        ("net3: name=eth0,ip=192.0.2.5/24,host-managed=1", "lxc.net.3.ipv4.address = 192.0.2.5/24"),
+        ("lxc.environment.runtime: A=1", "lxc.environment = A=1"),
+        ("lxc.cgroup.devices.allow: c 10:200 rwm", "lxc.cgroup2.devices.allow = c 10:200 rwm"),
+        ('lxc.mount.auto: "proc:rw sys:rw"', "lxc.mount.auto = proc:rw sys:rw"),
+        ("lxc.cap.drop:", "lxc.cap.drop ="),
+    ],
+)
+def test_a_setting_becomes_a_line(setting: str, line: str) -> None:
+    assert line in compiled(setting).config.splitlines()
+
+
+def test_a_mount_point_follows_the_one_that_it_lies_in() -> None:
+    lines = compiled("mp0: /a,mp=/srv/my data,ro=1\nmp1: /b,mp=/srv").config.splitlines()
+    assert [line.partition("/stage/")[2] for line in lines if "/stage/mp" in line] == [
+        "mp1 srv none bind,create=dir 0 0",
+        "mp0 srv/my\\040data none bind,create=dir,ro 0 0",
+    ]
+
+
+def test_no_hook_runs_on_the_node_with_the_containers_variables() -> None:
+    lines = compiled("env: LD_PRELOAD=/x.so").config.splitlines()
+    hooks = [line.partition(" =")[0] for line in lines if line.startswith(("lxc.hook", "lxc.include"))]
+    assert hooks == ["lxc.include", "lxc.hook", "lxc.hook.start-host", "lxc.hook.post-stop"]
+
+
+def test_only_an_unprivileged_container_without_the_feature_is_denied_keyctl() -> None:
+    texts = ("unprivileged: 1", "unprivileged: 1\nfeatures: keyctl=1", "")
+    assert ["keyctl" in compiled(text).seccomp for text in texts] == [True, False, False]
+
+
+def test_what_the_node_cant_enforce_gets_a_warning_and_no_line() -> None:
+    result = compiled("cores: 1", BARE_NODE)
+    assert "lxc.cgroup2." not in result.config and "lxc.apparmor.profile = unconfined" in result.config
+    assert "memory, swap, cores" in result.warnings[0] and "AppArmor" in result.warnings[1]
+    assert compiled("cores: 1").warnings == ()
+
+
+@pytest.mark.parametrize(
+    ("text", "objection"),
+    [
+        ("lxc.foo: 1", "lxc.foo is unknown"),
+        ("lxc.ephemeral: 1", "lxc.ephemeral is set by Kvorum"),
+        ("lxc.cgroup.dir: x", "lxc.cgroup.dir is set by Kvorum"),
+        ("lxc.cgroup.memory.limit_in_bytes: 1", "lxc.cgroup.memory.limit_in_bytes is for cgroup v1"),
+        ("lxc.mount.entry: /dev/x dev/x", "lxc.mount.entry is incomplete"),
+        ("lxc.mount.entry: /x x none bind,create=folder", "lxc.mount.entry has the option"),
+        ("lxc.hook.autodev: /bin/x\nenv: A=1", "lxc.hook.autodev would run on the node"),
+    ],
+)
+def test_a_raw_line_that_cant_work_is_named(text: str, objection: str) -> None:
+    with pytest.raises(GuestConfigError, match=f"100.conf line 2: {objection}"):
+        compiled(text)
+
+
+def logged(*messages: str) -> str:
+    return "".join(f"lxc-start 100 20261230124241.535 ERROR    x - x.c:f:1 - {text}\n" for text in messages)
+
+
+def test_lxcs_reason_is_traced_to_its_raw_line() -> None:
+    config = configured("lxc.tty.max: many\nlxc.mount.entry: /dev/x dev/x none bind")
+    mounting = log.reason(
+        logged(
+            'No such file or directory - Failed to mount "/dev/x" onto "/usr/lib/x86_64/lxc/rootfs/dev/x"',
+            'Failed to spawn container "100"',
+        )
+    )
+    assert mounting == 'No such file or directory - Failed to mount "/dev/x" on "/dev/x"'
+    assert "line 3: lxc.mount.entry can't mount '/dev/x' (No such" in str(
+        raw_lines.blamed_in(config, mounting)
+    )
+    parsing = 'Failed to parse config file "/var/lib/lxc/100/config" at line "lxc.tty.max = many"'
+    assert "line 2: lxc.tty.max can't have" in str(raw_lines.blamed_in(config, parsing))
+    assert raw_lines.blamed_in(config, "Failed to exec") is None
+
+
+@pytest.mark.parametrize(
+    ("end", "crash"),
+    [
+        ("Child <5> ended on signal Interrupt(2)\npost-stop", ""),
+        ("post-stop", ""),
+        ("Child <5> ended on error (3)\npost-stop", "its first process ended with the status 3"),
+        ("Child <5> ended on signal Segmentation fault(11)", "its first process was killed by signal 11"),
+        ("", "LXC's monitor process (lxc-start) was killed"),
+    ],
+)
+def test_a_crash_is_told_from_an_orderly_end(end: str, crash: str) -> None:
+    assert log.crash(end) == crash
+
+
+def test_a_container_gets_the_least_used_processors() -> None:
+    assert limits.choose_processors(2, NODE, [0, 1, 1, 3]) == (0, 2)
+    assert [limits.choose_processors(count, NODE, []) for count in (0, 4, 9)] == [(), (), ()]
+    assert limits.parse_processors("0-2,5\n") == (0, 1, 2, 5)
+
+
+def mapped(options: str, container: IdMap = DEFAULT_ID_MAP, *, is_volume: bool = False) -> str:
+    return owners.mount_map(Mount.parse("mp0", f"/a,mp=/a{options}"), container, stores_inside_ids=is_volume)
+
+
+def test_volumes_and_passthrough_get_the_containers_map() -> None:
+    whole = "u:0:100000:65536 g:0:100000:65536"
+    assert (mapped(""), mapped(",idmap=passthrough"), mapped("", is_volume=True)) == ("", whole, whole)
+    assert mapped(",idmap=passthrough", IdMap(), is_volume=True) == ""
+    with pytest.raises(GuestConfigError, match="mp0: idmap: the container lacks"):
+        mapped(",idmap=u:65535:0:2")
+
+
+@given(st.integers(0, 15), st.integers(0, 130), st.integers(1, 5), st.booleans())
+def test_a_range_shows_its_owners_and_leaves_the_others(
+    inside: int, disk: int, count: int, is_volume: bool
+) -> None:
+    container = IdMap((IdRange("u", 0, 100, 8), IdRange("u", 8, 50, 1), IdRange("u", 9, 109, 11)))
+    result = IdMap()
+    for word in mapped(f",idmap=u:{inside}:{disk}:{count}", container, is_volume=is_volume).split():
+        result = result.with_range(IdRange.parse(word, ":"))  # refuses an overlap, as the kernel does
+    for user in range(20):
+        on_node = container.outside("u", user)
+        stored = user if is_volume else on_node
+        if inside <= user < inside + count:
+            assert result.outside("u", disk + user - inside) == on_node
+        elif not disk <= stored < disk + count:
+            assert result.outside("u", stored) == on_node
+
+
+def test_a_path_through_a_link_is_not_opened(tmp_path: Path) -> None:
+    (tmp_path / "real/inner").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("real")
+    os.close(staging.open_without_links(tmp_path, ("real", "inner")))
+    for parts in (("link",), ("link", "inner")):
+        with pytest.raises(staging.LinkInPath, match=r"^link$"):
+            staging.open_without_links(tmp_path, parts)
+
+
+def test_a_missing_device_is_named() -> None:
+    assert staging.device_numbers(configured("dev0: /dev/null")) == {"dev0": "c 1:3"}
+    with pytest.raises(GuestError, match="dev1: this node has no '/dev/no-such-device'"):
+        staging.device_numbers(configured("dev1: /dev/no-such-device"))
+
+
+def test_only_a_whole_range_of_root_counts_as_reserved() -> None:
+    texts = ("root:100000:65536\n", "0:1:999999", "anna:100000:65536", "root:100000:65535", "root:x:\n\n")
+    assert [host.is_reserved(DEFAULT_ID_MAP.ranges[0], text) for text in texts] == [True] * 2 + [False] * 3
+
+
+@pytest.mark.parametrize(("text", "stays"), [(HEADER, False), ("lxc.uts.name = theirs\n", True)])
+def test_only_kvorums_own_files_are_removed(tmp_path: Path, text: str, stays: bool) -> None:
+    files = Files(999_999_123, tmp_path / "lxc", tmp_path / "run")
+    files.write(files.config, text)
+    files.write(files.settings, "")
+    files.remove()
+    assert (files.config.parent.exists(), files.settings.parent.exists()) == (stays, False)
+
+
+def test_an_idle_container_has_only_its_processor_time_read(tmp_path: Path) -> None:
+    def write(used_us: int, memory: int) -> None:
+        (tmp_path / "cpu.stat").write_text(f"usage_usec {used_us}\nuser_usec 0\n")
+        (tmp_path / "memory.current").write_text(f"{memory}\n")
+
+    (tmp_path / "memory.stat").write_text("anon 5\ninactive_file 100\nactive_file 200\n")
+    meter, seen = Meter(tmp_path, list, lambda: None), []
+    for used_us, memory in ((0, 1000), (0, 2000), (10**9, 3000)):
+        write(used_us, memory)
+        meter.measure()
+        seen.append(meter.figures.memory)
+    assert seen == [700, 700, 2700]
+
+
+@pytest.mark.parametrize(
+    ("typed", "read"),
+    [
+        ("100 ls -l", "100 -- ls -l"),
+        ("100 -- ls -- -l", "100 -- ls -- -l"),
+        ("100 git log -- file", "100 -- git log -- file"),
+        ("100 --keep-env 0 env -i", "100 --keep-env 0 -- env -i"),
+        ("--keep-env=1 100 sh --help", "--keep-env=1 100 -- sh --help"),
+        ("100 --help", "100 --help"),
+    ],
+)
+def test_the_command_of_pct_exec_keeps_its_options(typed: str, read: str) -> None:
+    assert with_dashes(typed.split()) == read.split()
