@@ -104,7 +104,10 @@ class PbsStorage(BackupStorage[Snapshot]):
 
     async def snapshot_of(self, volume: VolumeId) -> Snapshot:
         if (name := self._name(volume)).type != "vm":
-            raise StorageError(f"'{volume}' is the backup of a container; Kvorum restores only VMs")
+            raise StorageError(
+                f"'{volume}' is the backup of a container, which Kvorum can't read from a backup server; "
+                "back the container up to a directory or a share, and restore that file"
+            )
         await self._row(volume)
         return Snapshot(server=self.server, name=name, trust=self.keyring.trust_at(name.time))
 
