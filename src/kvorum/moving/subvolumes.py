@@ -64,7 +64,7 @@ class Conversion:
         self._manager, self._storages = ctx.service(GuestManager), ctx.service(Storages)
         self._volumes, self._unfinished = ctx.service(ContainerVolumes), ctx.service(Unfinished)
         self._key, self._storage, self._size_bytes = key, storage, size_bytes
-        self._operation = Operation(Kind.MOVE_DISK, vmid, Origin.USER, "convert", who=ctx.identity.name)
+        self._operation = Operation(Kind.FILE_SYSTEMS, vmid, Origin.USER, "convert", who=ctx.identity.name)
 
     def check(self) -> list[Mount]:
         """Returns the mount points to copy. Raises ``KvorumError``."""

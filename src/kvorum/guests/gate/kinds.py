@@ -133,11 +133,11 @@ class Kind(Enum):
         "start", disks=Disks.USE_AT_ONCE, passes_lock=_any_lock, anywhere=True, types=_ALL
     )
     RESIZE = Rules("resize", queues=True, types=_ALL)
-    MOVE_DISK = Rules("move disk", types=_ALL)
+    MOVE_DISK = Rules("move disk")
     REASSIGN_DISK = Rules("reassign disk")
     IMPORT_DISK = Rules("import disk")
     FILE_SYSTEMS = Rules("work on its file systems", types=(GuestType.CONTAINER,))
-    """Mounts, checks, trims or measures a container's volumes."""
+    """Mounts, checks, trims, measures or converts a container's volumes."""
     RESCAN = Rules("rescan", types=_ALL)
     TRIM = Rules("trim", (Origin.USER, Origin.REPLICATION))
     """Has the guest agent trim the file systems of a guest with a synchronous replica."""
