@@ -4,9 +4,10 @@ The requests enter the guest's QEMU by NBD, at the block node that the guest's d
 not count, and ``read_ms`` shows how much of each time is the benchmark's own.
 
 - ``flushed_ms`` is a write of 4 KiB and its flush. The baseline is the same disk without a replica.
-- ``read_ms`` is a read of 4 KiB, with the same baseline.
+- ``read_ms`` is a read of 4 KiB, with the same baseline. ``read_in_turns_ms`` has as its baseline the disk
+  below the quorum, and the two take turns. So it shows the quorum's own cost, whatever the machine's load.
 - ``mib_s`` is for sequential writes of 1 MiB, four at once, and a flush. The baseline sends them from the
-  same QEMU only to an NBD server, with the same encryption.
+  same QEMU only to an NBD server, with the same encryption. ``local_mib_s`` is the disk without a replica.
 - ``extra_mib`` is the private memory that each guest in sync adds: in its QEMU, and as the target's storage
   daemon.
 
@@ -26,7 +27,7 @@ import struct
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import psutil
@@ -70,19 +71,28 @@ def median_ms(request: Callable[[int], object], count: int) -> float:
     return median(times)
 
 
-def read_ms(path: Path, requests: int) -> float:
-    """Returns the time of a read. For ``NbdClient``, QEMU would first ask both nodes where the holes are."""
+@contextlib.contextmanager
+def reading(path: Path, export: str) -> Iterator[Callable[[int], None]]:
+    """Yields a function that reads a block. For ``NbdClient``, QEMU would first look for holes."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(str(path))
         connection.recv(18, socket.MSG_WAITALL)
-        connection.sendall(struct.pack(">I8sII5s", 3, b"IHAVEOPT", 1, 5, b"bench"))
+        connection.sendall(struct.pack(">I8sII", 3, b"IHAVEOPT", 1, len(export)) + export.encode())
         connection.recv(10, socket.MSG_WAITALL)
 
         def read(offset: int) -> None:
             connection.sendall(struct.pack(">IHHQQI", 0x25609513, 0, 0, 0, offset, BLOCK))
             assert len(connection.recv(16 + BLOCK, socket.MSG_WAITALL)) == 16 + BLOCK
 
-        return median_ms(read, requests)
+        yield read
+
+
+def read_ms(path: Path, requests: int, *exports: str) -> list[float]:
+    """Returns the time of a read from each export. The exports take turns."""
+    with contextlib.ExitStack() as stack:
+        reads = [stack.enter_context(reading(path, export)) for export in exports]
+        rounds = [[median_ms(read, 256) for read in reads] for _ in range(-(-requests // 256))]
+    return [median(list(times)) for times in zip(*rounds, strict=True)]
 
 
 def disk_figures(path: Path, requests: int) -> dict[str, float]:
@@ -96,19 +106,26 @@ def disk_figures(path: Path, requests: int) -> dict[str, float]:
             disk.flush()
             rates.append(disk.size / MIB / (time.perf_counter() - started))
         flushed = median_ms(lambda offset: (disk.write(offset, data[:BLOCK]), disk.flush()), requests)
-    return {"mib_s": median(rates[1:]), "flushed_ms": flushed, "read_ms": read_ms(path, requests)}
+    return {"mib_s": median(rates[1:]), "flushed_ms": flushed, "read_ms": read_ms(path, requests, "bench")[0]}
+
+
+@contextlib.asynccontextmanager
+async def exported(manager: GuestManager, node: str, name: str, *, writable: bool) -> AsyncIterator[Path]:
+    """Exports a block node of the QEMU of VM 100, and yields the socket."""
+    guest, files = manager.require_running(100), manager.starter.files
+    await nbd_server.ensure(guest, files)
+    export = {"type": "nbd", "id": name, "name": name, "node-name": node, "writable": writable}
+    await guest.monitor.execute("block-export-add", export)
+    try:
+        yield files.path(100, nbd_server.SOCKET)
+    finally:
+        await nbd_server.end_exports(guest.monitor, [name])
 
 
 async def measure_node(manager: GuestManager, node: str, requests: int) -> dict[str, float]:
     """Returns the figures of a block node in the QEMU of VM 100."""
-    guest, files = manager.require_running(100), manager.starter.files
-    await nbd_server.ensure(guest, files)
-    export = {"type": "nbd", "id": "bench", "name": "bench", "node-name": node, "writable": True}
-    await guest.monitor.execute("block-export-add", export)
-    try:
-        return await asyncio.to_thread(disk_figures, files.path(100, nbd_server.SOCKET), requests)
-    finally:
-        await nbd_server.end_exports(guest.monitor, ["bench"])
+    async with exported(manager, node, "bench", writable=True) as path:
+        return await asyncio.to_thread(disk_figures, path, requests)
 
 
 @contextlib.asynccontextmanager
@@ -168,10 +185,17 @@ async def speed(cluster: ThreeNodes, size_mib: int, requests: int) -> None:
     await cluster.run_replication(100)  # no further run may come between
     before = sessions(cluster, [100])
     ours = await measure_node(manager, "sync-drive-scsi0", requests)
+    async with (
+        exported(manager, "sync-drive-scsi0", "above", writable=False) as path,
+        exported(manager, "drive-scsi0", "below", writable=False),
+    ):
+        above, below = await asyncio.to_thread(read_ms, path, 4 * requests, "above", "below")
     assert sessions(cluster, [100]) == before, "the guest has left sync"
     for name, baseline in (("flushed_ms", alone), ("read_ms", alone), ("mib_s", plain)):
         figures = {name: ours[name], "baseline": baseline[name], "ratio": ratio(ours[name], baseline[name])}
         show("replication_sync", **figures)
+    show("replication_sync", read_in_turns_ms=above, baseline=below, ratio=ratio(above, below))
+    show("replication_sync", local_mib_s=alone["mib_s"])
 
 
 async def memory(cluster: ThreeNodes, count: int) -> None:
