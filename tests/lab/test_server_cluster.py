@@ -1,6 +1,6 @@
 """Tests two whole servers and a QDevice: a VM migrates under KVM and survives a power cut.
 
-Its disk is either replicated, or in a volume group on an iSCSI LUN.
+Its disk is either replicated, in sync between two thin pools, or in a volume group on an iSCSI LUN.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import os
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from lab_servers import Server
+from lab_servers import LIMIT_S, Guest, Server
 
 from kvorum.lab.plan import Plan
 
@@ -136,3 +136,77 @@ def test_a_guest_on_shared_lvm_migrates_and_survives_its_nodes_power_cut(make_la
     form_cluster(first, second, qdevice)
     share_a_volume_group(first, second, qdevice)
     fail_over_on_lvm(first, second)
+
+
+def add_thin_pools(first: Server, second: Server) -> None:
+    """Adds the storage ``thin``, a pool on each server's empty disk."""
+    script = (
+        "apt-get install -qq -y --no-install-recommends lvm2 thin-provisioning-tools >/dev/null\n"
+        "vgcreate pve /dev/vdb; lvcreate --yes --thin --size 256M pve/data; sync"
+    )
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda server: server.shell(script), (first, second)))
+    first.run("pvesm", "add", "lvmthin", "thin", "--vgname", "pve", "--thinpool", "data")
+    second.until("pvesm status --storage thin | grep -qw active")
+
+
+def writes_in_sync(source: Server, guest: Guest) -> dict:
+    """Waits until the guest has flushed writes that no restore point has, and returns its report."""
+    source.until("grep -q session /etc/pve/copies/100 && ! grep -q until /etc/pve/copies/100", timeout_s=300)
+    source.until("pvesr status --verbose | grep -q 'is in sync'")
+    joined = guest.report()["disks"]["vda"]["flushed"]
+    return guest.report(lambda report: report["disks"]["vda"]["flushed"] > joined + 5)
+
+
+def assert_nothing_is_missing(guest: Guest, last: dict) -> None:
+    restarted = guest.report(lambda report: report["boot"] != last["boot"], timeout_s=LIMIT_S)
+    assert restarted["disks"]["vda"]["found"] >= last["disks"]["vda"]["flushed"] > 0
+
+
+def start_in_sync(first: Server, second: Server) -> None:
+    first.create_guest(100, disk="thin:0.0157")
+    first.run("pvesr", "create-local-job", "100-0", second.name, "--mode", "sync", "--schedule", "2099-1-1")
+    first.run("qm", "start", "100")
+
+
+def cut_the_source(source: Server, target: Server) -> None:
+    """HA starts the guest from the replica's present content."""
+    guest = Guest(source.lab, 100)
+    for node in (source, target):
+        node.run("systemctl", "enable", "-q", "--now", "pve-ha-lrm", "pve-ha-crm")
+    source.run("ha-manager", "add", "100")
+    source.until(f"ha-manager status | grep -q 'vm:100 ({source.name}, started)'")
+    source.until("grep -qx active /sys/class/watchdog/*/state")
+    for node in (source, target):
+        node.run("sync")  # the test's own files
+    last = writes_in_sync(source, guest)
+    source.lab.cut(source.name)
+    target.until("qm status 100 | grep -q running", timeout_s=300)
+    assert_nothing_is_missing(guest, last)
+    target.run("ha-manager", "remove", "100")
+    source.lab.power(source.name)
+
+
+def cut_both(source: Server, target: Server) -> None:
+    """The target loses its caches too, and returns alone. So no run can mend the replica."""
+    lab, guest = source.lab, Guest(source.lab, 100)
+    last = writes_in_sync(source, guest)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lab.cut, (target.name, source.name)))
+    lab.power(target.name)
+    target.until("pvecm adopt --yes", timeout_s=300)
+    assert "in sync" not in target.run("pvesr", "copies", "100"), "the source may have gone on alone"
+    target.until("pvesr take-over 100-0 --source-is-off 1", timeout_s=300)
+    target.run("qm", "start", "100")
+    assert_nothing_is_missing(guest, last)
+
+
+def test_a_guest_in_sync_on_thin_pools_loses_no_acknowledged_write_in_a_power_cut(make_lab):
+    """The QDevice is a server too, because a container would find the servers' slow heartbeats late."""
+    lab = make_lab(Plan(0, servers=2, fresh=1))
+    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
+    form_cluster(first, second, qdevice)
+    add_thin_pools(first, second)
+    start_in_sync(first, second)
+    cut_the_source(first, second)
+    cut_both(second, first)
