@@ -3,12 +3,14 @@
 KVORUM_WALK_SECONDS sets how long the walk begins new rounds, and KVORUM_WALK_SEED sets its seed. With
 KVORUM_SOAK, a walk takes 20 minutes and has a random seed and an incident after each round.
 KVORUM_WALK_INCIDENTS names the kinds of incidents, with commas between. Only two nodes with a QDevice adopt.
+KVORUM_SOAK also adds the synchronous guest, and frozen nodes.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import math
 import os
 import random
@@ -23,7 +25,7 @@ from typing import Any
 import aiohttp
 import lab_http
 import pytest
-from crossing_plan import FAULTS, INCIDENTS
+from crossing_plan import FAULTS, GUESTS, INCIDENTS, SYNCHRONOUS
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
 from depth import thorough
@@ -53,7 +55,9 @@ pytestmark = [thorough, pytest.mark.timeout(SECONDS + 1800)]
 class LabSite(Site):
     """A lab's cluster. The walk calls its API over HTTPS, which costs less than starting commands."""
 
-    faults, daemons = FAULTS, ("pvedaemon", "pvedaemon", "pve-cluster", "pve-ha-lrm", "pve-ha-crm")
+    guests = (*GUESTS, SYNCHRONOUS) if SOAK else GUESTS
+    faults = FAULTS.keys() - (set() if SOAK else {"freeze"})
+    daemons = ("pvedaemon", "pvedaemon", "pve-cluster", "pve-ha-lrm", "pve-ha-crm")
     shared_on_nodes, schedule = Path(SHARED_MOUNT), "*:*:0/20"
     poll_s, operation_s, failover_s = 1.0, 3.0, Timing().fenced + 4
     deadline_s = 360.0  # a failed job waits up to five minutes
@@ -151,6 +155,14 @@ class LabSite(Site):
     async def kill_daemon(self, node: str, daemon: str) -> None:
         await self._run(node, "systemctl", "kill", "--kill-whom=main", "--signal=KILL", daemon)
 
+    async def kill_replica_server(self, node: str, job: str) -> None:
+        path = f"/run/kvorum/replication/sessions/{job}/server.json"
+        if record := await self._run(node, "cat", path, check=False):
+            await self._run(node, "kill", "-KILL", str(json.loads(record)["pid"]), check=False)
+
+    async def freeze(self, node: str) -> None:
+        await asyncio.to_thread(self._lab.freeze, node)
+
     async def fill(self, node: str) -> None:
         self._full.add(node)
         await self._run(
@@ -164,9 +176,10 @@ class LabSite(Site):
     async def power(self, machine: str) -> None:
         async with asyncio.timeout(self.deadline_s):
             while (state := self._lab.states()[machine]) != "running":
-                if state in ("cut", "off"):
+                if state in ("cut", "off", "frozen"):
+                    remedy = self._lab.thaw if state == "frozen" else self._lab.power
                     with contextlib.suppress(LabError):  # a reboot or a reset may be faster
-                        await asyncio.to_thread(self._lab.power, machine)
+                        await asyncio.to_thread(remedy, machine)
                 await asyncio.sleep(self.poll_s)
 
     async def recover(self) -> None:

@@ -59,7 +59,7 @@ class Incidents:
         await self._replicas(guest)
         node = await self._stop(guest)
         for job in await self._api.jobs():
-            if job["guest"] == vmid and guest.managed:
+            if job["guest"] == vmid and guest.managed and not guest.is_sync:
                 self._judge.put_at_risk(vmid, job.get("last_sync", 0) - ROUNDING_S)
         volume = volume_of(await self._api.get(f"/nodes/{node}/qemu/{vmid}/config"), rng.choice(guest.keys))
         image = self._site.local(node) / "images" / volume.partition(":")[2]

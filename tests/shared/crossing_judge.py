@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from counting_guest import SLOTS, Report, Sighting
-from crossing_plan import GUESTS, Guest
+from crossing_plan import GUESTS, SYNCHRONOUS, Guest
 
 ANYWHERE = "another node"
 ROUNDING_S = 1.0
@@ -182,7 +182,8 @@ def promise_of_crash(
     """
     fates = {fate["vmid"]: fate for fate in outlook["guests"] if fate["vmid"] not in moving}
     is_exact = not moving and not any(
-        fate["vmid"] in changing and (fate["vmid"] in _WITH_CHOICE or fate.get("cause") == "replica")
+        fate["vmid"] in changing
+        and (fate["vmid"] in (*_WITH_CHOICE, SYNCHRONOUS.vmid) or fate.get("cause") == "replica")
         for fate in (*fates.values(), *outlook["stopped"])
     )
     starts = {

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 
 from counting_guest import DISK_BYTES, read_ring, write_image
 from crossing_judge import Judge, judge_backup
-from crossing_plan import GUESTS, HOMEBOUND, Guest, Step
+from crossing_plan import HOMEBOUND, Guest, Step
 from crossing_site import Client, Row
 
 from kvorum.core.errors import KvorumError
@@ -33,7 +33,7 @@ class Administrator:
 
     async def create_guests(self) -> None:
         """Create the guests with their replication jobs, and put them under HA."""
-        await asyncio.gather(*map(self._create, GUESTS))
+        await asyncio.gather(*map(self._create, self._site.guests))
         rule = {"rule": "home", "type": "node-affinity", "nodes": self._site.nodes[HOMEBOUND.node]}
         await self._api.call("POST", "/cluster/ha/rules", {**rule, "resources": f"vm:{HOMEBOUND.vmid}"})
 
@@ -64,6 +64,7 @@ class Administrator:
 
     async def _create_job(self, guest: Guest, id: str, target: str) -> None:
         job = {"id": id, "type": "local", "schedule": self._site.schedule, "points": guest.points}
+        job |= {"mode": "sync"} if guest.is_sync else {}
         await self._api.call("POST", "/cluster/replication", {**job, "target": target})
 
     async def operate(self, step: Step) -> None:
@@ -98,7 +99,7 @@ class Administrator:
         if SPARE in owners:
             reverted.append(f"VM {SPARE} exists")
             await api.run("DELETE", await api.vm(SPARE))
-        for guest in GUESTS:
+        for guest in self._site.guests:
             vmid, vm = guest.vmid, await api.vm(guest.vmid)
             reverted += await self._revert_jobs(guest, owners[vmid])
             status = await api.get(f"{vm}/status/current")

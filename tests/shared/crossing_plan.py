@@ -6,7 +6,7 @@ A plan doesn't depend on what happens in the cluster. So a seed repeats the choi
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 
@@ -23,6 +23,10 @@ class Guest:
     """The target of each replication job."""
     points: int = 1
     managed: bool = True
+    is_sync: bool = False
+    """Whether its job is synchronous. HA may then lose none of its writes."""
+    weight: int = 3
+    """How often an operation chooses it."""
 
     @property
     def keys(self) -> list[str]:
@@ -32,14 +36,15 @@ class Guest:
 
 HOMEBOUND = Guest(771, 0, "local", ("qcow2",), targets=(1, -1))
 """A rule makes this guest prefer its first node."""
-UNMANAGED = Guest(774, -1, "local", ("qcow2",), targets=(0,), managed=False)
+UNMANAGED = Guest(774, -1, "local", ("qcow2",), targets=(0,), managed=False, weight=2)
 GUESTS = (
     HOMEBOUND,
     Guest(772, 1, "local", ("raw", "qcow2"), targets=(0,), points=2),
-    Guest(773, -1, "shared", ("qcow2",)),
+    Guest(773, -1, "shared", ("qcow2",), weight=1),
     UNMANAGED,
 )
-REPLICATED = tuple(guest for guest in GUESTS if guest.targets)
+SYNCHRONOUS = Guest(775, 0, "local", ("qcow2", "raw"), targets=(1,), is_sync=True, weight=4)
+"""This guest joins the long walks. It needs QEMU 10."""
 
 OPERATIONS = {
     "migrate": 5, "relocate": 2, "stop": 3, "restart": 2, "snapshot": 3, "backup": 3, "restore": 1,
@@ -49,7 +54,7 @@ OPERATIONS = {
 """The weight of each operation."""
 FAULTS = {
     "cut": 6, "two-cuts": 1, "partition": 3, "daemon": 2, "full": 2, "poweroff": 3, "reboot": 2,
-    "shutdown-all": 2,
+    "shutdown-all": 2, "freeze": 3,
 }  # fmt: skip
 """The weight of each fault."""
 INCIDENTS = ("move-config", "damage", "keep-replica", "cuts-in-turn", "adopt")
@@ -81,7 +86,7 @@ class Round:
     the cluster is at rest again."""
 
 
-def rounds(seed: int, faults: Collection[str]) -> Iterator[Round]:
+def rounds(seed: int, faults: Collection[str], guests: Sequence[Guest] = GUESTS) -> Iterator[Round]:
     """Yields rounds without end. They use only the given kinds of faults."""
     rng = random.Random(seed)
 
@@ -90,11 +95,12 @@ def rounds(seed: int, faults: Collection[str]) -> Iterator[Round]:
 
     while True:
         operations: list[Step] = []
-        for guest in rng.choices(GUESTS, (3, 3, 1, 2), k=rng.randint(1, 3)):
+        for guest in rng.choices(guests, [guest.weight for guest in guests], k=rng.randint(1, 3)):
             new = step({name: w for name, w in OPERATIONS.items() if _applies(name, guest)}, guest)
             if not any(_exclude_each_other(new, other) for other in operations):
                 operations.append(new)
-        victim = rng.choice([*(operation.guest for operation in operations * 2), *GUESTS])
+        favourites = [guest for guest in guests if guest.is_sync] * 3
+        victim = rng.choice([*(operation.guest for operation in operations * 2), *guests, *favourites])
         fault = step({name: weight for name, weight in FAULTS.items() if name in faults}, victim)
         interrupt = rng.choice((*[None] * 5, *[rng.random() ** 2] * 3, -rng.random()))
         if fault.name in ("two-cuts", "full"):
@@ -102,12 +108,12 @@ def rounds(seed: int, faults: Collection[str]) -> Iterator[Round]:
         yield Round(tuple(operations), fault if rng.random() < 0.85 else None, interrupt)
 
 
-def incidents(seed: int, names: Collection[str]) -> Iterator[Step]:
+def incidents(seed: int, names: Collection[str], guests: Sequence[Guest] = GUESTS) -> Iterator[Step]:
     """Yields incidents without end, unless there are no ``names``. All come once before any comes again."""
     rng = random.Random(f"incidents {seed}")
     while names:
         for name in rng.sample(sorted(names), len(names)):
-            yield Step(name, rng.choice(REPLICATED), rng.randrange(1 << 30))
+            yield Step(name, rng.choice([guest for guest in guests if guest.targets]), rng.randrange(1 << 30))
 
 
 def _applies(operation: str, guest: Guest) -> bool:

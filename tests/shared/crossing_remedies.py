@@ -102,7 +102,7 @@ class Remedies:
         named = [row for row in rows if row["copy"] == words[1]]
         if not named:
             raise KvorumError(f"the list lacks the copy {words[1]}: {rows}")
-        if not any(row.get("primary") for row in named):
+        if not any(row.get("primary") or "in sync" in row.get("note", "") for row in named):
             self._judge.put_at_risk(guest.vmid, named[0]["time"] - ROUNDING_S)
         self.used.add(words[1])
         command = " ".join([_RECOVER, *words])

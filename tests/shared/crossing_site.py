@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
+
+from crossing_plan import GUESTS, Guest
 
 from kvorum.core.errors import KvorumError, Unreachable
 
@@ -18,6 +20,7 @@ class Site(ABC):
     """A cluster with HA, and with the storages ``local`` and ``shared``."""
 
     nodes: tuple[str, ...]
+    guests: Sequence[Guest] = GUESTS
     faults: Collection[str]
     """The faults that this cluster can have (see ``crossing_plan.FAULTS``)."""
     incidents: Collection[str] = ()
@@ -92,6 +95,10 @@ class Site(ABC):
         """End a daemon, which then starts again."""
 
     @abstractmethod
+    async def kill_replica_server(self, node: str, job: str) -> None:
+        """Kill the storage daemon of a synchronous job's session, if there is one."""
+
+    @abstractmethod
     async def recover(self) -> None:
         """End all faults: heal the network, switch the machines on, and free their storages."""
 
@@ -101,6 +108,10 @@ class Site(ABC):
 
     async def partition(self, node: str) -> None:
         """Cut a node off from all other machines."""
+        raise NotImplementedError
+
+    async def freeze(self, node: str) -> None:
+        """Stop all processes of a node, but not its watchdog."""
         raise NotImplementedError
 
     async def fill(self, node: str) -> None:

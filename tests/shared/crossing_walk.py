@@ -8,6 +8,9 @@ the middle of them. Before the fault, the walk reads HA's outlook, and afterward
 what happened. Then it ends the fault, and the cluster must recover without repair. The guests count and flush
 all the time (``counting_guest.py``). An incident may follow, which the remedy in Kvorum's message must end.
 
+A site may have the guest ``SYNCHRONOUS``. It must come into sync by itself before each round. No fault puts
+its writes at risk, wherever it strikes: HA either finds every acknowledged write in the replica, or waits.
+
 ``crossing_plan`` makes the choices, ``crossing_operations`` and ``crossing_incidents`` carry them out,
 ``crossing_remedies`` follows messages, and ``crossing_judge`` judges.
 A ``Site`` is the cluster: in one process, or in the lab.
@@ -43,7 +46,7 @@ from crossing_judge import (
     renamed_disks,
 )
 from crossing_operations import Administrator, volume_of
-from crossing_plan import GUESTS, HOMEBOUND, REPLICATED, UNMANAGED, Guest, Round, Step
+from crossing_plan import HOMEBOUND, SYNCHRONOUS, UNMANAGED, Guest, Round, Step
 from crossing_plan import incidents as planned_incidents
 from crossing_plan import rounds as planned_rounds
 from crossing_remedies import Remedies, commands_in
@@ -52,11 +55,12 @@ from crossing_site import Client, Row, Site, Stuck
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 
-_CRASHES = ("cut", "partition")
+_CRASHES = ("cut", "partition", "freeze")
+_AT_THE_TARGET = {"full": 0.8, "daemon": 0.6}
+"""How often a fault hits the synchronous guest's target instead of its node."""
 _RENAMING = ("move-disk", "restore-over")
 _CONCERNING_ALL = ("maintenance", "policy")
 _PRESENT = ("online", "maintenance")
-_VMIDS = [guest.vmid for guest in GUESTS]
 
 
 class Walk:
@@ -64,6 +68,7 @@ class Walk:
 
     def __init__(self, site: Site, seed: int) -> None:
         self._site, self._seed, self._began = site, seed, time.time()
+        self._vmids = [guest.vmid for guest in site.guests]
         self._judge, self._api = Judge(), Client(site)
         self._administrator = Administrator(self._api, self._judge)
         self._remedies = Remedies(self._api, self._judge, self._note)
@@ -86,10 +91,11 @@ class Walk:
         async with cancelled_on_exit(*(asyncio.create_task(self._watch(node)) for node in self._site.nodes)):
             try:
                 await self._administrator.create_guests()
-                await self._recover(_VMIDS)
+                await self._recover(self._vmids)
                 end = time.monotonic() + seconds
-                incidents = planned_incidents(self._seed, self._site.incidents)
-                for round in itertools.islice(planned_rounds(self._seed, self._site.faults), rounds):
+                site, seed = self._site, self._seed
+                incidents = planned_incidents(seed, site.incidents, site.guests)
+                for round in itertools.islice(planned_rounds(seed, site.faults, site.guests), rounds):
                     if self._judge.findings or time.monotonic() > end:
                         break
                     await self._round(round)
@@ -114,7 +120,7 @@ class Walk:
     # Watching the guests
 
     async def _watch(self, node: str) -> None:
-        disks = {guest.vmid: len(guest.formats) for guest in GUESTS}
+        disks = {guest.vmid: len(guest.formats) for guest in self._site.guests}
         watchers: dict[int, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:
@@ -134,7 +140,8 @@ class Walk:
     async def _round(self, round: Round) -> None:
         self._counts["rounds"] += 1
         self._note(f"round {self._counts['rounds']}: {', '.join(map(str, round.operations))}")
-        await asyncio.gather(*map(self._rotate_snapshots, GUESTS))
+        await asyncio.gather(*map(self._rotate_snapshots, self._site.guests))
+        await self._until_in_sync()
         resets, jobs = self._site.resets(), await self._api.jobs()
         lead_s = (round.interrupt or 0) * self._site.operation_s
         operations = [asyncio.create_task(self._operate(step, -lead_s)) for step in round.operations]
@@ -142,11 +149,12 @@ class Walk:
             if round.fault is None or round.interrupt is None:
                 await asyncio.gather(*operations)
                 await self._settle()
+                await self._until_in_sync()
                 busy = []
             else:
                 await asyncio.sleep(lead_s)
                 concern_all = any(step.name in _CONCERNING_ALL for step in round.operations)
-                busy = _VMIDS if concern_all else [step.guest.vmid for step in round.operations]
+                busy = self._vmids if concern_all else [step.guest.vmid for step in round.operations]
             self._administrator.knows_counts = round.fault is None
             may_reset = await self._inject(round.fault, busy, jobs) if round.fault else ()
             await self._site.recover()
@@ -200,7 +208,7 @@ class Walk:
         owners, services = await api.owners(), await api.services()
         for vmid, node in owners.items():
             self._hosts[vmid].add(node)
-        for vmid in (vmid for vmid in _VMIDS if owners.get(vmid) not in api.away):
+        for vmid in (vmid for vmid in self._vmids if owners.get(vmid) not in api.away):
             status, service = await api.get(f"{await api.vm(vmid)}/status/current"), services.get(vmid)
             if service and service["state"] == "error":
                 raise Stuck(f"HA has given up VM {vmid}: {service.get('kvorum-trouble')}")
@@ -221,6 +229,17 @@ class Walk:
             await asyncio.sleep(self._site.poll_s * 2)
             await self._api.until_none(lambda since=since: self._unrest(since))
 
+    async def _until_in_sync(self) -> None:
+        """Wait until an enabled synchronous job has caught up by itself. All nodes must be up."""
+
+        async def behind() -> list[str]:
+            jobs = (job for job in await self._api.jobs() if job.get("mode") == "sync")
+            enabled = (job for job in jobs if not job.get("disable") and "remove_job" not in job)
+            return [f"job {job} is not in sync" for job in enabled if job["replica_state"] != "complete"]
+
+        if SYNCHRONOUS in self._site.guests:
+            await self._api.until_none(behind)
+
     async def _absent(self) -> list[str]:
         status = await self._api.get("/cluster/ha/status/manager_status")
         states = status["manager_status"].get("node_status", {})
@@ -238,6 +257,7 @@ class Walk:
 
         await api.until_none(obstacles)
         await self._settle()
+        await self._until_in_sync()
         self._judge.end_risks()
         self._administrator.knows_counts = True
         await api.until_none(lambda: self._compare_names(renamed))
@@ -246,7 +266,9 @@ class Walk:
 
     async def _compare_copies(self) -> list[str]:
         now, deleted = time.time(), self._administrator.deleted_jobs
-        lists = {guest: await self._administrator.copies(guest) for guest in REPLICATED}
+        lists = {
+            guest: await self._administrator.copies(guest) for guest in self._site.guests if guest.targets
+        }
         for guest, rows in lists.items():
             vmid, before = guest.vmid, self._copies.get(guest.vmid, [])
             hosts = {*self._hosts.pop(vmid, ()), *self._judge.nodes_since(vmid, self._compared_at)}
@@ -261,7 +283,7 @@ class Walk:
         return []
 
     async def _compare_names(self, renamed: Collection[int]) -> list[str]:
-        for guest in GUESTS:
+        for guest in self._site.guests:
             config = await self._api.get(f"{await self._api.vm(guest.vmid)}/config")
             volumes = {key: volume_of(config, key) for key in guest.keys}
             if guest.vmid not in renamed:
@@ -285,7 +307,12 @@ class Walk:
         if kind == "shutdown-all":
             await self._shut_down_all(rng)
             return ()
-        if kind == "full":
+        jobs = await self._api.jobs() if fault.guest.is_sync else []
+        job = next((job for job in jobs if job["guest"] == fault.guest.vmid), {})
+        hits_target = bool(job) and rng.random() < _AT_THE_TARGET.get(kind, 0.3)
+        if hits_target:
+            node = job["target"]
+        elif kind == "full":
             node = rng.choice((node, *site.nodes))  # or the target of its replication or migration
         if kind == "two-cuts":
             first = site.quorum_device or rng.choice([other for other in site.nodes if other != node])
@@ -295,16 +322,19 @@ class Walk:
         if is_brief:
             promise = replace(promise, starts={})
         daemon = rng.choice(site.daemons) if kind == "daemon" else ""
+        if daemon and hits_target:
+            self._note(f"FAULT kill the storage daemon of job {job['id']} on {node}")
+            await site.kill_replica_server(node, job["id"])
         await self._fault(kind, node, promise, daemon=daemon, is_brief=is_brief)
         if kind == "cut" and not is_brief and usable and UNMANAGED.vmid not in busy:
             await self._take_over(node, usable, rng)
-        return [node, *promise.resets] if kind == "partition" else promise.resets
+        return [node, *promise.resets] if kind in ("partition", "freeze") else promise.resets
 
     async def _fault(
         self, kind: str, node: str, promise: Promise, *, daemon: str = "", is_brief: bool = False
     ) -> None:
         site, judge = self._site, self._judge
-        began, resets, boots = time.time(), site.resets(), {vmid: judge.boots(vmid) for vmid in _VMIDS}
+        began, resets, boots = time.time(), site.resets(), {vmid: judge.boots(vmid) for vmid in self._vmids}
         self._api.away.add(node)
         self._note(f"FAULT {kind} {node} {daemon}{'(brief)' * is_brief}; {promise}")
         match kind:
@@ -312,6 +342,8 @@ class Walk:
                 await site.cut(node)
             case "partition":
                 await site.partition(node)
+            case "freeze":
+                await site.freeze(node)
             case "daemon":
                 await site.kill_daemon(node, daemon)
             case "full":
@@ -321,10 +353,10 @@ class Walk:
                 await self._until_down([node])
 
         def outcome() -> Outcome:
-            visits = {vmid: [n for n in judge.nodes_since(vmid, began) if n != node] for vmid in _VMIDS}
+            visits = {vmid: [n for n in judge.nodes_since(vmid, began) if n != node] for vmid in self._vmids}
             return Outcome(
                 {vmid: nodes[0] for vmid, nodes in visits.items() if nodes},
-                [vmid for vmid in _VMIDS if judge.boots(vmid) > boots[vmid]],
+                [vmid for vmid in self._vmids if judge.boots(vmid) > boots[vmid]],
                 [other for other in self._reset_since(resets) if other != node],
             )
 
@@ -337,6 +369,8 @@ class Walk:
             await self._api.until_none(awaited)
         judge.find(*broken_promises(promise, outcome()))
         self._counts["promised starts"] += len(promise.starts)
+        if kind in _CRASHES and SYNCHRONOUS.vmid in outcome().starts:
+            self._counts["failovers in sync"] += 1
         self._note(f"  {outcome()}")
 
     async def _read_outlook(
@@ -356,8 +390,8 @@ class Walk:
         self._note(f"  outlook: {json.dumps(outlook)}")
         # The outlook describes the present. A run that ends before the fault may offer a better replica.
         changing = {job["guest"] for job in (*jobs, *await api.jobs()) if _runs_about(job, asked, self._site)}
-        bystanders = [vmid for vmid in _VMIDS if vmid not in moving and owners[vmid] != node]
-        for vmid in {*_VMIDS} - moving:
+        bystanders = [vmid for vmid in self._vmids if vmid not in moving and owners[vmid] != node]
+        for vmid in {*self._vmids} - moving:
             fate = next((json.dumps(fate) for fate in outlook["guests"] if fate["vmid"] == vmid), "")
             self._safe_snapshots.pop(vmid, None)
             is_watched = vmid in bystanders or (fate and vmid != UNMANAGED.vmid)
@@ -365,18 +399,18 @@ class Walk:
                 names = await self._administrator.snapshots(vmid)
                 self._safe_snapshots[vmid] = {name for name in names if f"'{name}'" not in fate}
         if kind in ("daemon", "full"):
-            return Promise(undisturbed=[vmid for vmid in _VMIDS if vmid not in moving]), None
+            return Promise(undisturbed=[vmid for vmid in self._vmids if vmid not in moving]), None
         if kind not in _CRASHES:
             return replace(promise_of_shutdown(outlook, kind, moving), undisturbed=bystanders), None
         promise = promise_of_crash(outlook, moving, changing)
-        for vmid in set(_VMIDS) - set(bystanders):
+        for vmid in set(self._vmids) - set(bystanders):
             fate = next(
                 (fate for fate in (*outlook["guests"], *outlook["stopped"]) if fate["vmid"] == vmid), {}
             )
             if vmid in moving or (vmid in changing and "replica" not in fate):
                 self._risk_by_status(vmid, [*old_jobs, *jobs])
                 self._unforeseen[vmid] = asked
-            elif "replica" in fate:
+            elif "replica" in fate and vmid != SYNCHRONOUS.vmid:
                 self._judge.put_at_risk(vmid, asked - fate["replica"]["behind"] - ROUNDING_S)
         usable = (job for job in jobs if job["guest"] == UNMANAGED.vmid and _is_usable(job))
         job = next(usable, None) if owners[UNMANAGED.vmid] == node else None
@@ -388,7 +422,7 @@ class Walk:
     def _risk_by_status(self, vmid: int, jobs: list[Row]) -> None:
         """Put the writes at risk that came after the oldest restore point in the jobs' status."""
         for job in jobs:
-            if job["guest"] == vmid != UNMANAGED.vmid:
+            if job["guest"] == vmid and vmid not in (UNMANAGED.vmid, SYNCHRONOUS.vmid):
                 self._judge.put_at_risk(vmid, job.get("last_sync", 0) - ROUNDING_S)
 
     async def _about_to_move(self) -> list[int]:
@@ -430,7 +464,7 @@ class Walk:
         await api.until_none(unnoticed)
         await self._settle()
         promise, _ = await self._read_outlook("cut", node, (), old_jobs)
-        for vmid in _VMIDS:  # a node that boots late loses its guests to the others
+        for vmid in self._vmids:  # a node that boots late loses its guests to the others
             self._risk_by_status(vmid, [*old_jobs, *await api.jobs()])
         self._safe_snapshots.clear()
         await self._fault("cut", node, promise)
@@ -492,7 +526,7 @@ class Walk:
         await self._site.recover()
         self._safe_snapshots.clear()
         self._unforeseen.clear()
-        await self._recover(_VMIDS if step.name == "adopt" else ())
+        await self._recover(self._vmids if step.name == "adopt" else ())
 
     async def _cut_under(self, guest: Guest, rng: random.Random) -> str:
         """Cut a guest's node, and get the guest running elsewhere if it has a copy. Returns the node."""
@@ -575,14 +609,14 @@ class Walk:
             ]
 
         await api.until_none(remains)
-        for guest in (guest for guest in GUESTS if guest.managed and guest != HOMEBOUND):
+        for guest in (guest for guest in self._site.guests if guest.managed and guest != HOMEBOUND):
             await self._administrator.operate(Step("migrate", guest, self._seed))
         await self._recover(())
 
     async def _check_backups(self) -> None:
         """Every listed backup must restore. A new one shows each guest's present disks."""
         self._note("checking the backups")
-        for guest in GUESTS:
+        for guest in self._site.guests:
             await self._administrator.back_up(guest)
             for backup in await self._administrator.backups(guest):
                 await self._administrator.check_backup(guest, backup, self._site.nodes[0])
@@ -593,7 +627,7 @@ class Walk:
         """Destroy the guests and their last states. Every volume that remains must have been listed."""
         api, nodes = self._api, self._site.nodes
         self._note("checking for stray volumes")
-        for vmid in _VMIDS:  # the list of leftovers skips running guests
+        for vmid in self._vmids:  # the list of leftovers skips running guests
             await api.run("POST", f"{await api.vm(vmid)}/status/stop")
             for name in await self._administrator.snapshots(vmid):
                 await api.run("POST", f"{await api.vm(vmid)}/snapshot/{name}/rollback")
@@ -609,7 +643,7 @@ class Walk:
             self._note(f"  {node} lists: {row['why']}")
         for node, vmid in {(node, row["vmid"]) for node, row in leftovers if row["kind"] == "last-state"}:
             await api.run("POST", f"/kvorum/nodes/{node}/leftovers", {"last-state": vmid})
-        for vmid in _VMIDS:
+        for vmid in self._vmids:
             await api.run("DELETE", await api.vm(vmid), {"purge": True})
         shared = ("shared", self._site.disk_storages["shared"])
         listed = {
@@ -655,6 +689,8 @@ class Walk:
 
 def _runs_about(job: Row, moment: float, site: Site) -> bool:
     """Returns whether a job may make a restore point, or lose one, close to a moment."""
+    if job.get("mode") == "sync" and not job.get("disable"):
+        return job.get("replica_state") != "complete"
     has_just_run = job.get("last_try", 0) + job.get("duration", 0) > moment - site.operation_s - ROUNDING_S
     is_due = job.get("next_sync", math.inf) < time.time() + site.operation_s
     return has_just_run or is_due or "pid" in job or not (_is_usable(job) or job.get("disable"))

@@ -4,6 +4,7 @@ KVORUM_WALK_SEED names the first seed, KVORUM_WALK_SEEDS the number of seeds, an
 length of each walk. A chosen seed gets a longer walk, and KVORUM_SOAK gives twenty such walks. With an odd
 seed, the guests' disks are on LVM. With every second even seed, the shared disks are in a real Ceph cluster.
 A longer walk has an incident after each round. KVORUM_WALK_INCIDENTS names their kinds, with commas between.
+It also has the synchronous guest, except beside Ceph, which the nodes' QEMU can't use here.
 """
 
 from __future__ import annotations
@@ -11,19 +12,24 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-from collections.abc import Iterator, Mapping
+import shutil
+import signal
+from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+import node_qemu
 import pytest
 from ceph_cluster import Ceph, running_ceph
-from crossing_plan import INCIDENTS
+from crossing_plan import GUESTS, INCIDENTS, SYNCHRONOUS
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
 from fake_lvm import FakeLvm
-from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes
+from guests_world import qemu_facts
+from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes, running_cluster
 
 from kvorum.core.errors import HandledBy
+from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.interface import Identity
 from kvorum.store import Rename
 
@@ -90,6 +96,11 @@ class OneProcess(Site):
     async def kill_daemon(self, node: str, daemon: str) -> None:
         await self._cluster[node].restart_daemon()
 
+    async def kill_replica_server(self, node: str, job: str) -> None:
+        if server := ReplicaServer.attach(self._cluster[node].paths.run / "replication/sessions" / job):
+            server.process.signal(signal.SIGKILL)
+            await server.detach()
+
     async def recover(self) -> None:
         for name in set(NAMES) - set(self.up()):
             await self._cluster[name].boot()
@@ -134,6 +145,22 @@ def ceph(seed: int) -> Iterator[Ceph | None]:
         yield running
 
 
+def has_sync(ceph: Ceph | None) -> bool:
+    return bool(SOAK or SEED) and ceph is None
+
+
+@pytest.fixture
+async def three_nodes(
+    ceph: Ceph | None, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[ThreeNodes]:
+    root = tmp_path_factory.mktemp("c")
+    if has_sync(ceph):
+        node_qemu.use(monkeypatch, root)
+    async with running_cluster(root, await qemu_facts()) as cluster:
+        yield cluster
+    shutil.rmtree(root)
+
+
 @pytest.mark.timeout(1200 + 120 * ROUNDS)
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
 async def test_guests_survive_random_operations_and_faults(
@@ -147,4 +174,5 @@ async def test_guests_survive_random_operations_and_faults(
         site = OnCeph(three_nodes, caplog, await three_nodes.add_lvm(), ceph)
         place = {"monhost": ceph.address, "pool": site.pool, "keyring": ceph.keyring}
         await three_nodes.call("POST", "/storage", {"type": "rbd", "storage": "ceph", **place})
+    site.guests = (*GUESTS, SYNCHRONOUS) if has_sync(ceph) else GUESTS
     await Walk(site, seed).run(rounds=ROUNDS)
