@@ -440,7 +440,8 @@ class Walk:
             if targets and former not in {*targets, status["node"]}:
                 former = None  # HA returns a guest only to a node that still has its replica
             wishes = (home if vmid == HOMEBOUND.vmid else None, former)
-            possible = (node for node in wishes if node and node not in {*in_maintenance, *self._api.away})
+            barred = {*in_maintenance, *self._api.away, *status.get("avoided_nodes", ())}
+            possible = (node for node in wishes if node and node not in barred)
             is_away = next(possible, status["node"]) != status["node"]
             if is_away or status["node"] in in_maintenance or status["state"] not in ("started", "stopped"):
                 moving.append(vmid)
