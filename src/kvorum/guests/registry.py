@@ -29,6 +29,8 @@ from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
 _NAME = re.compile(r"(\d+)\.conf")
 
+MOUNTED = "mounted"
+"""The lock of a container while ``pct mount`` has its volumes."""
 SUSPENDED = "suspended"
 """The lock of a hibernated guest."""
 _LOCK = re.compile(r"^lock:\s*(\S+)\s*$", re.MULTILINE)

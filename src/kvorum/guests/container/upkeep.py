@@ -20,10 +20,9 @@ from kvorum.guests.container.volumes.model import Purpose, Way, check_is_disk
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.registry import MOUNTED
 from kvorum.guests.running import LogLine
 from kvorum.storage.roles.disks import GuestDisks
-
-MOUNTED_LOCK = "mounted"
 
 
 class Usage(TypedDict):
@@ -120,7 +119,7 @@ class Upkeep:
         """Mount a stopped container's volumes, lock it, and return its root. ``link`` also leads there."""
         async with self._holding() as config:
             await self._check_stopped()
-            await self._registry.edit(self._vmid, {"lock": MOUNTED_LOCK}, frozenset(), who=self._who)
+            await self._registry.edit(self._vmid, {"lock": MOUNTED}, frozenset(), who=self._who)
             try:
                 tree = await self._volumes.mount(config, log_line)
             except BaseException:
@@ -138,7 +137,7 @@ class Upkeep:
             await self._unlock()
 
     async def _unlock(self) -> None:
-        if self._registry.lock(self._vmid) == MOUNTED_LOCK:
+        if self._registry.lock(self._vmid) == MOUNTED:
             await self._registry.edit(self._vmid, {}, frozenset({"lock"}), who=self._who)
 
     # File systems

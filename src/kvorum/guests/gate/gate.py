@@ -16,7 +16,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation, Origin
-from kvorum.guests.registry import SUSPENDED, Registry
+from kvorum.guests.registry import MOUNTED, SUSPENDED, Registry
 from kvorum.interface import TaskLog, Work
 
 BUSY_WAIT_S = 10.0
@@ -316,6 +316,10 @@ def locked(vmid: int, lock: str, type: GuestType = GuestType.VM) -> GuestLocked:
         return GuestLocked(
             f"VM is locked ({lock}): its memory is saved on disk; run 'qm start {vmid}' to resume it"
         ).because(ErrorCode.GUEST_HIBERNATED, vmid=vmid)
+    if lock == MOUNTED and type is GuestType.CONTAINER:
+        return GuestLocked(
+            f"CT is locked ({lock}): its volumes are mounted on the node; run 'pct unmount {vmid}'"
+        ).because(ErrorCode.GUEST_LOCKED, vmid=vmid, lock=lock)
     return GuestLocked(
         f"{type.noun} is locked ({lock}): wait until that operation has ended; if no operation is running, "
         f"run '{type.command} unlock {vmid}' to remove the lock"

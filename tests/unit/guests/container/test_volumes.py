@@ -257,7 +257,7 @@ async def test_a_mounted_container_is_locked_until_nobody_uses_it(node: Node) ->
     await node.restart()
     await node.volumes.finisher.finish(None)
     with (node.volumes.directory / f"{CT}/rootfs/file").open("wb") as file:
-        with pytest.raises(KvorumError, match=r"locked \(mounted\)"):
+        with pytest.raises(KvorumError, match=r"locked \(mounted\).*pct unmount 100"):
             await node.pct("fsck")
         with pytest.raises(GuestError, match="busy"):
             await node.pct("unmount")
