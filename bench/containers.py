@@ -4,6 +4,8 @@
   configuration, on the same volume, which is already mounted.
 - ``files`` unpacks the template and syncs it, inside the container. The baseline does the same on the node,
   on a plain mount of the same volume.
+- ``served_files`` is ``files`` on a raw file on a directory storage, which a QEMU serves. A lab node has no
+  NBD driver, so the figure includes nbdfuse.
 - ``create`` is the API's creation from the Debian template. The baseline unpacks and syncs that template.
 - ``idle`` is the share of one core that Kvorum's daemons use, with idle containers and without them.
 
@@ -46,7 +48,7 @@ def main() -> None:
         lab.exec(options.node, argv, timeout_s=TIMEOUT_S, input=SCRIPT.read_text(), check=True).stdout
     )
     figures = {}
-    for name in ("start", "files", "create"):
+    for name in ("start", "files", "served_files", "create"):
         ours, plain = (median(times) for times in zip(*found[name], strict=True))
         more = round(ours - plain, 3)
         figures[name] = {"ours_s": ours, "plain_s": plain, "more_s": more, "ratio": ratio(ours, plain)}
