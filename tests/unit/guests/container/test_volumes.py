@@ -154,7 +154,7 @@ async def test_files_written_to_the_tree_are_on_the_running_containers_volumes(
             ).split()
         )
     folder = mounted["rootfs"].path.parent.stat()
-    assert (folder.st_uid, folder.st_gid, folder.st_mode & 0o777) == (0, 100_000, 0o710)
+    assert (folder.st_uid, folder.st_gid, folder.st_mode & 0o777) == (0, 0, 0o700)
     with pytest.raises(KvorumError, match="the running CT 100 has it open"):
         await node.storages.volumes.remove(mounted["mp0"].volume, insist=True)
 

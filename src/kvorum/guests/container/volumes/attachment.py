@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import shutil
 import signal
 import time
@@ -100,11 +99,9 @@ class Attachment:
 
     async def connect(self, config: ContainerConfig, wanted: Sequence[Mount], *, replicated: bool) -> None:
         """Give each of these volumes a block device."""
+        # Only root may enter: here, a container's set-user-id programs belong to the node's root.
         self.folder.mkdir(mode=0o700, exist_ok=True)
         self.save()
-        if self.record.purpose is Purpose.RUN and (root_group := config.id_map.outside("g", 0)):
-            os.chown(self.folder, 0, root_group)  # LXC finds the volumes as the container's root
-            self.folder.chmod(0o710)
         has_nbd = await in_own_thread(kernel_nbd.is_loaded)
         for mount in wanted:
             assert mount.volume is not None
