@@ -11,19 +11,20 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import Conflict, Failure, KvorumError
+from kvorum.core.errors import Conflict, Failure, KvorumError, PermissionDenied
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.vm import windows_passwords
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.windows_passwords import Passwords
-from kvorum.storage import identities
+from kvorum.storage import identities, names
 from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
@@ -145,8 +146,8 @@ class Registry:
 
     def vmids_of(self, type: GuestType) -> list[int]:
         """Returns the ids of this node's guests of one type, sorted."""
-        names = self.store.names(type.config_folder(self.store.node))
-        return sorted(int(match[1]) for name in names if (match := _NAME.fullmatch(name)))
+        files = self.store.names(type.config_folder(self.store.node))
+        return sorted(int(match[1]) for name in files if (match := _NAME.fullmatch(name)))
 
     def vmids(self) -> list[int]:
         """Returns the ids of this node's guests, sorted."""
@@ -313,6 +314,24 @@ class Registry:
             raise Conflict(f"another user changed '{file.path}' in the meantime; try again")
         return file
 
+    def check_containers_volumes(self, config: GuestConfig, who: str) -> None:
+        """Raise ``PermissionDenied`` if somebody other than root newly gives a VM a container's volume.
+
+        The rights are checked when a request arrives. By the end of a slow import or restore, a new container
+        may have the volume's id and name. The node's kernel would then mount what the VM writes.
+        """
+        if who == "root@pam" or config.type is not GuestType.VM:
+            return
+        for ref in volume_references(config):
+            vmid = names.owner(ref.volume)
+            if vmid is None or vmid == config.vmid or self.type_of(vmid) is GuestType.VM:
+                continue
+            present = volume_references(self.config(config.vmid)) if self.exists(config.vmid) else []
+            if all(each.volume != ref.volume for each in present):
+                raise PermissionDenied(
+                    f"only root can give '{ref.volume}' to a VM, because it belongs to CT {vmid}"
+                )
+
     async def remove(self, vmid: int, who: str) -> None:
         """Remove a guest's configuration, identity and passwords."""
         file = self.file(vmid)
@@ -338,6 +357,7 @@ class Registry:
     async def _write(
         self, config: GuestConfig, expect: Expect, who: str, ids: Sequence[Write], passwords: Passwords | None
     ) -> None:
+        self.check_containers_volumes(config, who)
         operation = Write.of(expect.path, config.document.render())
         secrets = windows_passwords.following(self.store, config, passwords or {})
         version = await self.store.transact([operation, *ids, *secrets], [expect], who=who)

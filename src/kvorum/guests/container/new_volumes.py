@@ -93,6 +93,7 @@ class NewVolumes:
 
     async def create(self, operation: VolumeOperation, log_line: Callable[[str], None]) -> dict[str, str]:
         """Create the new volumes. Returns the settings of all volumes, with their names and real sizes."""
+        await self._check_no_vm_waits()  # again, because only an existing container keeps VMs away
         settings = {}
         for key in sorted(self._disks, key=lambda key: key != ROOT):  # the root volume becomes disk-0
             disk = self._disks[key]

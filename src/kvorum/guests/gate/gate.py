@@ -193,6 +193,7 @@ class Gate:
 
     async def commit_new_disks(self, operation: Operation, before: GuestConfig, after: GuestConfig) -> None:
         """Like ``Registry.replace``, for an operation within ``hold`` that has made all disks anew."""
+        self._registry.check_containers_volumes(after, operation.who)  # a participant writes by itself
         for participant in self._participants():
             if await participant.commit_new_disks(operation, before, after):
                 return

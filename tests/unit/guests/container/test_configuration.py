@@ -240,6 +240,17 @@ async def test_a_new_volume_never_gets_a_name_that_a_vm_is_waiting_for(world: Wo
         await world.create()
 
 
+async def test_a_vm_that_begins_to_wait_after_the_request_is_noticed_too(world: World) -> None:
+    method = METHODS[CREATE]
+    values = [("ostemplate", TEMPLATE), ("rootfs", f"local:{SIZE}")]
+    decoded = Decoder(method.parameters).decode({"node": "n1", "vmid": str(CT)}, values)
+    work = await method.handler(world.context(), decoded)
+    await world.store.write("nodes/n1/qemu-server/101.conf", "scsi0: local:500/vm-500-disk-0.raw\n")
+    with pytest.raises(GuestError, match="VM 101 names the missing volume"):
+        await work.run(Lines())
+    assert world.has_nothing
+
+
 async def test_a_tenant_creates_a_container_and_reaches_nothing_of_the_node(world: World) -> None:
     world.rights = {(f"/vms/{CT}", "VM.Allocate"), ("/storage/local", "Datastore.AllocateSpace")}
     for parameters in ({"mp0": "/,mp=/a"}, {"unprivileged": 0}, {"ostemplate": "/a.tar"}, {"vmid": 501}):

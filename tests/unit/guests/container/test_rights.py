@@ -15,7 +15,7 @@ from kvorum.core.errors import PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.disk_move.rescan import Rescan
-from kvorum.guests.gate import Kind
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.rights import Request, check_rights, kept_for_root
 from kvorum.interface import Context, Identity
 
@@ -188,6 +188,24 @@ async def test_only_root_gives_a_vm_a_containers_volume(world: World, drive: str
     assert world.only_root(Request(Kind.CREATE, 501, chosen={"scsi1": drive}))
     assert world.only_root(Request(Kind.RESTORE, 501, inherited={"scsi1": drive}))
     assert world.allows(Request(Kind.CONFIGURE, MINE, config, chosen={"scsi1": "local:9/vm-9-b.raw"}))
+
+
+async def test_a_volume_that_has_become_a_containers_since_the_check_is_not_written(world: World) -> None:
+    """During a slow import, the tenant destroys the VM that had the volume, and creates a container."""
+    manager, drive = world.node.manager, {"scsi1": OWN}
+    registry = manager.registry
+    before = registry.config(MINE)
+    restore = Operation(Kind.RESTORE, MINE, Origin.USER, who="a@pve")
+    for write in (
+        lambda: registry.replace(before, before.edit(drive), who="a@pve"),
+        lambda: registry.edit(MINE, drive, who="root@pam!token"),
+        lambda: registry.create(type(before).parse(501, f"scsi1: {OWN}\n"), "a@pve"),
+        lambda: manager.gate.commit_new_disks(restore, before, before.edit(drive)),
+    ):
+        with pytest.raises(PermissionDenied, match="belongs to CT 500"):
+            await write()
+    await registry.edit(MINE, drive, who="root@pam")
+    await registry.edit(MINE, {"cores": "2"}, who="a@pve")
 
 
 async def test_a_rescan_adds_no_volume_to_a_container(world: World) -> None:
