@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import pytest
 from hypothesis import given
@@ -91,6 +92,7 @@ def test_what_the_node_cant_enforce_gets_a_warning_and_no_line() -> None:
         ("lxc.mount.entry: /dev/x dev/x", "lxc.mount.entry is incomplete"),
         ("lxc.mount.entry: /x x none bind,create=folder", "lxc.mount.entry has the option"),
         ("lxc.hook.autodev: /bin/x\nenv: A=1", "lxc.hook.autodev would run on the node"),
+        ("lxc.include: /usr/share/lxc/config/common.conf\nenv: A=1", "lxc.include may add hooks"),
     ],
 )
 def test_a_raw_line_that_cant_work_is_named(text: str, objection: str) -> None:
@@ -175,6 +177,30 @@ def test_a_path_through_a_link_is_not_opened(tmp_path: Path) -> None:
     for parts in (("link",), ("link", "inner")):
         with pytest.raises(staging.LinkInPath, match=r"^link$"):
             staging.open_without_links(tmp_path, parts)
+
+
+@pytest.mark.parametrize(
+    ("folder", "stays_inside"),
+    [
+        *((folder, True) for folder in ("/", "/app", "/missing/a", "/devices", "/to-app", "/data/back")),
+        *((folder, False) for folder in ("/proc/self/fd/7", "'/dev/fd/7'", "/app/../../proc/1/root", "proc")),
+        *((folder, False) for folder in ("/to-proc/7", "/to-app/up/7", "/data/out", "/to-proc/../../../app")),
+        ("/loop", False),
+    ],
+)
+def test_the_working_directory_lies_in_the_containers_own_files(
+    tmp_path: Path, folder: str, stays_inside: bool
+) -> None:
+    for name in ("rootfs/app", "rootfs/data", "rootfs/proc", "mp0"):
+        (tmp_path / name).mkdir(parents=True)
+    for name, target in {
+        "rootfs/to-app": "/app", "rootfs/to-proc": "/proc/self/fd", "rootfs/app/up": "../dev/fd",
+        "rootfs/loop": "loop", "mp0/out": "../to-proc/7", "mp0/back": "../app",
+    }.items():  # fmt: skip
+        (tmp_path / name).symlink_to(target)
+    placed = {PurePosixPath("/"): tmp_path / "rootfs", PurePosixPath("/data"): tmp_path / "mp0"}
+    with contextlib.nullcontext() if stays_inside else pytest.raises(GuestError, match=r"lxc\.init\.cwd"):
+        staging.check_working_directory(configured(f"lxc.init.cwd: {folder}"), placed)
 
 
 def test_a_missing_device_is_named() -> None:

@@ -14,6 +14,8 @@ from kvorum.guests.config.values import check_known_keys
 from kvorum.guests.container.config.id_maps import IdMap, IdRange
 
 ROOT = "rootfs"
+KERNEL_FOLDERS = ("dev", "proc", "sys")
+"""LXC fills these folders, and trusts what it finds there. Their links lead to the node during a start."""
 _ROOT_KEYS = ("acl", "idmap", "mountoptions", "quota", "replicate", "ro", "shared", "size")
 _KEYS = tuple(sorted((*_ROOT_KEYS, "backup", "keepattrs", "mp")))
 _FLAGS = ("acl", "backup", "keepattrs", "quota", "replicate", "ro", "shared")
@@ -58,6 +60,8 @@ class Mount:
             if self.path == "/":
                 raise ValueError("the path inside the container is missing; add for example mp=/mnt/data")
             check_path(options["mp"])
+            if self.volume is not None and (top := self.path.split("/")[1]) in KERNEL_FOLDERS:
+                raise ValueError(f"a volume can't be mounted in /{top}; choose a path such as /mnt/data")
         for name in options.keys() & _FLAGS:
             property_string.boolean(options[name])
         for word in filter(None, options.get("mountoptions", "").split(";")):

@@ -87,6 +87,8 @@ def _objection(config: ContainerConfig, key: str, value: str) -> str:
         return "is unknown to LXC 6; correct the line (see 'man lxc.container.conf'), or remove it"
     if key in _HOOKS_WITH_ENVIRONMENT and value and config.env:
         return "would run on the node with the variables of 'env'; write those as lxc.environment lines"
+    if key == "lxc.include" and value and config.env:
+        return "may add hooks that get 'env' on the node; write the variables as lxc.environment lines"
     if key == "lxc.mount.entry" and value:
         fields = value.split()
         if len(fields) < 4:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import stat
 import threading
@@ -18,13 +19,15 @@ from typing import Protocol
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.guests.container.config import ContainerConfig, Device, IdMap, Mount, Source
-from kvorum.guests.container.config.mounts import ROOT
+from kvorum.guests.container.config.mounts import KERNEL_FOLDERS, ROOT
 from kvorum.guests.container.lxc import compiler, owners
 from kvorum.guests.errors import GuestError
 from kvorum.storage.host import programs
 from kvorum.storage.host.own_thread import in_own_thread
 
 DEADLINE_S = 60.0
+_MAX_LINKS = 40
+"""As in path_resolution(7)."""
 _BIND_OPTIONS = ("noatime", "nodev", "noexec", "nosuid")
 _FOLDER = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
@@ -104,6 +107,7 @@ class _Stage:
             except OSError as error:
                 raise GuestError(f"{self.current} can't be mounted: {error.strerror}") from error
             placed[PurePosixPath(mount.path)] = self._folder / mount.key
+        check_working_directory(self._config, placed)
         for key, device in self._config.devices.items():
             self._make_device(key, device)
 
@@ -191,6 +195,44 @@ def _check_target(mount: Mount, placed: Mapping[PurePosixPath, Path]) -> None:
             f"{mount.key}: '{parent / str(link)}' is a symbolic link inside the container; set mp= to the "
             "folder's real path"
         ) from None
+
+
+def check_working_directory(config: ContainerConfig, placed: Mapping[PurePosixPath, Path]) -> None:
+    """Raise ``GuestError`` unless ``lxc.init.cwd`` is among the container's own files. This call blocks.
+
+    An OCI image chooses the path and its links. LXC enters it while it has folders of the node open, to which
+    /proc/self/fd leads. ``placed`` has each mount's folder on the node, by its path inside.
+    """
+    for folder in (line.unquoted for line in config.raw if line.key == "lxc.init.cwd"):
+        try:
+            _follow(folder, placed)
+        except OSError as error:
+            raise GuestError(
+                f"lxc.init.cwd: {folder!r} can't be the working directory: {error.strerror}; use another "
+                "image, or ask root to correct the line"
+            ) from None
+
+
+def _follow(folder: str, placed: Mapping[PurePosixPath, Path]) -> None:
+    """Resolve a path as the container will. Raises ``OSError`` if it passes one of the kernel's folders."""
+    reached, names, links = PurePosixPath("/"), folder.split("/"), 0
+    while names:
+        name = names.pop(0)
+        path = reached.parent if name == ".." else reached / name
+        if path.parent.name == "" and path.name in KERNEL_FOLDERS:
+            raise OSError(errno.EXDEV, f"it leads through {path}")
+        top = next(each for each in (path, *path.parents) if each in placed)
+        try:
+            target = os.readlink(placed[top] / path.relative_to(top))  # noqa: PTH115
+        except OSError as error:
+            if error.errno not in (errno.EINVAL, errno.ENOENT):
+                raise
+            reached = path
+            continue
+        if (links := links + 1) > _MAX_LINKS:
+            raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
+        reached = PurePosixPath("/") if target.startswith("/") else reached
+        names[:0] = target.split("/")
 
 
 def _node_of(key: str, device: Device) -> os.stat_result:
