@@ -5,9 +5,12 @@ So input, output, signals and the exit code pass unchanged, and a session outliv
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import os
 import re
 import signal
+import termios
 from collections.abc import Sequence
 from typing import NoReturn
 
@@ -77,7 +80,18 @@ def _get(vmid: int, path: str) -> dict[str, object]:
     return answer if isinstance(answer, dict) else {}
 
 
+def _leave_terminal() -> None:
+    """Give up the controlling terminal, which the container could read and type into through /dev/tty."""
+    hang_up = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # a session's leader gets it for leaving
+    with contextlib.suppress(OSError), open("/dev/tty", "rb", buffering=0) as terminal:  # noqa: PTH123
+        fcntl.ioctl(terminal, termios.TIOCNOTTY)
+    signal.signal(signal.SIGHUP, hang_up)
+
+
 def _become(command: Sequence[str]) -> NoReturn:
+    if not any(map(os.isatty, range(3))):  # otherwise, LXC gives the command a terminal of its own
+        _leave_terminal()
+    os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # the caller's open folders would lead out of the container
     for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(ignored_by_python, signal.SIG_DFL)
     try:

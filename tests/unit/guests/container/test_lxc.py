@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
+import sys
 from pathlib import Path, PurePosixPath
 
 import pytest
@@ -250,3 +252,27 @@ def test_an_idle_container_has_only_its_processor_time_read(tmp_path: Path) -> N
 )
 def test_the_command_of_pct_exec_keeps_its_options(typed: str, read: str) -> None:
     assert with_dashes(typed.split()) == read.split()
+
+
+@pytest.mark.parametrize("leads_the_session", [False, True])
+def test_a_redirected_command_gets_neither_the_callers_terminal_nor_its_open_files(
+    leads_the_session: bool,
+) -> None:
+    script = """
+import fcntl, os, sys, termios
+from kvorum.cli import containers
+
+_, terminal = os.openpty()
+os.set_inheritable(terminal, True)
+fcntl.ioctl(terminal, termios.TIOCSCTTY, 0)
+if sys.argv[1] == "False" and os.fork():
+    os.wait()
+    os._exit(0)
+look = f"(: </dev/tty) 2>/dev/null && echo terminal; test -e /proc/$$/fd/{terminal} && echo file; echo ran"
+containers._running = int
+containers.lxc_commands.attach = lambda *_, **__: ["env", "sh", "-c", look]
+containers.execute("100", [])
+"""
+    command = [sys.executable, "-c", script, str(leads_the_session)]
+    done = subprocess.run(command, input="", capture_output=True, text=True, start_new_session=True)
+    assert (done.stdout, done.stderr) == ("ran\n", "")
