@@ -188,7 +188,7 @@ def test_an_export_that_the_server_offers_becomes_a_storage(page: Page, server: 
     expect(page.locator("#export")).to_have_value("/volume1/vms")
     press(page, "Add")
     expect(panel.get_by_role("row", name="nas")).to_contain_text("192.0.2.10:/volume1/vms")
-    assert server.world.storage_entries[-1]["content"] == "images,iso,backup"
+    assert server.world.storage_entries[-1]["content"] == "images,rootdir,iso,backup"
     panel.get_by_role("button", name="Remove nas").click()
     press(page, "Remove")
     expect(panel.get_by_role("row", name="nas")).to_have_count(0)
@@ -210,7 +210,7 @@ def test_a_directory_becomes_a_storage(page: Page, server: Any, where: str, sent
         page.locator("#shared").check()
     press(page, "Add")
     expect(page.get_by_role("row", name="usb")).to_contain_text("/mnt/usb")
-    settings = {"type": "dir", "storage": "usb", "path": "/mnt/usb", "content": "images,iso,backup"}
+    settings = {"type": "dir", "storage": "usb", "path": "/mnt/usb", "content": "images,rootdir,iso,backup"}
     assert server.world.storage_entries[-1] == settings | sent
 
 
@@ -307,7 +307,7 @@ def test_zfs_and_btrfs_become_storages_with_the_defaults(page: Page, server: Any
     press(page, "Add")
     expect(page.get_by_role("row", name="tank")).to_contain_text("zfspool")
     sent = server.world.storage_entries[-1]
-    assert (sent["pool"], sent["nodes"], sent["content"]) == ("tank", "pve,pve2", "images")
+    assert (sent["pool"], sent["nodes"], sent["content"]) == ("tank", "pve,pve2", "images,rootdir")
     open_dialog("btrfs")
     page.locator("#storage").fill("fast")
     page.locator("#path").fill("/mnt/fast")
@@ -330,7 +330,7 @@ def test_a_thin_pool_is_added_on_the_nodes_that_have_it(page: Page, server: Any)
     press(page, "Add")
     expect(page.get_by_role("row", name="big-fast")).to_contain_text("big/fast")
     place = {"storage": "big-fast", "vgname": "big", "thinpool": "fast", "nodes": "pve2"}
-    assert server.world.storage_entries[-1] == {"type": "lvmthin", "content": "images", **place}
+    assert server.world.storage_entries[-1] == {"type": "lvmthin", "content": "images,rootdir", **place}
 
 
 def test_an_iscsi_target_must_pass_its_test_and_may_have_no_content(page: Page, server: Any) -> None:
@@ -362,7 +362,7 @@ def test_a_ceph_pool_is_added_with_a_pasted_keyring(page: Page, server: Any) -> 
     expect(page.get_by_role("row", name="ceph").locator(".kv-mono")).to_have_text("rbd")  # the default pool
     assert server.world.storage_entries[-1] == {
         "type": "rbd",
-        "content": "images",
+        "content": "images,rootdir",
         "keyring": keyring,
         **given,
     }

@@ -31,7 +31,7 @@ def test_a_guests_tasks_are_found_on_all_nodes_and_filtered(page: Page, server: 
     expect(panel.get_by_role("button", name="Stop VM 100")).to_have_count(0)
     panel.get_by_role("button", name="Show older tasks").click()
     expect(panel.get_by_role("button", name="Stop VM 100")).to_be_visible()
-    expect(panel.get_by_role("button", name="Console of VM 100")).to_have_count(0)
+    expect(panel.get_by_role("button", name="Console of 100")).to_have_count(0)
     panel.get_by_label("Failed only").check()
     expect(panel.get_by_role("button", name="Reboot VM 100")).to_have_count(0)
     expect(panel.get_by_role("row").filter(has_text="Stop VM 100")).to_contain_text("no quorum")

@@ -129,13 +129,14 @@ function useFormFields(cluster: Cluster, node: string, template: (value?: string
   const fields = ({ ostemplate, ip, bridge }: Values): (FieldSpec | false)[] => [
     { name: "hostname", label: t.options.names.hostname, isHalf: nodes.length > 1 },
     nodes.length > 1 && { name: "node", label: t.node, kind: "select", options: plain(nodes), ...half },
-    template(ostemplate),
+    { ...template(ostemplate), isHalf: !isImage(ostemplate) },
     {
       name: "password",
       label: c.password,
       kind: "secret",
       hint: c.passwordHint,
       isRare: isImage(ostemplate),
+      isHalf: !isImage(ostemplate),
     },
     shared.storage,
     shared.gib,

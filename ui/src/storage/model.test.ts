@@ -18,14 +18,14 @@ test.each([
   ["Windows.ISO", "iso"],
   ["debian.qcow2", "import"],
   ["old.ova", "import"],
-  ["alpine.tar.xz", undefined],
+  ["alpine.tar.xz", "vztmpl"],
   ["notes.txt", undefined],
 ])("%s is %s", (name, kind) => {
   expect(kindOf(name, ALL)).toBe(kind);
 });
 
 test("only the storage's content types count", () => {
-  expect(ALL).toEqual(["iso", "import"]);
+  expect(ALL).toEqual(["iso", "import", "vztmpl"]);
   expect(kindOf("debian.iso", uploadableTypes("images,import"))).toBeUndefined();
 });
 
