@@ -6,6 +6,7 @@ import asyncio
 import json
 import subprocess
 import sys
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -213,9 +214,7 @@ def test_docker_runs_inside_with_nesting(cluster: Cluster) -> None:
 def test_ansibles_module_creates_starts_changes_and_removes_a_container(
     cluster: Cluster, tmp_path: Path
 ) -> None:
-    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
-    install = ("install", "--quiet", "--no-compile", "ansible~=12.0", "proxmoxer", "requests")
-    subprocess.run([tmp_path / "venv/bin/pip", *install], check=True)
+    ansible = _installed_ansible(tmp_path)
     container = reserved(cluster)
     login = {"api_host": address(cluster.lab, NODE, 0), "api_user": "root@pam", "validate_certs": False}
     common = {**login, "api_password": cluster.lab.password, "vmid": int(container.vmid), "timeout": 120}
@@ -231,15 +230,27 @@ def test_ansibles_module_creates_starts_changes_and_removes_a_container(
         tasks = [{"community.proxmox.proxmox": common | step} for step in steps]
         book = tmp_path / "book.yml"
         book.write_text(json.dumps([{"hosts": "localhost", "gather_facts": False, "tasks": tasks}]))
-        argv = [str(tmp_path / "venv/bin/ansible-playbook"), str(book)]
-        done = cluster.run("switch", "env", "LC_ALL=C.UTF-8", "no_proxy=*", *argv, timeout_s=600)
+        done = cluster.run("switch", *ansible, "playbook", str(book), timeout_s=600)
         assert done.returncode == 0, done.stdout + done.stderr
 
     try:
-        play(new, {"state": "started"}, {"node": NODE, "update": True, "memory": 100}, {"state": "restarted"})
+        change = {"node": NODE, "hostname": "by-ansible", "update": True, "memory": 100}
+        play(new, {"state": "started"}, change, {"state": "restarted"})
         assert container.sh("uname -n") == "by-ansible"
         assert "memory: 100" in container.pct("config").splitlines()
         play({"state": "stopped"}, {"state": "absent"})
         assert container.vmid not in cluster.run_ok(NODE, "pct", "list")
     finally:
         cluster.run(NODE, "pct", "destroy", container.vmid, "--force", "1")
+
+
+def _installed_ansible(folder: Path) -> list[str]:
+    """Installs Ansible with only one of its hundred collections, and returns its command."""
+    pip, quick = (sys.executable, "-m", "pip", "--quiet"), ("--no-deps", "--only-binary", ":all:")
+    packages = ("ansible-core~=2.19.0", "jinja2", "markupsafe", "pyyaml", "resolvelib")
+    subprocess.run([*pip, "install", *quick, "--no-compile", "--target", folder, *packages], check=True)
+    subprocess.run([*pip, "download", *quick, "--dest", folder, "ansible~=12.0"], check=True)
+    with zipfile.ZipFile(next(folder.glob("ansible-*.whl"))) as wheel:
+        wheel.extractall(folder, [name for name in wheel.namelist() if "/community/proxmox/" in name])
+    variables = (f"PYTHONPATH={folder}", f"ANSIBLE_HOME={folder}", "LC_ALL=C.UTF-8", "no_proxy=*")
+    return ["env", *variables, sys.executable, "-m", "ansible"]

@@ -62,7 +62,7 @@ class RunningContainer(Running):
         mounted: Mapping[str, Mounted],
         taken_processors: Callable[[], Iterable[int]],
     ) -> None:
-        """``taken_processors`` returns the processors of the other containers."""
+        """``taken_processors`` returns the processors of all running containers, including this one."""
         self._config = config
         self._files = files
         self._unit = unit
