@@ -19,6 +19,7 @@ _MASKED_UNITS = (
     "fstrim.timer",
     "ldconfig.service",
     "lxc-monitord.service",
+    "lxc-net.service",
     "systemd-journal-catalog-update.service",
     "systemd-modules-load.service",
     "systemd-networkd-wait-online.service",
