@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import struct
+import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -49,9 +49,10 @@ async def make(volume: OpenVolume, size_bytes: int) -> None:
     if volume.format == "raw" and has_file(volume.path):
         await _mke2fs(volume.path)
         return
-    with os.fdopen(os.memfd_create("ext4"), "wb") as image:
+    # A tmpfs takes a sparse file of any size. qemu-img's sandbox can't show a memfd.
+    with tempfile.NamedTemporaryFile(prefix="kvorum-ext4-", dir="/dev/shm") as image:
         image.truncate(size_bytes)
-        await _mke2fs(path := Path(f"/proc/{os.getpid()}/fd/{image.fileno()}"))
+        await _mke2fs(path := Path(image.name))
         await convert(path, "raw", volume.as_target(is_zero=True))
 
 
