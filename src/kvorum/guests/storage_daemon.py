@@ -10,7 +10,7 @@ import contextlib
 import os
 import socket
 import tempfile
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -25,6 +25,9 @@ _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")
 Otherwise qemu-storage-daemon would keep its disk images locked.
 """
 END_S = 30.0
+SNAPSHOT_S = 110.0
+"""The deadline for a command of ``take_snapshot`` or ``delete_snapshot``."""
+Command = tuple[str, Mapping[str, object]]
 _ENVIRONMENT = {
     "LC_ALL": "C",
     # These variables make glibc reuse a request's memory for the next one (mallopt(3)). Otherwise the kernel
@@ -49,6 +52,42 @@ def node(source: Source, *, read_only: bool = True, direct: bool = False) -> dic
     if not source.locking:
         file["locking"] = "off"
     return {"driver": source.format, "read-only": read_only, "discard": "unmap", "file": file}
+
+
+def arguments(
+    listener: int,
+    nodes: Mapping[str, Mapping[str, object]],
+    exports: Iterable[str],
+    objects: Iterable[str],
+    credentials: str,
+    monitor: str,
+) -> list[str]:
+    """Returns the arguments of a qemu-storage-daemon that serves NBD on the descriptor ``listener``.
+
+    ``exports`` has the options of each export, and ``monitor`` those of a socket for QMP, or "". The others
+    are as in ``serving``.
+    """
+    line = [word for options in objects for word in ("--object", options)]
+    for name, options in nodes.items():
+        line += ["--blockdev", msgspec.json.encode({**options, "node-name": name}).decode()]
+    tls = f",tls-creds={credentials}" if credentials else ""
+    line += ["--nbd-server", f"addr.type=fd,addr.str={listener},max-connections=0{tls}"]
+    line += [word for options in exports for word in ("--export", f"type=nbd,{options}")]
+    if monitor:
+        line += ["--chardev", f"socket,id=control,{monitor}", "--monitor", "chardev=control"]
+    return line
+
+
+def take_snapshot(nodes: Iterable[str], name: str) -> list[Command]:
+    """Returns the QMP commands that take a snapshot inside some qcow2 images, at one instant."""
+    data = [{"device": each, "name": name} for each in nodes]
+    actions = [{"type": "blockdev-snapshot-internal-sync", "data": each} for each in data]
+    return [("transaction", {"actions": actions})]
+
+
+def delete_snapshot(nodes: Iterable[str], name: str) -> list[Command]:
+    """Returns the QMP commands that delete a snapshot inside some qcow2 images."""
+    return [("blockdev-snapshot-delete-internal-sync", {"device": each, "name": name}) for each in nodes]
 
 
 @contextlib.contextmanager
@@ -94,26 +133,19 @@ async def serving(
     The qemu-storage-daemon may fail, for example because it can't open an image. If the ``with`` block then
     raises ``GuestError``, the program's output is added to that error.
     """
-    descriptor = server.fileno()
-    arguments = [word for options in objects for word in ("--object", options)]
-    for name, options in nodes.items():
-        arguments += ["--blockdev", msgspec.json.encode({**options, "node-name": name}).decode()]
-    tls = f",tls-creds={credentials}" if credentials else ""
-    arguments += ["--nbd-server", f"addr.type=fd,addr.str={descriptor},max-connections=0{tls}"]
-    for name, options in nodes.items():
-        writable = "off" if options.get("read-only") else "on"
-        arguments += ["--export", f"type=nbd,id={name},node-name={name},name={name},writable={writable}"]
+    exports = [
+        f"id={name},node-name={name},name={name},writable={'off' if options.get('read-only') else 'on'}"
+        for name, options in nodes.items()
+    ]
+    # A listening socket for QMP is unreliable: QEMU 7.2 may break the handshake of a client that connects
+    # while the daemon is starting.
+    monitor = f"fd={control.fileno()}" if control is not None else ""
+    line = arguments(server.fileno(), nodes, exports, objects, credentials, monitor)
+    inherited = [server] if control is None else [server, control]
     with tempfile.TemporaryFile() as output:
-        inherited = [server]
-        if control is not None:
-            # A listening socket is unreliable: QEMU 7.2 may break the handshake of a client that connects
-            # while the daemon is starting.
-            inherited.append(control)
-            arguments += ["--chardev", f"socket,id=control,fd={control.fileno()}"]
-            arguments += ["--monitor", "chardev=control"]
         try:
             process = await asyncio.create_subprocess_exec(
-                *_DIE_WITH_PARENT, PROGRAM, *arguments, stdin=asyncio.subprocess.DEVNULL,
+                *_DIE_WITH_PARENT, PROGRAM, *line, stdin=asyncio.subprocess.DEVNULL,
                 pass_fds=[passed_socket.fileno() for passed_socket in inherited],
                 stdout=output, stderr=output, env={**os.environ, **_ENVIRONMENT},
             )  # fmt: skip

@@ -48,8 +48,7 @@ async def copy_running(
             raise GuestError(f"VM {guest.vmid} stopped while it was being cloned")
 
     devices = {key: (path, size) for key, (path, _, size) in targets.items()}
-    socket = manager.starter.files.path(guest.vmid, seeding.SOCKET)
-    seed = partial(seeding.to_devices, guest.monitor, socket, devices, rate_kib_s, log)
+    seed = partial(seeding.to_devices, guest, manager.starter.files, devices, rate_kib_s, log)
     try:
         await room.guard(mirror_disks(guest.monitor, nodes, check_alive, log, rate_kib_s, seeded, seed))
         async with Quiesce(manager, guest, log) as quiesce:

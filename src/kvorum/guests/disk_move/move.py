@@ -205,8 +205,7 @@ async def mirror_to(
     target = with_node_name(blockdev(key, disk, drive), name, filename)
     seed = None
     if seeding.is_needed(starter.storages.of(disk.volume), drive.path, size):
-        socket = starter.files.path(guest.vmid, seeding.SOCKET)
-        seed = partial(seeding.to_devices, monitor, socket, {key: (drive.path, size)}, rate_kib_s, log)
+        seed = partial(seeding.to_devices, guest, starter.files, {key: (drive.path, size)}, rate_kib_s, log)
     await mirror.mirror_until_synced(monitor, key, target, log, rate_kib_s, seed)
     await starter.drives.record_use([disk])
     await asyncio.to_thread(make_durable, Path(drive.path))

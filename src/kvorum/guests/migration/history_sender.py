@@ -30,7 +30,9 @@ from kvorum.guests.nbd import Extent, NbdClient
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.qemu.seeding import exported
 from kvorum.guests.rate import RateLimiter
 from kvorum.guests.snapshots.states import known_changes, open_state
@@ -49,9 +51,9 @@ class HistorySender:
     """Sends the volumes of one migration that have ``DiskRequest.history``. Raises ``KvorumError``."""
 
     def __init__(
-        self, storages: Storages, target: TargetNode, run_dir: Path, log: TaskLog, rate_kib_s: int
+        self, storages: Storages, target: TargetNode, files: RunFiles, log: TaskLog, rate_kib_s: int
     ) -> None:
-        self._storages, self._target, self._run_dir, self._log = storages, target, run_dir, log
+        self._storages, self._target, self._files, self._log = storages, target, files, log
         self._limiter = RateLimiter(rate_kib_s * 1024)
         self._steps: dict[str, list[Step]] = {}
         """The steps of each disk, by its key."""
@@ -107,26 +109,26 @@ class HistorySender:
                     taken = step.state
 
     async def send_present(
-        self, request: Request, answer: Answer, monitor: Monitor, bitmap: str, nodes: Mapping[str, str]
+        self, request: Request, answer: Answer, guest: RunningGuest, bitmap: str, nodes: Mapping[str, str]
     ) -> None:
         """Send how a running guest's disks differ from their last snapshots, their replicas, or empty disks.
 
         ``nodes`` has the disks' block nodes. The dirty bitmap ``bitmap`` marks the blocks that the replicas
         lack. The guest goes on writing, so a paused mirror job must record its writes meanwhile.
         """
-        replicated = [nodes[key] for key in request.copies]
+        replicated = [nodes[key] for key in request.copies if key in nodes]
         async with (
             self._folder(request) as folder,
-            _frozen(monitor, replicated, bitmap),
-            exported(monitor, nodes, folder / "guest", dict.fromkeys(replicated, _CHANGES)) as socket,
+            _frozen(guest.monitor, replicated, bitmap),
+            exported(guest, self._files, nodes, dict.fromkeys(replicated, _CHANGES)) as socket,
         ):
-            for disk in request.disks:
+            for disk in (disk for disk in request.disks if disk.key in nodes):
                 live = Export(socket, disk.key)
                 if disk.key in request.copies:
                     await self._copy_changes(disk, answer, folder, live)
                 elif disk.history and is_mirrored(request, disk):
                     await self._copy(disk, self._steps[disk.key][-1], answer, folder, live)
-                elif disk.key in nodes:
+                else:
                     await self._copy(disk, Step(PRESENT, disk.size, EMPTY, False), answer, folder, live)
 
     def summary(self) -> str:
@@ -135,7 +137,7 @@ class HistorySender:
 
     @contextlib.asynccontextmanager
     async def _folder(self, request: Request) -> AsyncIterator[Path]:
-        folder = secret.helpers_folder(self._run_dir, request.vmid)
+        folder = secret.helpers_folder(self._files.directory, request.vmid)
         try:
             await durable.in_thread(secret.write, folder, PlainHostResources(), 0, request.key)
             yield folder

@@ -98,8 +98,8 @@ class Migration:
         self._token = secrets.token_hex(16)
         store = services.manager.store
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
-        run_dir = services.manager.starter.files.directory
-        self._history = HistorySender(services.storages, self._target, run_dir, log, options.rate_kib_s)
+        files = services.manager.starter.files
+        self._history = HistorySender(services.storages, self._target, files, log, options.rate_kib_s)
         self._version = 0
         self._epoch: int | None = None
         self._config_text = ""
@@ -391,7 +391,7 @@ class Migration:
             *self._outgoing.thin_disks(self._request),
         ]
         bitmap = self._replica.record if self._replica is not None else ""
-        seed = partial(self._history.send_present, self._request, answer, guest.monitor, bitmap)
+        seed = partial(self._history.send_present, self._request, answer, guest, bitmap)
         check, rate_kib_s = self._target.check_online, self._options.rate_kib_s
         await self._target.while_online(
             mirror_disks(guest.monitor, targets, check, self._log, rate_kib_s, seeded, seed)

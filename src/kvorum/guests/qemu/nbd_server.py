@@ -1,6 +1,6 @@
-"""Runs the NBD server in a guest's QEMU. QEMU has only one, which points in time and replicas share.
+"""Runs the NBD server in a guest's QEMU. QEMU has only one, which all its users share.
 
-A guest with a synchronous replica (``RunRecord.synchronous``) keeps the server, until ``seeding`` needs one.
+A guest with a synchronous replica (``RunRecord.synchronous``) keeps the server after a point in time.
 """
 
 from __future__ import annotations

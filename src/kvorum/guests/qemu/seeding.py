@@ -21,9 +21,11 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, TypeAlias
 
-from kvorum.guests import storage_daemon
-from kvorum.guests.errors import GuestError, QmpError, QmpRefused
+from kvorum.guests.errors import GuestError, QmpRefused
+from kvorum.guests.qemu import nbd_server
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageKind, has_file
 from kvorum.storage.images.operations import convert_range
@@ -33,9 +35,9 @@ Seed: TypeAlias = Callable[[Mapping[str, str]], Awaitable[None]]
 
 FROM_BYTES = 64 << 20
 """Fewer zeroes than this are left to the mirror job."""
-SOCKET = "seed"
 PAUSE_S = 30.0
 _POLL_S = 0.02
+_EXPORT = "seed-"
 _CAUGHT_UP_BYTES = 1 << 20
 
 
@@ -78,8 +80,8 @@ async def _query(monitor: Monitor, jobs: Mapping[str, str]) -> list[dict[str, An
 
 
 async def to_devices(
-    monitor: Monitor,
-    socket: Path,
+    guest: RunningGuest,
+    files: RunFiles,
     devices: Mapping[str, tuple[str, int]],
     rate_kib_s: int,
     log: TaskLog,
@@ -89,7 +91,7 @@ async def to_devices(
 
     The paused jobs have the volumes open too. That is safe, because QEMU caches nothing of a raw volume.
     """
-    async with exported(monitor, nodes, socket):
+    async with exported(guest, files, nodes) as socket:
         for key in nodes:
             path, size = devices[key]
             log.line(f"{key}: copying the blocks with data")
@@ -102,29 +104,34 @@ async def to_devices(
 
 @contextlib.asynccontextmanager
 async def exported(
-    monitor: Monitor, nodes: Mapping[str, str], path: Path, bitmaps: Mapping[str, str] = MappingProxyType({})
+    guest: RunningGuest,
+    files: RunFiles,
+    nodes: Mapping[str, str],
+    bitmaps: Mapping[str, str] = MappingProxyType({}),
 ) -> AsyncIterator[Path]:
-    """Have the guest's QEMU serve these block nodes for reading. Each export is named after its key.
+    """Have the guest's QEMU serve these block nodes for reading, and yield the socket.
 
-    ``bitmaps`` maps block nodes to the dirty bitmaps that are exported with them.
+    Each export is named after its key. ``bitmaps`` maps block nodes to the dirty bitmaps that go with them.
     """
-    await end_exports(monitor)  # a synchronous replica leaves QEMU's only server running
-    with storage_daemon.listening(path) as server:
-        await monitor.send_fd(server.fileno(), "getfd", {"fdname": "seed-server"})
-        address = {"type": "fd", "data": {"str": "seed-server"}}
-        try:
-            await monitor.execute("nbd-server-start", {"addr": address, "max-connections": 0})
-            for key, node in nodes.items():
-                export = {"type": "nbd", "id": f"seed-{key}", "node-name": node, "name": key}
-                bitmap = {"bitmaps": [bitmaps[node]]} if node in bitmaps else {}
-                await monitor.execute("block-export-add", {**export, **bitmap})
-            yield path
-        finally:
-            with contextlib.suppress(QmpError):
-                await asyncio.shield(end_exports(monitor))
+    monitor = guest.monitor
+    await end_exports(monitor)
+    try:
+        await nbd_server.ensure(guest, files)
+        for key, node in nodes.items():
+            export = {"type": "nbd", "id": _EXPORT + key, "node-name": node, "name": key}
+            bitmap = {"bitmaps": [bitmaps[node]]} if node in bitmaps else {}
+            await monitor.execute("block-export-add", {**export, **bitmap})
+        yield files.path(guest.vmid, nbd_server.SOCKET)
+    finally:
+        with contextlib.suppress(GuestError):
+            await asyncio.shield(end_exports(monitor))
 
 
 async def end_exports(monitor: Monitor) -> None:
-    """Stop the server of ``exported``, if it runs. A daemon that was killed has left it behind."""
+    """End the exports of ``exported``, which a killed daemon leaves behind, and a server without others."""
+    exports = [each["id"] for each in await monitor.execute("query-block-exports")]
+    if (own := [name for name in exports if name.startswith(_EXPORT)]) != exports:
+        await nbd_server.end_exports(monitor, own)
+        return
     with contextlib.suppress(QmpRefused):
         await monitor.execute("nbd-server-stop")

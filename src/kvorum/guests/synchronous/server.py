@@ -12,7 +12,7 @@ import os
 import secrets
 import shutil
 import socket
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -25,11 +25,9 @@ from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources
 from kvorum.guests.qemu.process import Process, start_time
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.synchronous.nodes import Endpoint, export_name
-from kvorum.guests.vm.machine.firmware import compact
 from kvorum.storage import Source, has_file, supports_guest_direct_io
 
 READY_S = 30.0
-SNAPSHOT_S = 110.0
 _RECORD, _MONITOR, _LOG, _KEYS = "server.json", "qmp", "log", "tls"
 
 
@@ -114,14 +112,11 @@ class ReplicaServer:
 
     async def snapshot(self, keys: Collection[str], name: str) -> None:
         """Take a snapshot of some of ``self.keys``, at one instant. Raises ``QmpError``."""
-        data = [{"device": key, "name": name} for key in keys]
-        actions = [{"type": "blockdev-snapshot-internal-sync", "data": each} for each in data]
-        await self._execute("transaction", {"actions": actions})
+        await self._execute(storage_daemon.take_snapshot(keys, name))
 
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
         """Delete a snapshot of some of ``self.keys``. Raises ``QmpError``."""
-        for key in keys:
-            await self._execute("blockdev-snapshot-delete-internal-sync", {"device": key, "name": name})
+        await self._execute(storage_daemon.delete_snapshot(keys, name))
 
     async def flush(self) -> None:
         """Write the raw volumes' data to disk, before a storage's snapshot. Raises ``GuestError``."""
@@ -152,17 +147,18 @@ class ReplicaServer:
 
     async def _wait_until_ready(self) -> None:
         try:
-            await self._execute("query-block-exports", {})
+            await self._execute([("query-block-exports", {})])
         except QmpLost as error:
             await self.process.wait(3.0)
             reason = self.process.last_output().removeprefix(f"{storage_daemon.PROGRAM}: ") or error
             raise GuestError(f"the replica can't be served: {reason}") from error
 
-    async def _execute(self, command: str, arguments: Mapping[str, object]) -> None:
+    async def _execute(self, commands: Iterable[storage_daemon.Command]) -> None:
         if self._monitor is None or self._monitor.closed.is_set():
             path = str(self._folder / _MONITOR)
             self._monitor = await Monitor.connect("the replica's storage daemon", path, READY_S)
-        await self._monitor.execute(command, arguments, deadline_s=SNAPSHOT_S)
+        for command, arguments in commands:
+            await self._monitor.execute(command, arguments, deadline_s=storage_daemon.SNAPSHOT_S)
 
 
 # Blocking functions, for threads
@@ -184,23 +180,21 @@ def _command_line(
     folder: Path, endpoint: Endpoint, images: Mapping[str, Source], listener: int, control: int
 ) -> list[str]:
     """Returns the storage daemon's arguments, and writes the TLS key that they name."""
-    line, tls = [*storage_daemon.command()], ""
+    objects, nodes, exports = [], {}, []
     if endpoint.key:
         secret.write(folder / _KEYS, PlainHostResources(), 0, endpoint.key)
-        line, tls = [*line, "--object", secret.option(folder / _KEYS, "server")], ",tls-creds=tls"
+        objects.append(secret.option(folder / _KEYS, "server"))
     for key, image in images.items():
         direct = has_file(image.path) and image.path.exists()
         direct = direct and supports_guest_direct_io(image.path, image.format)
-        node = storage_daemon.node(image, read_only=False, direct=direct)
-        line += ["--blockdev", compact({**node, "node-name": key, "detect-zeroes": "unmap"})]
-    line += ["--nbd-server", f"addr.type=fd,addr.str={listener},max-connections=0{tls}"]
-    for key in images:
+        nodes[key] = {**storage_daemon.node(image, read_only=False, direct=direct), "detect-zeroes": "unmap"}
         for seed in (False, True):
             name, through = export_name(endpoint.session, key, seed=seed), "on" if seed else "off"
-            export = f"type=nbd,id=e{name},name={name},node-name={key},writable=on,writethrough={through}"
-            line += ["--export", export]
-    chardev = f"socket,id=control,fd={control},server=on,wait=off"
-    return [*line, "--chardev", chardev, "--monitor", "chardev=control"]
+            exports.append(f"id=e{name},name={name},node-name={key},writable=on,writethrough={through}")
+    credentials, monitor = "tls" if endpoint.key else "", f"fd={control},server=on,wait=off"
+    return storage_daemon.command() + storage_daemon.arguments(
+        listener, nodes, exports, objects, credentials, monitor
+    )
 
 
 def _sync(path: str) -> None:

@@ -17,7 +17,6 @@ from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.replication.transfer.volumes import OpenVolumes
 
-SNAPSHOT_S = 110.0
 RECEIVE_BYTES = 4 << 20
 """The size of the NBD server's receive buffer.
 
@@ -67,13 +66,10 @@ class Served(OpenVolumes):
             return False
 
     async def snapshot(self, keys: Collection[str], name: str) -> None:
-        data = [{"device": key, "name": name} for key in keys]
-        actions = [{"type": "blockdev-snapshot-internal-sync", "data": arguments} for arguments in data]
-        await self._execute([("transaction", {"actions": actions})])
+        await self._execute(storage_daemon.take_snapshot(keys, name))
 
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        delete = "blockdev-snapshot-delete-internal-sync"
-        await self._execute([(delete, {"device": key, "name": name}) for key in keys])
+        await self._execute(storage_daemon.delete_snapshot(keys, name))
 
     async def close(self) -> None:
         """Close the QMP connection to the storage daemon."""
@@ -86,10 +82,10 @@ class Served(OpenVolumes):
             self._monitor = await Monitor.connect(f"replication job {self._job}", self._control)
         return self._monitor
 
-    async def _execute(self, commands: Sequence[tuple[str, Mapping[str, object]]]) -> None:
+    async def _execute(self, commands: Sequence[storage_daemon.Command]) -> None:
         monitor = await self._connected()
         for command, arguments in commands:
-            await monitor.execute(command, arguments, deadline_s=SNAPSHOT_S)
+            await monitor.execute(command, arguments, deadline_s=storage_daemon.SNAPSHOT_S)
 
 
 async def serve_locally(stack: contextlib.AsyncExitStack, path: Path, nodes: Nodes) -> None:
