@@ -103,6 +103,15 @@ async def test_no_acknowledged_write_is_lost_when_the_target_and_then_the_source
         await pair.alone("n1", "the target loses power")
         await pair.power("n2")
         await pair.in_sync("n1")
+        for node, target in (("n1", "n2"), ("n2", "n1")):
+            log = await pair.run(
+                node, "qm", "migrate", str(pair.vmid), target, "--online", "--with-local-disks"
+            )
+            print(log)
+            assert "nothing is sent" in log and "WARN" not in log
+            session = await pair.session(target)
+            await pair.in_sync(target)
+            assert await pair.session(target) == session
         await asyncio.to_thread(cluster.lab.cut, "n1")
         await pair.until("n2", f"pvesr take-over {pair.job} --source-is-off 1")
         await pair.run("n2", "qm", "start", str(pair.vmid))

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import node_qemu
 import pytest
 from counting_guest import DISK_BYTES, write_image
@@ -18,12 +19,14 @@ from guests_world import qemu_facts
 from three_nodes import DEADLINE_S, Node, ThreeNodes, running_cluster, until
 from write_witness import Witness
 
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import NoQuorum
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.interface import Identity
 from kvorum.replication.copies import primary
+from kvorum.replication.copies.record import Record
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.sync.reports import SyncState
@@ -92,6 +95,21 @@ class World:
         await self.witness.sees_writes(self.cluster.node_of(100))
         return self.session
 
+    @contextlib.asynccontextmanager
+    async def staying_in_sync(self) -> AsyncIterator[None]:
+        """Fail if a version of the record that the block writes has no replica in sync."""
+        store, versions = self.cluster.store, list[str]()
+
+        async def note() -> None:
+            async for change in store.watch(primary.path(100)):
+                versions.append(change.file.text if change.file else "")
+
+        async with cancelled_on_exit(asyncio.create_task(note())):
+            await asyncio.sleep(0)
+            yield
+        records = [msgspec.json.decode(text, type=Record) for text in versions]
+        assert self.session and records and all(record.in_sync for record in records), versions
+
     async def status(self) -> dict[str, Any]:
         return dict(
             await self.cluster.call("GET", f"/nodes/{self.cluster.node_of(100)}/replication/{JOB}/status")
@@ -107,8 +125,8 @@ class World:
         assert replica is not None
         return replica
 
-    def signal_server(self, number: int) -> None:
-        server = ReplicaServer.attach(self.cluster["n2"].paths.run / "replication/sessions" / JOB)
+    def signal_server(self, number: int, node: str = "n2") -> None:
+        server = ReplicaServer.attach(self.cluster[node].paths.run / "replication/sessions" / JOB)
         assert server is not None
         server.process.signal(number)
         server.process.detach()

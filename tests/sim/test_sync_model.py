@@ -1,11 +1,15 @@
 """Visits every state of one synchronous replica, with the product's own decisions and steps of the record.
 
 The source's daemon, its QEMU and the target's exports may end at any moment. A transaction may arrive late,
-and its answer may get lost. A failover may begin at any moment, even without fencing. The model checks:
+and its answer may get lost. A failover may begin at any moment, even without fencing, and so may a live
+migration to the replica. The model checks:
 
 - While the record says "in sync", the replica has every write that the guest saw flushed.
 - A failover that relies on this loses no such write.
 - Afterwards, the old guest completes no write: it never runs twice.
+- A migration loses no write, and its commit leaves the old primary in sync.
+
+After a migration's commit, the two nodes swap their names. So the guest can move back and forth.
 
 Then each rule is broken in turn, which must lead to a fault.
 
@@ -29,7 +33,7 @@ from kvorum.replication.sync import protocol
 from kvorum.replication.sync.protocol import Entry, Graph, State, Step
 
 SOURCE, TARGET, JOB = "a", "b", "job"
-SESSIONS = "123456"
+SESSIONS = "123456789"
 
 
 class Daemon(NamedTuple):
@@ -65,6 +69,12 @@ class World(NamedTuple):
     """The session of a failover that has been ordered."""
     failover: str = ""
     """Its next step."""
+    migration: str = ""
+    """Its next step before the commit. From "commit" on, the guest is paused."""
+    turns_from: str = ""
+    """The session with which the migration was planned."""
+    turn: str = ""
+    """The next step of a migration's source after the commit."""
 
 
 class Fault(Exception):
@@ -84,8 +94,8 @@ def unawaited(world: World) -> World:
 
 
 def new_session(world: World) -> str:
-    used = {world.connected, world.exported, world.noted, world.relies_on, recorded(world)}
-    used |= {each.record.find(TARGET, JOB).session for each in world.sent}
+    used = {world.connected, world.exported, world.noted, world.relies_on, world.turns_from, recorded(world)}
+    used |= {copy.session for each in world.sent for copy in each.record.copies}
     return next(id for id in SESSIONS if id not in used)
 
 
@@ -101,6 +111,8 @@ def take_step(world: World, *, is_wanted: bool) -> Iterator[World]:
     state = protocol.begun(daemon.state, step)
     done, failed = daemon._replace(state=protocol.done(state, step)), Daemon(protocol.failed(state))
     match step:
+        case Step.JOIN | Step.SET if world.migration or world.turn:  # no run passes a migration
+            pass
         case Step.JOIN:
             world.record.receiving(TARGET, JOB, SOURCE, world.record.epoch)
             id = new_session(world)
@@ -143,6 +155,9 @@ def leave_sync(world: World) -> Iterator[World]:
 
 def deliver(world: World) -> Iterator[World]:
     for sent in world.sent:
+        if sent.record.primary != SOURCE:
+            yield arrive(world, sent.record)
+            continue
         after = written(world, sent.record)
         yield after  # the answer is lost
         if sent.is_awaited and (daemon := world.daemon) is not None and daemon.awaits is not None:
@@ -161,6 +176,8 @@ def notice_failure(world: World) -> Iterator[World]:
 
 
 def kill_daemon(world: World) -> Iterator[World]:
+    if world.migration not in PAUSED:
+        world = world._replace(migration="", turns_from="")
     yield unawaited(world)._replace(daemon=None)
 
 
@@ -179,7 +196,11 @@ def end_exports(world: World) -> Iterator[World]:
 
 
 def write(world: World) -> Iterator[World]:
-    if not world.runs or not (world.may_bypass or world.connected == world.exported):
+    if (
+        not world.runs
+        or world.migration in PAUSED
+        or not (world.may_bypass or world.connected == world.exported)
+    ):
         return
     if world.record.primary != SOURCE:
         raise Fault("the guest runs twice")
@@ -197,7 +218,7 @@ def abandon_failover(world: World) -> Iterator[World]:
 
 
 def close_exports(world: World) -> World:
-    return world._replace(exported="")
+    return world._replace(exported="", turn="")
 
 
 def fail_over(world: World) -> Iterator[World]:
@@ -214,10 +235,73 @@ def fail_over(world: World) -> Iterator[World]:
         yield written(world, record)._replace(failover="over")
 
 
+# Migration
+
+PAUSED = ("commit", "settle")
+
+
+def migrate(world: World) -> Iterator[World]:
+    """Yields the world after the source's next step. Its check of the session may be outdated at once."""
+    record, daemon = world.record, world.daemon
+    if daemon is None or not world.runs or world.turn:
+        return
+    if not world.migration and protocol.next_step(daemon.state, is_wanted=True) is Step.WATCH:
+        yield world._replace(migration="begin", turns_from=daemon.session)
+    elif world.migration == "begin":
+        record = record.using(SOURCE).promoting(Promotion(TARGET, JOB, SOURCE))
+        yield written(world, replace(record, epoch=1))._replace(migration="pause")  # a failover has 0
+    elif world.migration == "pause" and (world.may_bypass or world.connected == world.exported):
+        yield world._replace(migration="commit")  # QEMU's last flush has succeeded
+    elif world.migration == "commit":
+        sent = Sent(record.turned(TARGET, 1, world.turns_from, new_session(world)), is_awaited=False)
+        yield world._replace(migration="settle", turns_from="", sent=world.sent | {sent})
+
+
+def without_commit(world: World) -> World:
+    """Returns the world after the source has rewritten the configuration, which the commit expects."""
+    return world._replace(sent=frozenset(each for each in world.sent if each.record.primary == SOURCE))
+
+
+def abort_migration(world: World) -> Iterator[World]:
+    """The user may abort, and so does a restarted daemon."""
+    if world.migration:
+        yield without_commit(world)._replace(migration="", turns_from="")
+
+
+def arrive(world: World, record: Record) -> World:
+    """Returns the world after a migration's commit, in which the nodes have swapped their names."""
+    if world.runs and world.migration not in PAUSED:
+        raise Fault("the guest runs twice")
+    if not world.has_all:
+        raise Fault("the migration loses a write")
+    if (copy := record.in_sync) is None or copy.node != SOURCE:
+        raise Fault("the migration leaves sync")
+    swapped = Record(SOURCE, 0, (replace(copy, node=TARGET),))
+    return World(swapped, None, True, Graph.QUORUM, copy.session, has_all=True, turn="keep")
+
+
+def turn_disks(world: World) -> Iterator[World]:
+    """The old primary gets its replica's record, and then takes writes. The guest need not wait for that."""
+    if world.turn == "keep":
+        yield world._replace(turn="activate", noted=world.connected or recorded(world))
+    elif world.turn == "activate":
+        yield world._replace(turn="", exported=world.noted)
+
+
+def recover_turn(world: World) -> Iterator[World]:
+    """After a crash, a replica without a record is made anew, from the disks as the guest left them."""
+    if world.turn == "keep":
+        has_all = world.has_all and not world.exported
+        yield world._replace(turn="", exported="", noted=recorded(world), has_all=has_all)
+    elif world.turn:
+        yield world._replace(turn="")
+
+
 Action = Callable[[World], Iterator[World]]
 ACTIONS: tuple[Action, ...] = (
     *(seek_sync, leave_sync, deliver, give_up_waiting, notice_failure, kill_daemon, start_daemon),
     *(end_guest, end_exports, write, order_failover, abandon_failover, fail_over),
+    *(migrate, abort_migration, turn_disks, recover_turn),
 )
 
 
@@ -235,7 +319,7 @@ def canonical(world: World) -> World:
 
     return world._replace(
         connected=name(world.connected), exported=name(world.exported), noted=name(world.noted),
-        relies_on=name(world.relies_on), record=record(world.record),
+        relies_on=name(world.relies_on), turns_from=name(world.turns_from), record=record(world.record),
         daemon=world.daemon and world.daemon._replace(session=name(world.daemon.session)),
         sent=frozenset(each._replace(record=record(each.record)) for each in world.sent),
     )  # fmt: skip
@@ -253,7 +337,7 @@ def explore(actions: tuple[Action, ...] = ACTIONS) -> tuple[int, set[str]]:
                     for after in map(canonical, action(world)):
                         if recorded(after) and not after.has_all:
                             raise Fault("the record says 'in sync', but the replica lacks a write")
-                        taken |= {action.__name__, after.failover}
+                        taken |= {action.__name__, after.failover, after.turn}
                         if after not in seen:
                             seen.add(after)
                             queue.append((after, (*way, action.__name__)))
@@ -265,7 +349,7 @@ def explore(actions: tuple[Action, ...] = ACTIONS) -> tuple[int, set[str]]:
 def test_no_order_of_events_loses_a_flushed_write_or_runs_the_guest_twice() -> None:
     count, taken = explore()
     print(f"{count} states")
-    assert count > 1000 and taken >= {"over", *(action.__name__ for action in ACTIONS)}
+    assert count > 1000 and taken >= {"over", "activate", *(action.__name__ for action in ACTIONS)}
 
 
 def _releases_early(step: Callable[..., State]) -> Callable[..., State]:
@@ -295,6 +379,21 @@ def _sets_after_a_failure(step: Callable[..., Step]) -> Callable[..., Step]:
     )  # fmt: skip
 
 
+def _arrives(**changes: object) -> Callable[..., object]:
+    def broken(step: Callable[..., World]) -> Callable[..., World]:
+        return lambda world, record: (after := step(world, record))._replace(
+            **{name: after.connected if value == "new" else value for name, value in changes.items()}
+        )
+
+    return broken
+
+
+def _turns_any_replica(step: Callable[..., Record]) -> Callable[..., Record]:
+    return lambda record, node, epoch, old, new: record.promoted(
+        node, epoch, [Copy(SOURCE, JOB, Role.REPLICA, sync=Sync(new, {}))]
+    )
+
+
 BROKEN: dict[str, tuple[object, str, Callable[..., object]]] = {
     "the guest is released before the store's answer": (protocol, "begun", _releases_early),
     "an unanswered SET counts as not done": (protocol, "begun", _forgets_set),
@@ -311,6 +410,15 @@ BROKEN: dict[str, tuple[object, str, Callable[..., object]]] = {
     ),
     "a failover does not look at the entry again": (Record, "check_in_sync", lambda step: lambda *_: None),
     "a failover leaves the exports open": (None, "close_exports", lambda step: lambda world: world),
+    "a migration's commit does not look at the entry": (Record, "turned", _turns_any_replica),
+    "a migration's commit does not turn the entry": (
+        Record, "turned", lambda step: lambda *arguments: step(*arguments).without(SOURCE, JOB),
+    ),
+    "the source resumes while its commit is on its way": (
+        None, "without_commit", lambda step: lambda world: world,
+    ),
+    "the guest arrives without a quorum": (None, "arrive", _arrives(graph=Graph.ALONE, may_bypass=True)),
+    "the old primary takes writes before it has a record": (None, "arrive", _arrives(exported="new")),
 }  # fmt: skip
 
 

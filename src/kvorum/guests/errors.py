@@ -86,3 +86,7 @@ class StartFailed(GuestError):
 
 class MigrationFailed(GuestError):
     """A migration was aborted. The message tells why, and on which node the guest is now."""
+
+
+class StillInSync(GuestError):
+    """An operation needs a disk whose writes also go to a synchronous replica."""

@@ -42,8 +42,13 @@ def command() -> list[str]:
     return ["env", *(f"{name}={value}" for name, value in _ENVIRONMENT.items()), PROGRAM]
 
 
-def node(source: Source, *, read_only: bool = True, direct: bool = False) -> dict[str, object]:
-    """Returns the ``--blockdev`` options that open an image as a block node, ``direct`` with O_DIRECT."""
+def node(
+    source: Source, *, read_only: bool = True, direct: bool = False, active: bool = True
+) -> dict[str, object]:
+    """Returns the ``--blockdev`` options that open an image as a block node, ``direct`` with O_DIRECT.
+
+    A node that is not ``active`` needs QEMU 10. Another process may change its image until it is activated.
+    """
     file: dict[str, object] = {**protocol_options(source.path), "read-only": read_only, "discard": "unmap"}
     if not has_file(source.path):
         file["cache"] = {"direct": True}  # nobody would learn that librbd's cache can't be written
@@ -51,7 +56,15 @@ def node(source: Source, *, read_only: bool = True, direct: bool = False) -> dic
         file["cache"] = {"direct": True}
     if not source.locking:
         file["locking"] = "off"
-    return {"driver": source.format, "read-only": read_only, "discard": "unmap", "file": file}
+    # The file must be inactive too. Otherwise QEMU keeps its old size, and reads zeroes beyond that.
+    state = {} if active else {"active": False}
+    return {
+        "driver": source.format,
+        "read-only": read_only,
+        "discard": "unmap",
+        "file": file | state,
+        **state,
+    }
 
 
 def arguments(

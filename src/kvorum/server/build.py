@@ -495,7 +495,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         start_problems.CHECK, partial(start_problems.find, manager), every_s=start_problems.CHECK_EVERY_S
     )
     renames = base.services.get(Renames)
-    incoming = add(Incoming, Incoming(manager, storages, renames, state))
+    incoming = add(Incoming, Incoming(manager, storages, renames, state, lambda: base.services.get(Copies)))
     arrivals: Arrivals = Arrivals(incoming)
     unlock_stopped = stopped_finisher(manager)
     found = add(FoundRunning, FoundRunning(manager, hibernator, points, unlock_stopped))
@@ -592,7 +592,15 @@ def _replication(
     copies = add(
         Copies,
         ReplicaCopies(
-            manager, storages, points, sender, receiver, runner.run, keeper.settle, inventory.survey
+            manager,
+            storages,
+            points,
+            sender,
+            receiver,
+            runner.run,
+            keeper.settle,
+            inventory.survey,
+            sessions.standing,
         ),
     )
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)

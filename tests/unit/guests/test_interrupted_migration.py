@@ -21,6 +21,7 @@ from kvorum.guests.errors import GuestLocked, MigrationFailed
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration import recovery
 from kvorum.guests.migration import target as target_module
+from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.recovery import recover_source, stopped_finisher
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.qemu import block_nodes
@@ -462,7 +463,9 @@ async def restart_target(world: World) -> None:
     """Starts the target's recovery anew, without a waiting QEMU, and waits until it has ended."""
     node = world.nodes["n2"]
     renames = node.services.get(Renames)
-    node.incoming = target_module.Incoming(node.manager, node.storages, renames, node.paths.state)
+    node.incoming = target_module.Incoming(
+        node.manager, node.storages, renames, node.paths.state, lambda: node.services.get(Copies)
+    )
     await node.incoming.recover()
     await asyncio.wait_for(node.incoming._sessions[100].watcher, 20)
     await node.incoming.close()

@@ -379,7 +379,7 @@ async def test_the_server_takes_snapshots_while_it_serves_and_outlives_the_daemo
     before = await pair.flushed()
     for name in ("old", "new"):
         await server.snapshot(server.keys, name)
-    await server.flush()
+    await server.flush(pair.replicas.values())
     after = await pair.flushed()
     await server.delete_snapshot(server.keys, "old")
     await pair.counts_on()

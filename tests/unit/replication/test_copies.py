@@ -44,6 +44,7 @@ class BothWays(Replication):
             self.run_job,
             source.services.get(CopyKeeper).settle,
             source.services.get(Inventory).survey,
+            lambda vmid: "",
         )
 
     async def run_job(self, id: str, log: Callable[[str], None], *, extra: bool = False) -> None:

@@ -3,74 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field
 
 import pytest
-from dummy_packages import Package, PrivateSystem, Repository, kernel
-from three_nodes import NAMES, ThreeNodes, until
+from dummy_packages import Package, kernel
+from three_nodes import ThreeNodes
+from updating_nodes import NEEDS_REBOOT, PATH, Machines, ended, machines_of
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import cluster_update as output
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
-from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.node.services import ServiceControl
-from kvorum.rolling import driver, notices, stored, worker
-from kvorum.rolling.local import Host, LocalNode
-from kvorum.rolling.record import State
-
-PATH = "/kvorum/cluster/update"
-NEEDS_REBOOT = 'touch "$DPKG_ROOT/run/reboot-required"'
-
-
-@dataclass
-class Machines:
-    """Stands in for the nodes' kernels and for systemd."""
-
-    cluster: ThreeNodes
-    systems: dict[str, PrivateSystem]
-    boots: dict[str, int] = field(default_factory=lambda: dict.fromkeys(NAMES, 0))
-    reboots: list[asyncio.Task[None]] = field(default_factory=list)
-
-    def name(self, host: Host) -> str:
-        nodes = self.cluster.nodes.items()
-        return next(name for name, node in nodes if node.service(ServiceControl) is host._control)
-
-    async def reboot(self, name: str) -> None:
-        node = self.cluster[name]
-        assert all(other.is_up for other in self.cluster.nodes.values())
-        assert not node.service(LocalNode).running()
-        await node.stop_ha()
-        await node.kill()
-        self.systems[name].reboot()
-        self.boots[name] += 1
-        await node.boot()
-        node.service(HostGuests).start_onboot_guests()
+from kvorum.rolling import notices, worker
 
 
 @pytest.fixture
 def machines(three_nodes: ThreeNodes) -> Machines:
-    repository = Repository(three_nodes.root / "repository")
-    machines = Machines(
-        three_nodes, {n: PrivateSystem(three_nodes[n].root / "host", repository) for n in NAMES}
-    )
-
-    async def services(host: Host) -> tuple[str, ...]:
-        return ("pvedaemon",)
-
-    async def reboot(host: Host) -> None:
-        machines.reboots.append(asyncio.create_task(machines.reboot(machines.name(host))))
-
-    three_nodes.patch.setattr(Host, "boot_id", lambda host: str(machines.boots[machines.name(host)]))
-    three_nodes.patch.setattr(Host, "services", services)
-    three_nodes.patch.setattr(Host, "reboot", reboot)
-    three_nodes.patch.setattr(driver, "POLL_S", 0.3)
-    return machines
-
-
-async def ended(cluster: ThreeNodes) -> str:
-    await until(lambda: (record := stored.read(cluster.store)) and record.state is not State.RUNNING)
-    return str((await cluster.call("GET", PATH))["message"])
+    return machines_of(three_nodes)
 
 
 async def test_the_update_stops_before_a_reboot_into_a_kernel_without_its_initrd(

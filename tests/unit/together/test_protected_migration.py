@@ -32,7 +32,7 @@ from kvorum.replication.copies.point_snapshots import expiring
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.migration import ReplicaCopies
-from kvorum.replication.transfer.old_disks import _NewReplica
+from kvorum.replication.transfer.old_disks import NewReplica
 from kvorum.replication.transfer.replica import Point
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
@@ -455,7 +455,7 @@ async def test_old_disks_that_fail_to_become_the_replica_stay(three_nodes: Three
     if then == "retry":
         without_runs(three_nodes, "n2")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(_NewReplica, "make", AsyncMock(side_effect=KvorumError("no space")))
+        patch.setattr(NewReplica, "make", AsyncMock(side_effect=KvorumError("no space")))
         task = await guest.migrate()
         if then == "new replica":
             await guest.arrived()

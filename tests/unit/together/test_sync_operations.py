@@ -6,7 +6,6 @@ import asyncio
 import json
 import subprocess
 from collections.abc import AsyncIterator
-from typing import Any
 
 import pytest
 from depth import soak_only
@@ -14,8 +13,6 @@ from sync_world import JOB, KEYS, World, running_world
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
-from kvorum.replication.transfer import source
-from kvorum.replication.transfer.replica import Send, send_mode
 from kvorum.replication.transfer.target import Receiver
 
 SIMILAR = soak_only("a similar case runs in CI")
@@ -27,27 +24,6 @@ async def world(
 ) -> AsyncIterator[World]:
     async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
         yield world
-
-
-async def test_a_live_migration_to_the_replica_copies_no_disk_and_rejoins_by_the_changes(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await world.start()
-    modes: set[Send] = set()
-
-    def noting(*arguments: Any, **named: Any) -> Send:
-        modes.add(mode := send_mode(*arguments, **named))
-        return mode
-
-    monkeypatch.setattr(source, "send_mode", noting)
-    for target in ("n2", "n1"):
-        session = world.session
-        log = await world.operate("POST", "migrate", target=target, online=1, **{"with-local-disks": 1})
-        assert "only changes are sent" in log and "is not in sync" in log
-        await world.in_sync(after=session)
-        assert modes == {Send.CHANGES}
-        await world.assert_equal_disks()
-    assert len(world.witness.boots) == 1
 
 
 async def test_a_trim_frees_space_on_both_nodes(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,22 +113,3 @@ async def test_an_asynchronous_job_to_a_third_node_runs_in_sync(world: World) ->
     await world.operate("POST", "migrate", target="n3", online=1, **{"with-local-disks": 1})
     await world.in_sync(after=session)
     await world.assert_equal_disks()
-
-
-@SIMILAR
-async def test_maintenance_with_two_nodes_moves_the_guest_away_and_back(world: World) -> None:
-    cluster = world.cluster
-    await world.start()
-    await cluster.manage(100)
-    session = world.session
-    await cluster.call("POST", "/kvorum/cluster/ha/maintenance", {"node": "n1", "enable": 1})
-    await world.witness.sees_writes("n2")
-    session = await world.in_sync(after=session)
-    await cluster["n1"].kill()
-    await world.witness.sees_writes("n2")
-    await cluster["n1"].boot()
-    await cluster.call("POST", "/kvorum/cluster/ha/maintenance", {"node": "n1", "enable": 0})
-    await world.witness.sees_writes("n1")
-    await world.in_sync(after=session)
-    await world.assert_equal_disks()
-    assert len(world.witness.boots) == 1

@@ -236,6 +236,8 @@ class Operation:
     """The snapshot whose saved memory a rollback loads into a guest that was stopped."""
     ends_reboot: bool = False
     """Whether a start is the second half of a reboot."""
+    stays_in_sync: bool = False
+    """As in ``Rules``, for an operation whose kind usually leaves sync."""
 
     def __post_init__(self) -> None:
         assert self.origin in self.kind.rules.origins, f"{self.kind} does not declare {self.origin}"

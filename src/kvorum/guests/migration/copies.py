@@ -11,8 +11,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from kvorum.guests.disk_ids import Ids
+from kvorum.guests.errors import GuestError
 from kvorum.guests.migration.request import Request, Seeds
 from kvorum.guests.snapshots.tree import Snapshot
+from kvorum.guests.synchronous.nodes import Endpoint
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Departure
 from kvorum.interface import TaskLog
@@ -64,8 +66,69 @@ class Protection:
     """The name of the dirty bitmap with which a run can build on that restore point."""
 
 
+class LeavesSync(GuestError):
+    """A migration can't keep its guest in sync. The message is a clause that says why."""
+
+
+class Turn(ABC):
+    """The source's part of a live migration to a replica that is in sync, and that stays in sync.
+
+    The guest's disks on the source become the new replica. The methods are called in the order below, and
+    raise ``KvorumError``.
+    """
+
+    copy: Copy
+    """The replica, which needs nothing."""
+
+    @abstractmethod
+    async def serve(self, config: VmConfig, sizes: Mapping[str, int], key: str) -> tuple[Endpoint, list[str]]:
+        """Serve the new replica of the disks in ``sizes`` with the TLS key ``key``. It takes no write yet.
+
+        Also returns the disks that can't have restore points. Their exports are new, empty volumes, which the
+        caller must fill.
+        """
+
+    @abstractmethod
+    def check(self) -> None:
+        """Raise ``LeavesSync`` if the guest has left sync, so that the commit would fail."""
+
+    @abstractmethod
+    async def end_copies(self) -> None:
+        """Let the new volumes, which are complete, take no more writes."""
+
+    @abstractmethod
+    def promote(self, edit: Edit, file: File, moved: VmConfig, ids: Ids | None, epoch: int | None) -> None:
+        """Like ``Copies.promote``. The commit also records that the new replica is in sync."""
+
+    @abstractmethod
+    async def keep(self, left: Departure) -> None:
+        """Give the new replica its record and a restore point, after the commit."""
+
+    @abstractmethod
+    async def activate(self) -> None:
+        """Let the new replica take writes. This fails while the guest's old QEMU has locked an image."""
+
+    @abstractmethod
+    async def undo(self) -> None:
+        """Remove what ``serve`` has made. The commit must be impossible."""
+
+
 class Copies(ABC):
     """The service that lets a migration use the replicas of a guest's disks on other nodes."""
+
+    @abstractmethod
+    async def turn(self, vmid: int, target: str, log: TaskLog) -> Turn | None:
+        """Plan a live migration in sync. Returns ``None`` if no synchronous job leads to ``target``.
+
+        A guest that is not in sync first gets a run. Raises ``LeavesSync`` if it can't migrate in sync.
+        """
+
+    @abstractmethod
+    async def hand_to_guest(self, vmid: int) -> None:
+        """On the target, after the commit of a ``Turn``: close the replica, whose volumes the guest gets.
+
+        The call can be repeated. Raises ``KvorumError``.
+        """
 
     @abstractmethod
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:

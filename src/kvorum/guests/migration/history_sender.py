@@ -29,8 +29,8 @@ from kvorum.guests.migration.request import Answer, Change, DiskRequest, Request
 from kvorum.guests.nbd import Extent, NbdClient
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
-from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.qemu.seeding import exported

@@ -42,6 +42,7 @@ from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.states import copy_snapshots
+from kvorum.guests.synchronous.graph import Graph
 from kvorum.guests.vm.cloudinit import CloudInit, allocate_drive
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.names import claim_name
@@ -215,6 +216,7 @@ class Preparation:
         cpu = processors.argument_on_target(
             config, request.cpu, request.accelerator, request.processor, starter.facts.processor
         )
+        exact = {*copied_attached(request), *(request.turn.disks if request.turn else ())}
         saving = asyncio.create_task(asyncio.to_thread(session.save))
         try:
             guest = await starter.start(
@@ -225,7 +227,7 @@ class Preparation:
                 incoming=True,
                 only_disks=not request.online,
                 source=request.source,
-                sizes={disk.key: disk.size for disk in request.disks if disk.key in copied_attached(request)},
+                sizes={disk.key: disk.size for disk in request.disks if disk.key in exact},
                 announcer=session.announcer if request.online else None,
             )
             session.guest = guest
@@ -245,6 +247,18 @@ class Preparation:
         disk_port = await self._export_disks(session, address) if session.volumes else 0
         if not request.online:
             return Answer(address=address, disk_port=disk_port, volumes=volumes)
+        if request.turn is not None:
+            await Graph(guest, starter).join_before_arrival(request.turn)
+        return Answer(
+            address=address,
+            memory_port=await self._await_memory(guest, request, address),
+            disk_port=disk_port,
+            volumes=volumes,
+        )
+
+    async def _await_memory(self, guest: RunningGuest, request: Request, address: str) -> int:
+        """Have QEMU listen for the guest's memory, and return the port."""
+        monitor, config = guest.monitor, guest.config
         for key in request.copies.keys() & config.bus_disks.keys() if request.bitmap else ():
             # It also records the migration's own writes. That does no harm, and keeps it out of the pause.
             bitmap = {"node": node_name(key), "name": request.bitmap, "granularity": GRANULARITY}
@@ -265,7 +279,7 @@ class Preparation:
             raise MigrationFailed(
                 f"VM {request.vmid}: QEMU on the target node does not report its listening address"
             )
-        return Answer(address=address, memory_port=ports[0], disk_port=disk_port, volumes=volumes)
+        return ports[0]
 
     async def _open_unused(self, guest: RunningGuest, key: str, disk: Disk) -> None:
         """Have QEMU open a detached volume (``unusedN``), so that the source node can copy to it over NBD."""
@@ -290,7 +304,7 @@ class Preparation:
             "nbd-server-start",
             {"addr": {"type": "fd", "data": {"str": "nbd-listen"}}, "tls-creds": secret.OBJECT},
         )
-        for key in (*copied(session.request), *session.request.copies):
+        for key in (*copied(session.request), *session.request.changed):
             export = {
                 "type": "nbd",
                 "id": f"export-{key}",

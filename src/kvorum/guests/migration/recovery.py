@@ -82,7 +82,9 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     vmid, registry = guest.vmid, manager.registry
     if registry.owner(vmid) == manager.store.node and registry.lock(vmid) != "migrate":
         return
-    operation = Operation(Kind.CLEAN_UP, vmid, Origin.RECOVERY, "clean up after a migration")
+    operation = Operation(
+        Kind.CLEAN_UP, vmid, Origin.RECOVERY, "clean up after a migration", stays_in_sync=True
+    )
     async with manager.gate.hold(operation):
         if manager.qemu(vmid) is guest:
             await _end_or_keep(manager, guest)

@@ -19,6 +19,7 @@ from kvorum.guests.fit import Guest, Node, Run, Way, judge
 from kvorum.guests.migration import network
 from kvorum.guests.processor import Processor
 from kvorum.guests.snapshots import tree
+from kvorum.guests.synchronous.nodes import Endpoint
 from kvorum.guests.vm.config import VmConfig
 from kvorum.storage import StorageEntry
 from kvorum.storage.model import Stamp
@@ -115,6 +116,13 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the source keeps every thin copy thin. One of Kvorum 0.3 does that only for qcow2."""
     bitmap: str = ""
     """The dirty bitmap that the target's QEMU begins on the disks in ``copies``, for the next replication."""
+    turn: Endpoint | None = None
+    """The source's exports, if the guest stays in sync. The disks in ``copies`` then need no data."""
+
+    @property
+    def changed(self) -> list[str]:
+        """The keys of the disks whose replicas get the guest's last changes."""
+        return [] if self.turn else list(self.copies)
 
 
 def with_pending_volumes(config: VmConfig) -> VmConfig:

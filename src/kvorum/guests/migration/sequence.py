@@ -24,6 +24,7 @@ class Do(enum.Enum):
 
     CHECK = "checking the VM"
     LOCK = "locking the configuration"
+    SERVE = "preparing the replica on this node"
     PREPARE = "preparing the target"
     SNAPSHOTS = "copying the snapshots"
     MIRROR = "copying the disks while the guest runs"
@@ -33,6 +34,7 @@ class Do(enum.Enum):
     FINISH_MEMORY = "sending the last of the memory"
     COMMIT = "moving the configuration to the target"
     SETTLE = "checking whether the configuration was moved"
+    TURN = "turning the disks on this node into the replica"
     RESUME_TARGET = "resuming the guest on the target"
     STOP_SOURCE = "ending the guest's process on this node"
     FREE_DISKS = "removing the disks on this node"
@@ -41,6 +43,7 @@ class Do(enum.Enum):
     CANCEL_DISKS = "cancelling the copies of the disks"
     ABORT_TARGET = "cleaning up on the target"
     RESUME_SOURCE = "resuming the guest on this node"
+    UNSERVE = "removing the prepared replica"
     UNLOCK = "unlocking the configuration"
 
 
@@ -56,11 +59,12 @@ class Outcome(enum.Enum):
 
 _UNDO: dict[Do, tuple[Do, ...]] = {
     Do.LOCK: (Do.UNLOCK,),
+    Do.SERVE: (Do.UNSERVE,),
     Do.PREPARE: (Do.ABORT_TARGET,),
     Do.MIRROR: (Do.CANCEL_DISKS,),
     Do.SEND: (Do.CANCEL_MEMORY, Do.RESUME_SOURCE),
 }
-_UNDO_ORDER = (Do.CANCEL_MEMORY, Do.CANCEL_DISKS, Do.ABORT_TARGET, Do.RESUME_SOURCE, Do.UNLOCK)
+_UNDO_ORDER = (Do.CANCEL_MEMORY, Do.CANCEL_DISKS, Do.ABORT_TARGET, Do.RESUME_SOURCE, Do.UNSERVE, Do.UNLOCK)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +84,8 @@ class State:
         return self.remaining[0] if self.remaining else None
 
 
-def begin(*, online: bool, local_disks: bool, snapshots: bool = False) -> State:
-    """Returns the initial state, with the steps of one migration."""
+def begin(*, online: bool, local_disks: bool, snapshots: bool = False, in_sync: bool = False) -> State:
+    """Returns the initial state, with the steps of one migration. ``in_sync`` is for a ``copies.Turn``."""
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:
         steps.append(Do.PREPARE)
@@ -96,6 +100,9 @@ def begin(*, online: bool, local_disks: bool, snapshots: bool = False) -> State:
     steps += [Do.FREE_DISKS] if local_disks else []
     if snapshots:
         steps.insert(steps.index(Do.PREPARE) + 1, Do.SNAPSHOTS)
+    if in_sync:
+        steps.insert(steps.index(Do.PREPARE), Do.SERVE)
+        steps.insert(steps.index(Do.RESUME_TARGET), Do.TURN)
     return State(tuple(steps))
 
 

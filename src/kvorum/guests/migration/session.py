@@ -67,6 +67,8 @@ class Session:
     preparing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while the disks and the QEMU are created. A removal before that would miss some of them."""
     removing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    called: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the source has called ``resume``."""
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def save(self) -> None:
@@ -74,5 +76,6 @@ class Session:
 
         With this record, the daemon can remove newly created volumes even after a reboot. This call blocks.
         """
-        request = msgspec.structs.replace(self.request, key="")
+        turn = self.request.turn and msgspec.structs.replace(self.request.turn, key="")
+        request = msgspec.structs.replace(self.request, key="", turn=turn)
         self.intent.write((request, {key: str(volume) for key, volume in self.volumes.items()}))

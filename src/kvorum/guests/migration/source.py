@@ -28,10 +28,10 @@ from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.core.waiting import until_done
 from kvorum.guests import disk_ids
 from kvorum.guests.config.references import renamed
-from kvorum.guests.errors import GuestError, MigrationFailed
+from kvorum.guests.errors import GuestError, MigrationFailed, QmpRefused
 from kvorum.guests.lifecycle import next_start
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration.copies import Copies, Copy, Protection
+from kvorum.guests.migration.copies import Copies, Copy, LeavesSync, Protection, Turn
 from kvorum.guests.migration.departure import end_soon
 from kvorum.guests.migration.handover import TargetNode, move_configuration, settle
 from kvorum.guests.migration.history_sender import HistorySender
@@ -57,11 +57,13 @@ from kvorum.guests.migration.transfer import (
     mirror_disks,
     nbd_targets,
 )
-from kvorum.guests.qemu import secret
+from kvorum.guests.qemu import block_nodes, secret
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
+from kvorum.guests.synchronous.graph import Graph
+from kvorum.guests.synchronous.nodes import mirror_target
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Departure, Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
@@ -70,7 +72,7 @@ from kvorum.store import Edit, File, Write
 
 RESUME_DEADLINE_S = 10.0
 _WHILE_PAUSED = frozenset(
-    {Do.FINISH_DISKS, Do.FINISH_MEMORY, Do.COMMIT, Do.SETTLE, Do.RESUME_TARGET, Do.STOP_SOURCE}
+    {Do.FINISH_DISKS, Do.FINISH_MEMORY, Do.COMMIT, Do.SETTLE, Do.TURN, Do.RESUME_TARGET, Do.STOP_SOURCE}
 )
 
 
@@ -107,6 +109,9 @@ class Migration:
         self._answer: Answer | None = None
         self._replica: Copy | None = None
         """The replicated copies of the disks on the target, if there are any."""
+        self._turn: Turn | None = None
+        self._converted: list[str] = []
+        """The disks of which this node's new replica needs a copy (see ``Turn.serve``)."""
         self._operation: VolumeOperation | None = None
         self._memory: MemoryTransfer | None = None
         self._ended_at: list[tuple[Do, float]] = []
@@ -121,14 +126,26 @@ class Migration:
 
     async def run(self) -> None:
         """Migrate the guest. Raises ``MigrationFailed`` with the reason if the guest stays on this node."""
+        vmid, target = self._options.vmid, self._options.target
+        try:
+            if self._guest is not None:
+                self._turn = await self._services.copies.turn(vmid, target, self._log)
+            await self._run()
+        except LeavesSync as error:
+            self._log.line(f"VM {vmid} can't stay in sync during this migration, because {error}")
+            await Migration(self._services, self._options, self._log)._run()
+
+    async def _run(self) -> None:
         cancelled = False
         vmid = self._options.vmid
         target_path = config_path(self._options.target, vmid)
-        if any(not disk.shared for disk in self._request.disks):
+        if self._turn is not None:
+            self._replica = self._turn.copy
+        elif any(not disk.shared for disk in self._request.disks):
             await self._outgoing.check_qemu_allows()  # ``renew`` copies disks before ``check`` runs
             async with self._manager.gate.lead_up(self._options.operation):
                 self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
-        async with self._manager.gate.hold(self._options.operation):
+        async with self._manager.gate.hold(replace(self._options.operation, stays_in_sync=bool(self._turn))):
             if self._manager.qemu(vmid) is self._guest:  # otherwise ``check`` refuses
                 if self._guest is not None and self._guest.record.needs_thaw:
                     await thaw(self._manager, self._guest, self._log)
@@ -146,7 +163,10 @@ class Migration:
                 await self._use_replica()
                 has_snapshots = any(disk.history for disk in self._request.disks)
                 state = begin(
-                    online=self._request.online, local_disks=has_local_disks, snapshots=has_snapshots
+                    online=self._request.online,
+                    local_disks=has_local_disks,
+                    snapshots=has_snapshots,
+                    in_sync=bool(self._turn),
                 )
                 while (current := state.current) is not None:
                     outcome, reason, was_cancelled = await self._attempt(state, current)
@@ -160,6 +180,8 @@ class Migration:
         self._log_result(state)
         if cancelled:
             raise asyncio.CancelledError
+        if Do.SERVE in state.attempted and Do.PREPARE not in state.attempted:
+            raise LeavesSync(state.reason)
         if not state.committed:
             node = self._manager.store.node
             error = MigrationFailed(f"VM {vmid} was not migrated: {state.reason}; it stays on '{node}'")
@@ -174,7 +196,9 @@ class Migration:
         """
         if self._replica is None:
             return
-        if not await self._services.copies.is_current(self._options.vmid, self._replica):
+        if self._turn is None and not await self._services.copies.is_current(
+            self._options.vmid, self._replica
+        ):
             self._log.line("the disks were used after the last replication, so they are copied completely")
             self._replica = None
             return
@@ -184,6 +208,11 @@ class Migration:
                 config = self._manager.registry.vm_config(self._options.vmid)
                 whole = await self._services.copies.with_snapshots(config, self._replica)
         self._request = using_replica(self._request, self._replica.volumes, whole)
+        if self._turn is not None:
+            if others := sorted(self._replica.volumes.keys() - self._request.copies.keys()):
+                raise LeavesSync(f"the replica of {others[0]} lacks snapshots")
+            self._log.line(f"the replica of {', '.join(self._request.copies)} is in sync, so nothing is sent")
+            return
         if replicas := self._request.copies:
             self._log.line(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
         if others := [key for key in self._replica.volumes if key not in replicas]:
@@ -235,6 +264,8 @@ class Migration:
                 await self._outgoing.log_notes(self._request, self._log)
             case Do.LOCK:
                 await self._lock()
+            case Do.SERVE | Do.TURN:
+                await (self._serve() if action is Do.SERVE else self._turn_disks())
             case Do.PREPARE:
                 await self._prepare()
             case Do.SNAPSHOTS:
@@ -250,16 +281,12 @@ class Migration:
             case Do.FINISH_MEMORY:
                 assert self._memory is not None
                 await self._target.while_online(self._memory.finish())
-            case Do.COMMIT:
-                await self._commit()
-            case Do.SETTLE:
-                await self._settle()
+            case Do.COMMIT | Do.SETTLE:
+                await (self._commit() if action is Do.COMMIT else self._settle())
             case Do.RESUME_TARGET:
                 await self._resume_target()
             case Do.STOP_SOURCE:
-                guest, _ = self._need_guest_and_answer()
-                await self._manager.end(guest.vmid, f"migrated to '{self._options.target}'")
-                self._forget_key()
+                await self._stop_source()
             case Do.FREE_DISKS:
                 await self._free_disks()
             case _:
@@ -297,6 +324,17 @@ class Migration:
         self._epoch = await self._services.copies.begin(
             self._options.vmid, self._options.target, self._replica
         )
+
+    async def _serve(self) -> None:
+        """Offer the guest's disks as its next replica, so that the target's QEMU can connect to them."""
+        assert self._turn is not None and self._guest is not None
+        request, config = self._request, VmConfig.parse(self._options.vmid, self._config_text)
+        sizes = {key: await block_nodes.size(self._guest.monitor, key) for key in request.copies}
+        endpoint, self._converted = await self._turn.serve(config, sizes, request.key)
+        disks = [msgspec.structs.replace(disk, size=sizes.get(disk.key, disk.size)) for disk in request.disks]
+        self._request = msgspec.structs.replace(request, disks=disks, turn=endpoint)
+        for key in self._converted:
+            self._log.line(f"{key} can't have restore points, so this node copies it for its replica")
 
     async def _prepare(self) -> None:
         """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
@@ -355,6 +393,7 @@ class Migration:
                 job=plan.job, config=self._config_text, moved_text=self._moved, point=plan.point,
                 at=time.time(), ids=plan.ids, earlier=tuple(plan.staying), extra=plan.extra,
                 identity=identities.token_of(self._manager.store, self._options.vmid),
+                session=self._request.turn.session if self._request.turn else "",
             )  # fmt: skip
         if self._operation.needs_cleanup:
             data = self._target_write().data
@@ -384,17 +423,19 @@ class Migration:
     async def _mirror(self) -> None:
         guest, answer = self._need_guest_and_answer()
         await self._copy_unused()
-        targets, copies = nbd_targets(answer, self._sent_keys()), self._request.copies
+        targets = nbd_targets(answer, self._sent_keys())
+        if (turn := self._request.turn) is not None:
+            targets |= {key: mirror_target(turn, key, secret.OBJECT) for key in self._converted}
         seeded = [
             *(disk.key for disk in self._request.disks if disk.history and disk.key in targets),
-            *copies,
+            *self._request.changed,
             *self._outgoing.thin_disks(self._request),
         ]
         bitmap = self._replica.record if self._replica is not None else ""
         seed = partial(self._history.send_present, self._request, answer, guest, bitmap)
         check, rate_kib_s = self._target.check_online, self._options.rate_kib_s
         await self._target.while_online(
-            mirror_disks(guest.monitor, targets, check, self._log, rate_kib_s, seeded, seed)
+            mirror_disks(guest.monitor, targets, check, self._log, rate_kib_s, seeded, seed, self._converted)
         )
 
     async def _copy_unused(self) -> None:
@@ -430,11 +471,15 @@ class Migration:
     async def _send(self) -> None:
         _, answer = self._need_guest_and_answer()
         assert self._memory is not None
+        if self._turn is not None:
+            self._turn.check()
         await self._memory.send(answer.address, answer.memory_port)
 
     async def _finish_disks(self) -> None:
         guest, _ = self._need_guest_and_answer()
         await finish_disks(guest.monitor, self._sent_keys())
+        if self._turn is not None:
+            await self._turn.end_copies()
 
     async def _commit(self) -> None:
         store, options, copies = self._manager.store, self._options, self._services.copies
@@ -447,7 +492,10 @@ class Migration:
             ids = None
             if moved or any(not disk.shared for disk in self._request.disks):
                 ids = disk_ids.after_change(store, before, renamed(before, moved), moved)
-            copies.promote(edit, file, after, options.target, ids, self._epoch)
+            if self._turn is not None:
+                self._turn.promote(edit, file, after, ids, self._epoch)
+            else:
+                copies.promote(edit, file, after, options.target, ids, self._epoch)
 
         await move_configuration(store, options.vmid, self._version, move, who=options.who)
 
@@ -461,6 +509,23 @@ class Migration:
     async def _settle(self) -> None:
         """Find out whether the commit has succeeded."""
         await settle(self._manager, self._options.vmid, self._version, self._options.target)
+
+    async def _turn_disks(self) -> None:
+        """Let this node's disks take the guest's writes. After a failure, the target goes on without them."""
+        assert self._turn is not None and self._operation is not None and self._guest is not None
+        if (left := self._operation.note.departure) is None:
+            raise MigrationFailed("the VM's replication job was removed")
+        await Graph(self._guest, self._manager.starter).set_active(False)
+        await self._turn.keep(left)
+        try:
+            await self._turn.activate()
+        except QmpRefused:  # QEMU keeps the lock of a raw image
+            await self._stop_source()
+            await self._turn.activate()
+
+    async def _stop_source(self) -> None:
+        await self._manager.end(self._options.vmid, f"migrated to '{self._options.target}'")
+        self._forget_key()
 
     async def _resume_target(self) -> None:
         await self._target.resume(RESUME_DEADLINE_S)
@@ -484,6 +549,8 @@ class Migration:
                 await self._target.abort()
             case Do.RESUME_SOURCE if guest is not None and self._request.running:
                 await resume_or_retry(self._manager, guest, self._log)
+            case Do.UNSERVE if self._turn is not None:
+                await self._turn.undo()
             case Do.UNLOCK:
                 await self._manager.registry.edit(
                     self._options.vmid, {}, frozenset({"lock"}), who=self._options.who
@@ -498,8 +565,8 @@ class Migration:
         secret.remove(secret.folder(self._manager.starter.files.directory, self._options.vmid))
 
     def _sent_keys(self) -> list[str]:
-        """Returns the keys of the disks that QEMU sends to the target, in full or incrementally."""
-        return [*copied_attached(self._request), *self._request.copies]
+        """Returns the keys of the disks that QEMU's mirror jobs copy, in full or incrementally."""
+        return [*copied_attached(self._request), *self._request.changed, *self._converted]
 
     def _need_guest_and_answer(self) -> tuple[RunningGuest, Answer]:
         if self._guest is None or self._answer is None:

@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 
 import msgspec
@@ -28,11 +28,13 @@ from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import RETRY_S, Finisher, Pending
+from kvorum.core.waiting import until_first
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import arrival, history_receiver
 from kvorum.guests.migration.arrival import Ending
+from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.preparation import Preparation
 from kvorum.guests.migration.request import Answer, Change, Request, copied_unused, moved_text
@@ -42,6 +44,7 @@ from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.guests.snapshots.quiesce import thaw_later
+from kvorum.guests.synchronous.graph import Graph
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine import announce
 from kvorum.storage import Storages, names
@@ -58,6 +61,11 @@ STORE_GRACE_S = 0.5
 
 The wait begins when the guest's configuration arrives on the target. A live migration needs no wait if the
 store shows that the source itself has moved the configuration.
+"""
+TURN_S = 10.0
+"""How long a guest that stays in sync waits after the commit, until the source's disks take its writes.
+
+If it is resumed earlier, its first write fails, and it leaves sync.
 """
 ORPHAN_S = 180.0
 """The interval at which the target checks whether the source has abandoned a migration.
@@ -76,7 +84,15 @@ class Incomplete(GuestError):
 class Incoming:
     """All guests that are migrating to this node."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, renames: Renames, state: Path) -> None:
+    def __init__(
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        renames: Renames,
+        state: Path,
+        copies: Callable[[], Copies],
+    ) -> None:
+        self._copies = copies
         self._manager = manager
         self._storages = storages
         self._renames = renames
@@ -181,7 +197,8 @@ class Incoming:
         """
         if self._completed_tokens.get(vmid) == token:
             return
-        await self._resume(self._session(vmid, token), memory_sent=True)
+        (session := self._session(vmid, token)).called.set()
+        await self._resume(session, memory_sent=True)
 
     async def abort(self, vmid: int, token: str) -> None:
         """Remove the QEMU and the volumes of a cancelled migration. Does nothing if the migration is over."""
@@ -370,10 +387,26 @@ class Incoming:
                 # it has also acknowledged the move of the configuration.
                 file = self._manager.registry.file(request.vmid)
                 await store.transact((), [Expect(file.path, file.version)], who="root@pam")
+                if request.turn is not None:
+                    await self._copies().hand_to_guest(request.vmid)
+                    if ending is Ending.COMMITTED:
+                        await self._wait_for_call(session)
                 try:
                     await self._resume(session, memory_sent=ending is Ending.COMMITTED)
                 except Incomplete:
                     await self._boot_again(session, committed=True)
+
+    async def _wait_for_call(self, session: Session) -> None:
+        """Wait up to ``TURN_S`` until the source calls ``resume``, or goes offline."""
+
+        async def until_offline() -> None:
+            async for membership in self._manager.store.watch_membership():
+                if not membership.is_online(session.request.source):
+                    return
+
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(TURN_S):
+                await until_first(*map(asyncio.ensure_future, (session.called.wait(), until_offline())))
 
     # Resuming the guest
 
@@ -405,6 +438,11 @@ class Incoming:
         """Resume the guest. Raises ``Incomplete`` if part of its memory has not arrived."""
         if not memory_sent and not await arrival.is_memory_complete(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
+        if session.request.turn is not None:
+            await self._copies().hand_to_guest(guest.vmid)
+            if not session.request.running:  # otherwise the resume does it
+                await arrival.is_memory_complete(guest)
+                await Graph(guest, self._manager.starter).set_active(True)
         session.announcer.announce()
         if session.volumes:
             with contextlib.suppress(QmpError):  # an earlier attempt may have stopped the server
@@ -430,15 +468,17 @@ class Incoming:
 
     async def _close(self, session: Session) -> None:
         """Clean up after the guest has arrived. Other operations on the guest wait for the clean-up."""
-        vmid = session.request.vmid
+        vmid, in_sync = session.request.vmid, session.request.turn is not None
         async with contextlib.AsyncExitStack() as stack:
             with contextlib.suppress(GuestLocked):  # if another operation holds the mutex, clean up anyway
-                operation = Operation(Kind.CLEAN_UP, vmid, Origin.RECOVERY, "complete its migration")
+                operation = Operation(
+                    Kind.CLEAN_UP, vmid, Origin.RECOVERY, "complete its migration", stays_in_sync=in_sync
+                )
                 await stack.enter_async_context(self._manager.gate.hold(operation))
             await self._clean_up(session)
         if session.guest is not None and session.request.online:
             await announce.repeat(session.guest)
-        if session.volumes and session.request.online:
+        if session.volumes and session.request.online and not in_sync:
             await self._manager.trim(vmid, log.info)
 
     async def _clean_up(self, session: Session) -> None:

@@ -209,6 +209,7 @@ async def mirror_disks(
     rate_kib_s: int,
     seeded: Collection[str] = (),
     seed: Callable[[Mapping[str, str]], Awaitable[None]] | None = None,
+    in_sync: Collection[str] = (),
 ) -> None:
     """Start a mirror job for each disk, and wait until all copies are in sync.
 
@@ -217,12 +218,13 @@ async def mirror_disks(
     if a job fails.
 
     For the disks in ``seeded``, the jobs copy only new writes. They are paused while ``seed`` copies the
-    rest. It gets these disks' block nodes, by key.
+    rest. It gets these disks' block nodes, by key. The disks ``in_sync`` keep their synchronous replica.
     """
     keys = list(targets)
     if {_job(key) for key in keys} & (await block_nodes.query_nodes(monitor)).keys():
         await cancel_disk_jobs(monitor, keys)  # remove what a cancelled mirror job has left behind
-    nodes = {key: await block_nodes.uncovered(monitor, key) for key in keys}
+    nodes = {key: await block_nodes.uncovered(monitor, key) for key in keys if key not in in_sync}
+    nodes |= {key: block_nodes.switch_name(await block_nodes.current(monitor, key)) for key in in_sync}
     async with monitor.listen("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED") as events:
         for key, target in targets.items():
             await monitor.execute("blockdev-add", {**target, "node-name": _job(key)})

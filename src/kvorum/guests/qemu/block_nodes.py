@@ -19,7 +19,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, StillInSync
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.synchronous.nodes import Node, Part, raw
@@ -46,12 +46,12 @@ async def current(monitor: Monitor, key: str) -> str:
 
 
 async def uncovered(monitor: Monitor, key: str) -> str:
-    """Like ``current``, but first removes the disk's switch. Raises ``GuestError`` if the disk is in sync."""
+    """Like ``current``, but first removes the disk's switch. Raises ``StillInSync`` while it is in sync."""
     top = _inserted_in(await monitor.execute("query-block"), key)
     if top is None or not top["node-name"].startswith(_SWITCH):
         return await current(monitor, key)
     if Part.QUORUM + key in await query_nodes(monitor):
-        raise GuestError(f"{key} is still connected to its synchronous replica; try again")
+        raise StillInSync(f"{key} is still connected to its synchronous replica; try again")
     disk = str(top["node-name"]).removeprefix(_SWITCH)
     await monitor.execute("qom-set", set_drive_arguments(key, disk))
     await monitor.execute("blockdev-del", {"node-name": switch_name(disk)})

@@ -134,10 +134,10 @@ class Disks:
             await Snapshots.of(kind).delete_snapshot(volume, name)
             return
         monitor = self._guest.monitor
-        node, nodes = await block_nodes.uncovered(monitor, key), await block_nodes.query_nodes(monitor)
+        node, nodes = await block_nodes.current(monitor, key), await block_nodes.query_nodes(monitor)
         snapshots = nodes[node]["image"].get("snapshots", ())
         if any(snapshot["name"] == name for snapshot in snapshots):
-            arguments = {"device": node, "name": name}
+            arguments = {"device": await block_nodes.uncovered(monitor, key), "name": name}
             await monitor.execute(
                 "blockdev-snapshot-delete-internal-sync", arguments, deadline_s=QEMU_DEADLINE_S
             )

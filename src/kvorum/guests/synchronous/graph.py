@@ -46,7 +46,12 @@ _TICK_S = 1.0
 _EXIT_S = 0.5
 _COPY_WORKERS = 4
 """The guest's writes and the probe share the target's disk with the copy job, which would have 64 workers."""
-_COMMANDS = frozenset({"blockdev-backup", "blockdev-reopen", "x-blockdev-change", "yank"})
+_COMMANDS = frozenset(
+    {"blockdev-backup", "blockdev-reopen", "blockdev-set-active", "x-blockdev-change", "yank"}
+)
+_MIGRATION_ENDS = ("none", "completed", "failed", "cancelled")
+_SWITCHING_OVER = ("finish-migrate", "postmigrate")
+"""QEMU's states from the pause of a migration on, in which it gives up its disks."""
 
 Progress = Callable[[int, int], None]
 """Gets the bytes that a join has copied, and the bytes that it must copy in all."""
@@ -165,6 +170,19 @@ class Graph:
 
     async def _build(self, endpoint: Endpoint) -> dict[str, str]:
         """Add all nodes, but leave the quorums out of use. Returns each disk's block node."""
+        disks = await self._connect(endpoint)
+        present = await self._nodes()
+        for key, disk in disks.items():
+            await self._execute("blockdev-add", nodes.seed(endpoint, key, _size(present[disk])))
+        # A quorum refuses a child to which the device still writes.
+        await self._reopen(nodes.raw(Part.LEG + key, Part.STUB + key) for key in disks)
+        for key in disks:
+            await self._execute("blockdev-add", nodes.quorum(endpoint.session, key))
+        await self._export_links(disks)
+        return disks
+
+    async def _connect(self, endpoint: Endpoint) -> dict[str, str]:
+        """Add the switches and the children of the quorums. Returns each disk's block node."""
         guest, starter = self._guest, self._starter
         async with guest.rewiring:
             disks = await block_nodes.add_switches(guest.monitor, endpoint.disks)
@@ -178,14 +196,37 @@ class Graph:
         for key, disk in disks.items():
             for node in nodes.additions(endpoint, key, disk, _size(present[disk])):
                 await self._execute("blockdev-add", node)
-        # A quorum refuses a child to which the device still writes.
-        await self._reopen(nodes.raw(Part.LEG + key, Part.STUB + key) for key in disks)
-        await nbd_server.ensure(guest, starter.files)
+        return disks
+
+    async def _export_links(self, keys: Iterable[str]) -> None:
+        """Let the probes reach the connections, unless they can."""
+        exported = {each["id"] for each in await self._execute("query-block-exports")}
+        if links := sorted({Part.LINK + key for key in keys} - exported):
+            await nbd_server.ensure(self._guest, self._starter.files)
+        for link in links:
+            await self._execute("block-export-add", {"type": "nbd", "id": link, "node-name": link})
+
+    async def join_before_arrival(self, endpoint: Endpoint) -> None:
+        """Put the quorums into a QEMU that waits for a migrating guest. Raises ``GuestError``.
+
+        Nothing is copied. When the guest arrives, the disks on both nodes must be equal.
+        """
+        if obstacle := await self.obstacle(endpoint.disks):
+            raise GuestError(obstacle)
+        disks = await self._connect(endpoint)
         for key in disks:
             await self._execute("blockdev-add", nodes.quorum(endpoint.session, key))
-            link = Part.LINK + key
-            await self._execute("block-export-add", {"type": "nbd", "id": link, "node-name": link})
-        return disks
+        await self._reopen(block_nodes.switch(disk, Part.QUORUM + key) for key, disk in disks.items())
+        await self._execute("blockdev-add", nodes.null(nodes.JOINED))
+
+    async def set_active(self, active: bool) -> None:
+        """Have QEMU take its disks after a migration, or give up the rest of them.
+
+        A migration does that too, but QEMU 10.0 overlooks some of the nodes that no device uses.
+        """
+        for name, node in (await self._nodes()).items():
+            if node["active"] != active and name.startswith(("drive-", "sync-") if active else "drive-"):
+                await self._execute("blockdev-set-active", {"node-name": name, "active": active})
 
     async def _copy(self, disks: Mapping[str, str], bitmap: str, progress: Progress) -> None:
         """Put the quorums into use, and copy the blocks that the replica lacks."""
@@ -236,7 +277,8 @@ class Graph:
         The guest's writes then hang, or QEMU has paused the guest. An error of a local disk does not count.
         Raises ``QmpLost`` when QEMU ends.
         """
-        state = await self.state()
+        if (state := await self.state()).phase is Phase.JOINED:
+            await self._export_links(state.disks)  # QEMU's only server was busy with the guest's migration
         return await self._watch(state.session, state.disks)
 
     async def _watch(self, session: str, keys: Collection[str]) -> str:
@@ -277,6 +319,7 @@ class Graph:
         """Wait until the connection of one disk fails or hangs."""
         path = self._starter.files.path(self._guest.vmid, nbd_server.SOCKET)
         with contextlib.closing(Probe(path, Part.LINK + key)) as probe:
+            was_inactive = False
             while True:
                 checking = asyncio.create_task(probe.check())
                 async with cancelled_on_exit(checking):
@@ -285,10 +328,15 @@ class Graph:
                             return f"the replica of {key} has not answered for {SILENCE_S:g} s"
                     try:
                         checking.result()
+                        was_inactive = False
                     except OSError as error:
                         if isinstance(error, ConnectionError) and await self._guest.process.wait(_EXIT_S):
                             raise QmpLost(f"VM {self._guest.vmid}: QEMU has ended") from error
-                        return f"the connection to the replica of {key} has failed: {error.strerror}"
+                        # An aborted migration may have taken the disks back since the request.
+                        if await self._guest.refresh(CHANGE_S) not in _SWITCHING_OVER:
+                            if was_inactive or not isinstance(error, PermissionError):
+                                return f"the connection to the replica of {key} has failed: {error.strerror}"
+                            was_inactive = True
                 await asyncio.sleep(PROBE_EVERY_S)
 
     async def _is_awake(self) -> bool:
@@ -318,6 +366,8 @@ class Graph:
         async with self._yanking(ORDERLY_S if orderly else 0.0):
             async with guest.rewiring:
                 present = await self._nodes()
+                if _keys(present, Part.QUORUM):
+                    await self._end_migration()
                 if nodes.JOINED in present:
                     await self._execute("blockdev-del", {"node-name": nodes.JOINED})
                 await self._cancel_jobs()
@@ -343,6 +393,15 @@ class Graph:
 
         async with cancelled_on_exit(asyncio.create_task(repeat())):
             yield
+
+    async def _end_migration(self) -> None:
+        """Cancel a migration that relies on the replica, and take the disks back from it."""
+        async with self._guest.monitor.listen("MIGRATION") as events:
+            while (await self._execute("query-migrate")).get("status", "failed") not in _MIGRATION_ENDS:
+                await self._execute("migrate_cancel")
+                with contextlib.suppress(TimeoutError):
+                    await events.next(_TICK_S)
+        await self.set_active(True)
 
     async def _cancel_jobs(self) -> None:
         if not (jobs := await self._jobs()):

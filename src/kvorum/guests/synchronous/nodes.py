@@ -113,16 +113,26 @@ def vote(key: str, size_bytes: int) -> Node:
 
 
 def additions(endpoint: Endpoint, key: str, disk: str, size_bytes: int) -> list[Node]:
-    """Returns the nodes that a join adds for the block node ``disk``, except the quorum."""
+    """Returns the nodes that a join adds for the block node ``disk``, except the quorum and the seed."""
     link = _connection(endpoint, Part.LINK + key, export_name(endpoint.session, key))
-    seed = _connection(endpoint, SEED_LINK + key, export_name(endpoint.session, key, seed=True))
     return [
         link,
         raw(remote(endpoint.session, key), _unreadable(Part.LINK + key), size_bytes),
-        raw(Part.SEED + key, seed, size_bytes),
         null(Part.STUB + key, size_bytes),
         raw(Part.LEG + key, disk),  # a raw node takes over the abilities of its first child, such as FUA
     ]
+
+
+def seed(endpoint: Endpoint, key: str, size_bytes: int) -> Node:
+    """Returns the node through which a copy job writes to a replica."""
+    link = _connection(endpoint, SEED_LINK + key, export_name(endpoint.session, key, seed=True))
+    return raw(Part.SEED + key, link, size_bytes)
+
+
+def mirror_target(endpoint: Endpoint, key: str, tls_object: str) -> Node:
+    """Returns the options, except the name, with which a mirror job fills the volume of a new session."""
+    link = _connection(endpoint, "", export_name(endpoint.session, key))
+    return {**link, **({"tls-creds": tls_object} if endpoint.key else {})}
 
 
 def quorum(session: str, key: str) -> Node:

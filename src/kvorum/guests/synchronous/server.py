@@ -36,7 +36,6 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     started: int
     endpoint: Endpoint
     qcow2: frozenset[str]
-    raw_files: tuple[str, ...]
 
 
 class ReplicaServer:
@@ -60,10 +59,13 @@ class ReplicaServer:
         resources: HostResources,
         *,
         secure: bool = True,
+        key: str = "",
+        inactive: Collection[str] = (),
     ) -> ReplicaServer:
         """Serve ``images``, by disk key, under a new session id. Raises ``KvorumError``.
 
         ``folder`` is for this replica alone, and must vanish with a reboot. An earlier server in it is ended.
+        Without a ``key`` for TLS, a new one is made. The ``inactive`` images are as after ``set_active``.
         """
         if (earlier := cls.attach(folder)) is not None:
             await earlier.stop()
@@ -73,16 +75,15 @@ class ReplicaServer:
             except OSError as error:
                 raise GuestError(f"the replica can't be served at {address}: {error}") from error
             endpoint = Endpoint(
-                address=address, port=listener.getsockname()[1], key=secret.new_key() if secure else "",
-                session=secrets.token_hex(8), disks=tuple(images),
+                address=address, port=listener.getsockname()[1], session=secrets.token_hex(8),
+                key=(key or secret.new_key()) if secure else "", disks=tuple(images),
             )  # fmt: skip
             fds = (listener.fileno(), control.fileno())
-            arguments = await durable.in_thread(_command_line, folder, endpoint, images, *fds)
+            arguments = await durable.in_thread(_command_line, folder, endpoint, images, inactive, *fds)
             process = await Process.start(arguments, fds, folder / _LOG, None)
         record = _Record(
             pid=process.pid, started=start_time(process.pid), endpoint=endpoint,
-            qcow2=frozenset(key for key, image in images.items() if image.format == "qcow2"),
-            raw_files=tuple(str(i.path) for i in images.values() if i.format == "raw" and has_file(i.path)),
+            qcow2=frozenset(disk for disk, image in images.items() if image.format == "qcow2"),
         )  # fmt: skip
         server = cls(folder, record, process)
         try:
@@ -118,9 +119,18 @@ class ReplicaServer:
         """Delete a snapshot of some of ``self.keys``. Raises ``QmpError``."""
         await self._execute(storage_daemon.delete_snapshot(keys, name))
 
-    async def flush(self) -> None:
-        """Write the raw volumes' data to disk, before a storage's snapshot. Raises ``GuestError``."""
-        for path in self._record.raw_files:
+    async def set_active(self, active: bool) -> None:
+        """Take or give up the images. Raises ``QmpError``.
+
+        An inactive image fails every write and flush, and another process may change it.
+        """
+        await self._execute(
+            ("blockdev-set-active", {"node-name": key, "active": active}) for key in self.endpoint.disks
+        )
+
+    async def flush(self, images: Iterable[Source]) -> None:
+        """Write the raw images' data to disk, before a storage's snapshot. Raises ``GuestError``."""
+        for path in (str(each.path) for each in images if each.format == "raw" and has_file(each.path)):
             try:
                 await asyncio.to_thread(_sync, path)
             except OSError as error:
@@ -177,7 +187,12 @@ def _listen(stack: contextlib.ExitStack, folder: Path, address: str) -> tuple[so
 
 
 def _command_line(
-    folder: Path, endpoint: Endpoint, images: Mapping[str, Source], listener: int, control: int
+    folder: Path,
+    endpoint: Endpoint,
+    images: Mapping[str, Source],
+    inactive: Collection[str],
+    listener: int,
+    control: int,
 ) -> list[str]:
     """Returns the storage daemon's arguments, and writes the TLS key that they name."""
     objects, nodes, exports = [], {}, []
@@ -187,10 +202,12 @@ def _command_line(
     for key, image in images.items():
         direct = has_file(image.path) and image.path.exists()
         direct = direct and supports_guest_direct_io(image.path, image.format)
-        nodes[key] = {**storage_daemon.node(image, read_only=False, direct=direct), "detect-zeroes": "unmap"}
+        node = storage_daemon.node(image, read_only=False, direct=direct, active=key not in inactive)
+        nodes[key] = {**node, "detect-zeroes": "unmap"}
         for seed in (False, True):
             name, through = export_name(endpoint.session, key, seed=seed), "on" if seed else "off"
-            exports.append(f"id=e{name},name={name},node-name={key},writable=on,writethrough={through}")
+            options = f"writable=on,allow-inactive=on,writethrough={through}"
+            exports.append(f"id=e{name},name={name},node-name={key},{options}")
     credentials, monitor = "tls" if endpoint.key else "", f"fd={control},server=on,wait=off"
     return storage_daemon.command() + storage_daemon.arguments(
         listener, nodes, exports, objects, credentials, monitor

@@ -73,6 +73,8 @@ class Departure(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the restore point lasts only until the next one."""
     identity: str = ""
     """The guest's identity (``storage.identities``). Another guest may have its id by the clean-up."""
+    session: str = ""
+    """The synchronous session that begins with the commit, if the migration keeps the guest in sync."""
 
 
 class OldDisks(Protocol):
@@ -378,7 +380,11 @@ class Unfinished:
                 continue
             try:
                 clean_up = Operation(
-                    Kind.CLEAN_UP, note.vmid, Origin.RECOVERY, f"clean up after {note.purpose}"
+                    Kind.CLEAN_UP,
+                    note.vmid,
+                    Origin.RECOVERY,
+                    f"clean up after {note.purpose}",
+                    stays_in_sync=bool(note.commit[0]),  # it changes only the disks of a guest that has left
                 )
                 async with self._manager.gate.hold(clean_up):
                     await self._clean_up(intent, note, record_log, committed=False)

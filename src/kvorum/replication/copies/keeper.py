@@ -15,6 +15,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
 from kvorum.guests import GuestManager, disk_ids
 from kvorum.guests.configs import parse_config
+from kvorum.guests.errors import StillInSync
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.replication.copies import failover, legacy, off_nodes, primary
 from kvorum.replication.copies.inventory import Inventory
@@ -171,19 +172,32 @@ class CopyKeeper:
         """
         if not self._is_here(vmid):
             return
+        guest = self._manager.running(vmid)
+        if self._manager.registry.lock(vmid) == "migrate" or (guest is not None and guest.is_incoming):
+            self.finisher.needs_recovery.set()  # a migration in sync has a replica on each node
+            return
         for replica in await asyncio.to_thread(self._replicas.of, vmid):
-            if not self._is_in_the_way(replica):
-                continue
-            operation = Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")
-            async with self._manager.gate.hold(operation), self._receiver.exclusive(replica.job):
-                if not self._is_here(vmid):
-                    return
-                if not await self._promoter.release_replica(replica.job, DaemonLog()):
-                    raise ReplicationError(f"a restore point of VM {vmid} is being read; try again later")
-                if self._is_in_the_way(await self._replicas.current(replica.job)):
-                    await self._replicas.set_aside(replica.job)
-                    await self._receiver.discard(replica.job)  # what remains has no restore point
-                    self.finisher.needs_recovery.set()
+            if self._is_in_the_way(replica):
+                record = primary.stored(self._store, vmid)
+                try:
+                    await self._remove(replica, stays_in_sync=record is not None and bool(record.in_sync))
+                except StillInSync:
+                    await self._remove(replica, stays_in_sync=False)
+
+    async def _remove(self, replica: Replica, *, stays_in_sync: bool) -> None:
+        vmid = replica.vmid
+        operation = Operation(
+            Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points", stays_in_sync=stays_in_sync
+        )
+        async with self._manager.gate.hold(operation), self._receiver.exclusive(replica.job):
+            if not self._is_here(vmid):
+                return
+            if not await self._promoter.release_replica(replica.job, DaemonLog()):
+                raise ReplicationError(f"a restore point of VM {vmid} is being read; try again later")
+            if self._is_in_the_way(await self._replicas.current(replica.job)):
+                await self._replicas.set_aside(replica.job)
+                await self._receiver.discard(replica.job)  # what remains has no restore point
+                self.finisher.needs_recovery.set()
 
     def _is_here(self, vmid: int) -> bool:
         return self._manager.registry.exists(vmid) and primary.node_of(self._store, vmid) == self._store.node

@@ -210,6 +210,8 @@ class Move:
     """The time up to which the copy has the old primary's writes. It is ``None`` if it has all of them."""
     failover: Failover | None = None
     """Lists the disks that the old primary's node must keep as a last state."""
+    turns: tuple[str, str] | None = None
+    """For a live migration in sync: the session that ends with it, and the one that begins."""
 
 
 async def begin(store: Store, vmid: int, promotion: Promotion, who: str = ROOT) -> int | None:
@@ -257,6 +259,8 @@ def _promoted(store: Store, record: Record, move: Move) -> Record:
     if epoch is None:
         record = record.promoting(Promotion(node, "", store.node))
         epoch = record.epoch
+    if move.turns is not None:
+        return record.turned(node, epoch, *move.turns)
     if move.shared_until is not None:
         record = record.branched(move.shared_until)
     elif old != node:

@@ -208,6 +208,18 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
             record = record.listing(entry)
         return record
 
+    def turned(self, node: str, epoch: int, old: str, new: str) -> Record:
+        """Like ``promoted``, for a live migration to the replica that is in sync in the session ``old``.
+
+        The old primary is then in sync in the session ``new``.
+        """
+        copy = self.in_sync
+        if copy is None or copy.sync is None or (copy.node, copy.session) != (node, old):
+            raise Refused(f"the VM has gone on without its replica on node '{node}'")
+        return self.promoted(
+            node, epoch, [Copy(self.primary, copy.name, Role.REPLICA, sync=Sync(new, copy.sync.ids))]
+        )
+
     def branched(self, shared_until: float) -> Record:
         """Returns the record of a guest that has lost its writes after ``shared_until``, as in a failover.
 

@@ -49,7 +49,11 @@ class CompleteParameters(ReplicaPath):
     extra: Boolean = Field(False, description="Keep the point only until the next, and let no other expire.")
 
 
-class LendParameters(ReplicaPath):
+class RecordParameters(ReplicaPath):
+    serving: Boolean = Field(False, description="Let a synchronous session go on.")
+
+
+class LendParameters(RecordParameters):
     config: str = Field(description="The guest's configuration, as text.")
     keys: str = Field(description="The keys of the disks that the migration reuses, separated by spaces.")
 
@@ -113,10 +117,10 @@ async def capture(ctx: Context, p: PointParameters) -> None:
 
 
 @method("POST", f"{_PATH}/record", permission=NodeOnly(), where=Where.NODE, protected=True)
-async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
+async def record(ctx: Context, p: RecordParameters) -> dict[str, object] | None:
     """Get the record that describes a job's replica on a node, or null if the node has no such record."""
     receiver = ctx.service(Receiver)
-    async with receiver.exclusive(p.id):  # a migration may use the volumes next, so they must be closed
+    async with receiver.closed(p.id, serving=p.serving):  # a migration may use the volumes next
         replica = await receiver.own_replica(p.id)
     return None if replica is None else dict(msgspec.to_builtins(replica))
 
@@ -202,7 +206,8 @@ async def complete(ctx: Context, p: CompleteParameters) -> None:
 @method("POST", f"{_PATH}/lend", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def lend(ctx: Context, p: LendParameters) -> dict[str, object]:
     """Give a replica's volumes the names of the guest's disks, because the guest is migrating to them."""
-    answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).lend(p.id, p.config, p.keys))
+    lent = await ctx.service(Receiver).lend(p.id, p.config, p.keys, serving=p.serving)
+    answer: dict[str, object] = msgspec.to_builtins(lent)
     return answer
 
 

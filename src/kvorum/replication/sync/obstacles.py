@@ -67,7 +67,9 @@ def leaves_sync(operation: Operation, settings: Mapping[str, str]) -> bool:
         return operation.destroys or any(
             is_disk_key(key) and not _is_cd(text) for key, text in (*old.items(), *new.items())
         )
-    return rules.disks not in (Disks.NOTHING, Disks.READ) and not rules.stays_in_sync
+    return rules.disks not in (Disks.NOTHING, Disks.READ) and not (
+        rules.stays_in_sync or operation.stays_in_sync
+    )
 
 
 def _is_cd(text: str) -> bool:

@@ -23,7 +23,7 @@ from kvorum.core.current_task import current_log
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle import disk_faults
@@ -127,11 +127,29 @@ class Sessions(Participant):
             return
         session = followed.session
         await session.inspect()
-        if session.is_alone and not self._owns(vmid):
+        if (session.is_alone and not self._owns(vmid)) or self._has_left(session):
             return
         if session.is_in_sync and (task_log := current_log()) is not None:
             task_log.line(f"VM {vmid} leaves sync with its replica for this operation, and then catches up")
         await session.leave(reason)
+
+    def standing(self, vmid: int) -> str:
+        """Returns the session in which a running guest is in sync, or ""."""
+        followed = self._of(vmid)
+        return followed.session.id if followed is not None and followed.session.is_in_sync else ""
+
+    def _has_left(self, session: Session) -> bool:
+        """Returns whether a paused QEMU's guest belongs to another node, as after a migration."""
+        return (
+            session.guest is not None and session.guest.status != "running" and not self._owns(session.vmid)
+        )
+
+    def _check_not_turning(self, vmid: int) -> None:
+        """Raise ``GuestLocked`` during a migration in sync, on either node. A run would end the session."""
+        busy, guest = self._manager.gate.busy(vmid), self._manager.qemu(vmid)
+        is_leaving = busy is not None and busy.kind is Kind.MIGRATE and busy.stays_in_sync
+        if is_leaving or (guest is not None and guest.record.incoming):
+            raise GuestLocked(f"VM {vmid} is migrating; the job runs afterwards")
 
     # Runs
 
@@ -155,6 +173,7 @@ class Sessions(Participant):
         followed = self._of(job.vmid)
         if followed is None or not (self._is_sync(job) or self._is_recorded(job)):
             return await send()
+        self._check_not_turning(job.vmid)
         session, followed.is_running, followed.may_ask = followed.session, True, False
         try:
             await session.inspect()
@@ -405,6 +424,8 @@ class Sessions(Participant):
         return not session.is_alone and job is not None and not self._store.membership.is_online(job.target)
 
     def _why_leave(self, session: Session) -> str:
+        if self._has_left(session):
+            return ""
         if session.is_in_sync and session.recorded() != session.id:
             return "its replica was needed for something else"
         if session.is_in_sync or session.is_joining:

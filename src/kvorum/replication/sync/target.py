@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -21,6 +21,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
 from kvorum.guests.qemu.host_resources import HostResources
+from kvorum.guests.registry import Registry
+from kvorum.guests.snapshots import tree
 from kvorum.guests.synchronous.nodes import Endpoint
 from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.replication.copies import primary
@@ -88,19 +90,34 @@ class SessionHost:
 
     async def open(self, replica: Replica, point: str, address: str, *, secure: bool) -> Endpoint:
         """Begin a session on a closed replica whose volumes equal the restore point ``point``."""
-        job, newest, opened = replica.job, replica.newest, self._storages.volumes.opened
+        job, newest = replica.job, replica.newest
         names = {key: name for key, (name, _) in replica.volumes.items()}
         if newest is None or (newest.id, newest.disks) != (point, names) or replica.detoured:
             raise ReplicationError(f"the replica of job {job} has changed since its last run")
+        keys = session_keys(parse_config(replica.vmid, newest.config), names)
+        return await self.serve(job, {key: VolumeId.parse(names[key]) for key in keys}, address, secure)
+
+    async def serve(
+        self, job: str, disks: Mapping[str, VolumeId], address: str, secure: bool, key: str = "",
+        inactive: Collection[str] = (),
+    ) -> Endpoint:  # fmt: skip
+        """Begin a session on some volumes. For the last arguments, see ``ReplicaServer.start``."""
+        opened = self._storages.volumes.opened
         async with contextlib.AsyncExitStack() as stack:
             volumes = {}
-            for key in session_keys(parse_config(replica.vmid, newest.config), names):
-                volume = VolumeId.parse(names[key])
-                volumes[key] = await opened.open(self._storages.of(volume), volume, _user(job), Holds.DISK)
-                stack.push_async_callback(opened.close, volumes[key])
-            images = {key: use.source for key, use in volumes.items()}
-            folder = self._folder / job
-            server = await ReplicaServer.start(folder, address, images, self._resources, secure=secure)
+            for disk, volume in disks.items():
+                volumes[disk] = await opened.open(self._storages.of(volume), volume, _user(job), Holds.DISK)
+                stack.push_async_callback(opened.close, volumes[disk])
+            images = {disk: use.source for disk, use in volumes.items()}
+            server = await ReplicaServer.start(
+                self._folder / job,
+                address,
+                images,
+                self._resources,
+                secure=secure,
+                key=key,
+                inactive=inactive,
+            )
             self.attached()[job] = _Hosted(server, volumes)
             stack.pop_all()
         return server.endpoint
@@ -117,10 +134,44 @@ class SessionHost:
         self._replicas.note_untidy(replica.job)
         if server.keys:
             await server.snapshot(server.keys, name)
-        await server.flush()
+        await server.flush(use.source for use in hosted.volumes.values())
         for key in sorted({*server.endpoint.disks} - server.keys):
             await self._volumes.snapshot(replica.volumes[key][0], name)
         self._serving(replica.job, session).captured = name
+
+    async def set_active(self, job: str, session: str, *, active: bool) -> None:
+        """Let a session's volumes take writes, or fail them. Raises ``KvorumError``."""
+        await self._serving(job, session).server.set_active(active)
+
+    @contextlib.asynccontextmanager
+    async def renaming(self, job: str) -> AsyncIterator[None]:
+        """Let a volume of a session be renamed. The storage daemon has it open, and needs no name."""
+        if (hosted := self.attached().get(job)) is not None:
+            while hosted.volumes:
+                self._storages.volumes.opened.forget(hosted.volumes.popitem()[1])
+        try:
+            yield
+        finally:
+            if hosted is not None:
+                self._count_volumes(job, hosted)
+
+    async def hand_to_guest(self, job: str) -> None:
+        """End the session of a replica that a migration has promoted. Raises ``KvorumError``.
+
+        The guest is paused meanwhile. Its QEMU could not delete a snapshot inside an image while it is in
+        sync, so the storage daemon first deletes the restore points that the guest does not keep.
+        """
+        hosted, replica = self.attached().get(job), await self._replicas.current(job)
+        if hosted is None or replica is None or not primary.promoted_volumes(self._store, replica):
+            return
+        server, kept = hosted.server, tree.snapshots(Registry(self._store).config(replica.vmid))
+        for point in (point for point in replica.points if point.snapshot not in kept):
+            for key in server.keys & point.disks.keys():
+                try:
+                    await server.delete_snapshot([key], point.snapshot)
+                except KvorumError as error:  # ``CopyKeeper`` then does it, out of sync
+                    log.warning("replication job %s: a restore point is removed later: %s", job, error)
+        await self.stop(job)
 
     def _serving(self, job: str, session: str) -> _Hosted:
         if not self.serves(job, session):
@@ -149,7 +200,8 @@ class SessionHost:
         """
         await self.stop(job)
         try:
-            if (replica := await self._replicas.current(job)) is not None and replica.session:
+            replica = await self._replicas.current(job)
+            if replica is not None and replica.session and not primary.promoted_volumes(self._store, replica):
                 await self._replicas.seal(job, await self._last_moment(replica))
         except KvorumError as error:
             log.warning("replication job %s: the replica's content became no restore point: %s", job, error)

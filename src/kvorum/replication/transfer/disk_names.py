@@ -3,8 +3,8 @@
     replica = await names.lend(job, config, keys, log.warn)    # before the commit of a failover or migration
     await names.take_back(job)                                 # before the next run, if no commit came
 
-The volumes are renamed before the commit and before any QEMU opens them. They are still the replica then, and
-its record lists the new names. So a failover or a migration can stop at any step without harm to the replica.
+The volumes are renamed before the commit, and before the guest's QEMU opens them. They are still the replica
+then, and its record lists the new names. So a failover or a migration can stop at any step without harm.
 
 The caller holds the job's replica (``Receiver.exclusive``).
 """
@@ -12,6 +12,7 @@ The caller holds the job's replica (``Receiver.exclusive``).
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import AbstractAsyncContextManager
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
@@ -28,7 +29,15 @@ from kvorum.storage.roles.allocation import Allocation
 class DiskNames:
     """Lends the names of disks to the replicas on this node."""
 
-    def __init__(self, storages: Storages, replicas: Replicas, renames: Renames) -> None:
+    def __init__(
+        self,
+        storages: Storages,
+        replicas: Replicas,
+        renames: Renames,
+        renaming: Callable[[str], AbstractAsyncContextManager[None]],
+    ) -> None:
+        """``renaming`` is ``SessionHost.renaming``."""
+        self._renaming = renaming
         self._storages, self._replicas, self._renames = storages, replicas, renames
 
     async def lend(
@@ -54,7 +63,7 @@ class DiskNames:
                 name = await claim_name(self._renames, kind, config.vmid, disk, volume, stamp)
                 if name != volume:
                     await self._replicas.set_lent(job, True)
-                    await self._renames.rename(volume, name)
+                    await self._rename(job, volume, name)
             except KvorumError as error:
                 await self._renames.finish(config.vmid)  # the guest can't use a half-renamed volume
                 warn(f"{key} can't keep the name '{disk}': {error}")
@@ -97,10 +106,13 @@ class DiskNames:
             volume = VolumeId.parse(name)
             kind = self._storages.of(volume)
             if await kind.exists(volume):
-                await self._renames.rename(
-                    volume, Allocation.of(kind).reassigned_name(volume, replica.vmid, name_suffix(job, key))
-                )
+                own = Allocation.of(kind).reassigned_name(volume, replica.vmid, name_suffix(job, key))
+                await self._rename(job, volume, own)
         await self._replicas.set_lent(job, False)
+
+    async def _rename(self, job: str, old: VolumeId, new: VolumeId) -> None:
+        async with self._renaming(job):
+            await self._renames.rename(old, new)
 
     async def _replica(self, job: str) -> Replica:
         if (replica := await self._replicas.current(job)) is None:

@@ -9,6 +9,7 @@ import secrets
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import replace
+from functools import partial
 from typing import Protocol
 
 import msgspec
@@ -20,7 +21,7 @@ from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.configs import parse_config
 from kvorum.guests.disk_ids import Ids
-from kvorum.guests.migration.copies import Copies, Copy, Protection
+from kvorum.guests.migration.copies import Copies, Copy, LeavesSync, Protection, Turn
 from kvorum.guests.migration.request import Request
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots import tree
@@ -30,11 +31,13 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import across_migration
 from kvorum.replication.copies.record import Promotion
 from kvorum.replication.copies.survey import Survey
-from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.jobs.config import Job, jobs, sync_job
+from kvorum.replication.sync.obstacles import session_keys
+from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import read_shared_storages
 from kvorum.replication.transfer.old_disks import keep_as_replica
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
 from kvorum.replication.transfer.target import Lent, Receiver
 from kvorum.storage import Storages
@@ -64,8 +67,10 @@ class ReplicaCopies(Copies):
         run: Run,
         settle: Callable[[int], Awaitable[None]],
         survey: Callable[[int], Awaitable[Survey]],
+        standing: Callable[[int], str],
     ) -> None:
-        """``settle`` completes a guest's last move to this node."""
+        """``settle`` completes a guest's last move to this node. ``standing`` is ``Sessions.standing``."""
+        self._standing = standing
         self._settle = settle
         self._manager = manager
         self._storages = storages
@@ -76,6 +81,32 @@ class ReplicaCopies(Copies):
         self._survey = survey
         self._failures = Counter[str]()
         """How often ``keep`` has failed, by the id of the departure's restore point."""
+
+    async def turn(self, vmid: int, target: str, log: TaskLog) -> Turn | None:
+        store, job = self._manager.store, self._job(vmid, target)
+        if job is None or job != sync_job(store, vmid):
+            return None
+        await self._settle(vmid)
+        try:
+            if not (self._standing(vmid) or job.disabled):  # as after the target's reboot
+                await self._run(job.id, log.line, extra=job.points > 1)
+            replica = await self._replica(job) if self._standing(vmid) else None
+        except KvorumError as error:
+            raise LeavesSync(f"its replication has failed: {error}") from error
+        if replica is None or replica.newest is None or replica.session != self._standing(vmid):
+            raise LeavesSync(f"its replica on node '{target}' is not in sync")
+        copy = _copy(job, replica.newest, 0)
+        if others := copy.volumes.keys() - session_keys(self._manager.registry.config(vmid), copy.volumes):
+            raise LeavesSync(f"its local disk {min(others)} is read-only")
+        return SyncTurn(store, self._storages, self._receiver, job, copy, partial(self._standing, vmid))
+
+    async def hand_to_guest(self, vmid: int) -> None:
+        store = self._manager.store
+        if primary.node_of(store, vmid) != store.node:
+            await store.transact(())  # the source may know of the commit before this node
+        for job in [job for job in self._receiver.sessions.attached() if job.startswith(f"{vmid}-")]:
+            async with self._receiver.exclusive(job, while_served=True):
+                await self._receiver.sessions.hand_to_guest(job)
 
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
         await self._settle(vmid)
@@ -97,13 +128,16 @@ class ReplicaCopies(Copies):
         replica = await self._replica(job)
         if replica is None or (point := replica.newest) is None:
             return None
-        volumes = {key: volume for key, volume in point.disks.items() if key not in STATE_DISKS}
-        return Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", uses)
+        return _copy(job, point, uses)
 
     async def _replica(self, job: Job) -> Replica | None:
-        """Returns the record of a job's replica. The target closes the replica's volumes."""
-        answer = await self._sender.call(job, "record")
+        """Returns the record of a job's replica. The target closes the volumes, unless they are in sync."""
+        answer = await self._sender.call(job, "record", **self._in_session(job))
         return None if answer is None else msgspec.convert(answer, Replica, strict=False)
+
+    def _in_session(self, job: Job) -> dict[str, bool]:
+        """Returns the parameters with which a call leaves a session alone. Kvorum 0.3 would refuse them."""
+        return {"serving": True} if self._standing(job.vmid) else {}
 
     async def is_current(self, vmid: int, copy: Copy) -> bool:
         if self._manager.running(vmid) is None:
@@ -143,7 +177,10 @@ class ReplicaCopies(Copies):
         if (job := jobs(self._manager.store).get(copy.job)) is None:
             raise KvorumError(f"replication job '{copy.job}' was removed during the migration; try again")
         text = plain_text.readable(config.document.render())
-        lent = msgspec.convert(await self._sender.call(job, "lend", config=text, keys=" ".join(keys)), Lent)
+        answer = await self._sender.call(
+            job, "lend", config=text, keys=" ".join(keys), **self._in_session(job)
+        )
+        lent = msgspec.convert(answer, Lent)
         for warning in lent.warnings:
             log.warn(warning)
         if missing := sorted({*keys} - lent.volumes.keys()):
@@ -212,3 +249,8 @@ class ReplicaCopies(Copies):
 
     async def doubt(self, vmid: int) -> str:
         return (await self._survey(vmid)).doubt()
+
+
+def _copy(job: Job, point: Point, use_count: int) -> Copy:
+    volumes = {key: volume for key, volume in point.disks.items() if key not in STATE_DISKS}
+    return Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", use_count)

@@ -42,43 +42,60 @@ async def keep_as_replica(
     Returns ``False`` if the job has another complete replica here.
     """
     replicas, job = receiver.replicas, left.job
-    async with receiver.exclusive(job):
+    async with receiver.closed(job, serving=True):
         for made in await asyncio.to_thread(replicas.all):
             if any(point.id == left.point for point in made.points):  # it may have been set aside since
                 await receiver.names.take_back(job)
                 return True
+    async with receiver.exclusive(job):
         stored = await replicas.current(job)
         if stored is not None and stored.points and (stored.abandoned or receiver.is_earlier(stored)):
             await replicas.set_aside(job)
             stored = None
         if stored is None or not stored.points:
             await replicas.remove(job)  # what an interrupted call or a first run has begun
-            blank = Replica(
-                job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=target,
-                identity=left.identity,
-            )  # fmt: skip
-            await _NewReplica(receiver, storages, store, blank).make(config, left)
+            await NewReplica(receiver, storages, store, job, config, target, left.identity).make(left, {})
         else:
             return False
         await receiver.names.take_back(job)
         return True
 
 
-class _NewReplica:
+class NewReplica:
     """A replica that is being made. A disk that can have snapshots is used, and any other disk is copied."""
 
-    def __init__(self, receiver: Receiver, storages: Storages, store: Store, blank: Replica) -> None:
-        self._replicas, self._storages, self._record = receiver.replicas, storages, blank
+    def __init__(
+        self, receiver: Receiver, storages: Storages, store: Store, job: str, config: GuestConfig,
+        target: str, token: str,
+    ) -> None:  # fmt: skip
+        """The guest had ``config`` here, and moves to ``target``. ``token`` is its ``Replica.identity``."""
+        self._replicas, self._storages, self._config = receiver.replicas, storages, config
         self._volumes, self._shared = StorageVolumes(storages, store), read_shared_storages(store)
+        self._record = Replica(
+            job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=target,
+            identity=token,
+        )  # fmt: skip
 
-    async def make(self, config: GuestConfig, left: Departure) -> None:
+    async def begin(self) -> None:
+        """Write an empty record, so that ``CopyKeeper`` cleans up if the guest stays."""
+        await durable.in_thread(self._replicas.register, self._record)
+
+    async def empty_copy(self, key: str, volume: VolumeId, size: int) -> str:
+        """Returns a new volume for a copy of ``volume``, which the caller fills."""
+        needs = await conversion_needs(self._storages, volume, size, replaces=True)
+        async with self._storages.space.reserve(needs):
+            return str(await self._allocate(key, volume, size))
+
+    async def make(self, left: Departure, copies: Mapping[str, str]) -> None:
+        """Take the restore point, and write the record. ``copies`` has the results of ``empty_copy``."""
+        config = self._config
         old = {key: VolumeId.parse(config.disks[key].file) for key in left.ids}
         earlier, name = [tree.snapshot(config, each) for each in left.earlier], PREFIX + left.point
-        reused = {str(volume) for volume in old.values() if _has_snapshots(self._storages, volume)}
-        new = {}
+        reused = {str(volume) for volume in old.values() if has_snapshots(self._storages, volume)}
+        new = {key: str(volume) for key, volume in old.items() if str(volume) in reused} | {**copies}
         for key, volume in old.items():
             names = [each.name for each in earlier if str(volume) in (d.file for d in each.disks.values())]
-            new[key] = str(volume) if str(volume) in reused else await self._converted(key, volume, names)
+            new[key] = new.get(key) or await self._converted(key, volume, names)
             found = await self._volumes.snapshots(new[key])
             for unwanted in found.intersection(tree.restore_points(config)).difference(left.earlier):
                 await self._volumes.delete_snapshot(new[key], unwanted)
@@ -98,29 +115,32 @@ class _NewReplica:
             snapshots={volume: labels for volume, labels in held.items() if labels},
             kept=tuple(volume for volume in held if volume not in reused),
             lent=True,
+            session=left.session,
         )
         await durable.in_thread(self._replicas.register, replica)
         self._replicas.changed.set()
 
-    async def _converted(self, key: str, volume: VolumeId, snapshots: Sequence[str]) -> str:
-        """Returns a copy of a volume in a format with snapshots. Only a small volume has ``snapshots``."""
-
+    async def _allocate(self, key: str, volume: VolumeId, size: int) -> VolumeId:
         def reserve(name: str) -> None:
             self._record = msgspec.structs.replace(
                 self._record, all_volumes=(*self._record.all_volumes, name)
             )
             self._replicas.register(self._record)
 
+        suffix = name_suffix(self._record.job, key)
+        return VolumeId.parse(
+            await self._volumes.make(self._record.vmid, volume.storage, suffix, size, reserve)
+        )
+
+    async def _converted(self, key: str, volume: VolumeId, snapshots: Sequence[str]) -> str:
+        """Returns a copy of a volume in a format with snapshots. Only a small volume has ``snapshots``."""
         size = await self._volumes.size(str(volume))
         for name in snapshots:  # swtpm truncates its file, so an earlier state may be larger
             async with open_state(self._storages, volume, name, _USER) as state:
                 size = max(size, await state.size())
-        suffix = name_suffix(self._record.job, key)
         needs = await conversion_needs(self._storages, volume, size, replaces=True)
         async with self._storages.space.reserve(needs) as room:
-            copy = VolumeId.parse(
-                await self._volumes.make(self._record.vmid, volume.storage, suffix, size, reserve)
-            )
+            copy = await self._allocate(key, volume, size)
             await copy_snapshots(self._storages, [(volume, name) for name in snapshots], copy, _USER)
             async with (
                 self._storages.volumes.open(volume, _USER, None) as source,
@@ -155,7 +175,8 @@ async def _held(
     return held
 
 
-def _has_snapshots(storages: Storages, volume: VolumeId) -> bool:
+def has_snapshots(storages: Storages, volume: VolumeId) -> bool:
+    """Returns whether a volume can have restore points."""
     kind = storages.of(volume)
     return kind.format(volume) in kind.capabilities.snapshots
 

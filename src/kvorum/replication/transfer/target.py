@@ -13,7 +13,7 @@ import functools
 import hashlib
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 
 import msgspec
@@ -129,8 +129,8 @@ class Receiver:
         before_run: Callable[[Request], Awaitable[None]],
     ) -> None:
         self.replicas = replicas
-        self.names = DiskNames(storages, replicas, renames)
-        self._sessions = sessions
+        self.names = DiskNames(storages, replicas, renames, sessions.renaming)
+        self.sessions = sessions
         self._store = store
         self._storages = storages
         self._folder = folder
@@ -185,13 +185,16 @@ class Receiver:
         job, disks = request.job, {disk.key: disk for disk in request.disks}
         is_intact = (
             (await self._replica(job)).session == request.session
-            and (request.is_last or self._sessions.serves(job, request.session))
+            and (request.is_last or self.sessions.serves(job, request.session))
             and not await self.replicas.check(job)
         )
         if is_intact and not await self.replicas.find_vanished(job):
             await self.replicas.find_out_if_tidy(job)
         if not (is_intact and await self.replicas.is_ready(blank, disks, request.snapshots)):
             return Ready(replica=blank, fresh=(), must_leave=True)
+        if (await self._replica(job)).lent:  # by a migration that has failed, or has come from here
+            await self.stop_serving(job)
+            await self.names.take_back(job)
         self._opened.discard(job)
         self._runs[job] = request
         replica, _ = await self.replicas.begin(blank, disks, request.snapshots)
@@ -204,20 +207,27 @@ class Receiver:
         async with self.exclusive(job):
             self._running(job)
             secure = self._tls(job) is not None
-            return await self._sessions.open(await self._replica(job), point, self._address(), secure=secure)
+            return await self.sessions.open(await self._replica(job), point, self._address(), secure=secure)
+
+    async def open_turned_session(
+        self, job: str, volumes: Mapping[str, VolumeId], active: Collection[str], key: str
+    ) -> session_nodes.Endpoint:
+        """Begin the session of a guest that migrates away (``sync.turn``). The caller holds the replica."""
+        secure, inactive = self._tls(job) is not None, volumes.keys() - active
+        return await self.sessions.serve(job, volumes, self._address(), secure, key, inactive)
 
     async def confirm_session(self, job: str, session: str) -> None:
         """Note that a session's volumes have caught up. Raises ``KvorumError``."""
         async with self._locks[job]:
             self._running(job)
-            await self._sessions.confirm(job, session)
+            await self.sessions.confirm(job, session)
 
     async def capture(self, job: str, point: str) -> None:
         """Take the snapshots of a session's volumes for the present run. Raises ``KvorumError``."""
         async with self._locks[job]:
             if (request := self._running(job)).run != point:
                 raise ReplicationError(f"replication job {job}: another run has begun")
-            await self._sessions.capture(await self._replica(job), request.session, PREFIX + point)
+            await self.sessions.capture(await self._replica(job), request.session, PREFIX + point)
 
     async def _prepare(self, blank: Replica, request: Request) -> Ready:
         """Give each disk a volume on which the run can build."""
@@ -291,9 +301,9 @@ class Receiver:
     async def _admit(self, request: Request) -> None:
         """Have the record list a job's copy as a replica, so that the run may write to it."""
         store, job, vmid = self._store, request.job, request.vmid
-        if self._sessions.keys(job):
+        if self.sessions.keys(job):
             await self.stop_serving(job)  # it has only the volumes that the session lacks
-        await self._sessions.end(job)
+        await self.sessions.end(job)
         record = self._check_run(request)
         await self.replicas.set_session(job, "")  # even without a seal, because the source has all this data
         entry, replica = record.find(store.node, job), await self.replicas.current(job)
@@ -465,7 +475,7 @@ class Receiver:
             self._cancel_delayed_close(job)
             request = self._running(job)
             if request.is_last:
-                await self._sessions.stop(job)
+                await self.sessions.stop(job)
             if job not in self._served:
                 if job in self._opened:
                     raise ReplicationError(
@@ -496,15 +506,15 @@ class Receiver:
     async def _in_use(self, job: str) -> OpenVolumes | None:
         """Returns the volumes that storage daemons have open for writing."""
         replica, served = await self.replicas.current(job), self._served.get(job)
-        return served if replica is None else self._sessions.open_volumes(replica, served)
+        return served if replica is None else self.sessions.open_volumes(replica, served)
 
-    async def lend(self, job: str, config: str, keys: str) -> Lent:
+    async def lend(self, job: str, config: str, keys: str, *, serving: bool = False) -> Lent:
         """Give a replica's volumes the names of the disks ``keys`` of a guest that is migrating to them.
 
         ``config`` is the guest's configuration, and spaces separate the ``keys``. Raises ``KvorumError``.
         """
         await self._store.transact(())  # this node now knows the migration's epoch, and refuses late runs
-        async with self.exclusive(job):
+        async with self.closed(job, serving=serving):
             warnings: list[str] = []
             guest = parse_config((await self._replica(job)).vmid, config)
             point = (await self.names.lend(job, guest, keys.split(), warnings.append)).newest
@@ -558,7 +568,7 @@ class Receiver:
 
     async def watch_volumes(self) -> None:
         """Look for vanished volumes, and for sessions that are over. Runs until it is cancelled."""
-        self._sessions.attached()
+        self.sessions.attached()
         while True:
             for replica in await asyncio.to_thread(self.replicas.all):
                 with contextlib.suppress(KvorumError, TimeoutError):
@@ -573,9 +583,9 @@ class Receiver:
         if self._locks[job].locked():
             return
         async with self._locks[job]:
-            if self._sessions.is_over(await self._replica(job)):
+            if self.sessions.is_over(await self._replica(job)):
                 await self.stop_serving(job)
-                await self._sessions.end(job)
+                await self.sessions.end(job)
 
     async def close(self) -> None:
         """Stop serving all volumes, except in sessions. A running operation first gets ``CLOSE_S``."""
@@ -584,7 +594,7 @@ class Receiver:
                 async with asyncio.timeout(CLOSE_S), self.exclusive(job, while_served=True):
                     await self.stop_serving(job)
             await self.stop_serving(job)
-        await self._sessions.detach()
+        await self.sessions.detach()
 
     @contextlib.asynccontextmanager
     async def exclusive(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
@@ -598,7 +608,14 @@ class Receiver:
             if not (while_served and job in self._served):
                 await self.stop_serving(job)
             if not while_served:
-                await self._sessions.end(job)
+                await self.sessions.end(job)
+            yield
+
+    @contextlib.asynccontextmanager
+    async def closed(self, job: str, *, serving: bool) -> AsyncIterator[None]:
+        """Like ``exclusive``. With ``serving``, a session goes on, and only its volumes stay open."""
+        async with self.exclusive(job, while_served=serving):
+            await self.stop_serving(job)
             yield
 
     def _cancel_delayed_close(self, job: str) -> None:
@@ -664,7 +681,7 @@ class Receiver:
         """Open the volumes outside a session until ``stack`` is closed. Returns their images by key."""
         sources = {}
         for key, (name, _) in replica.volumes.items():
-            if key in self._sessions.keys(replica.job):
+            if key in self.sessions.keys(replica.job):
                 continue
             opening = self._storages.volumes.open(VolumeId.parse(name), f"replication job {replica.job}")
             sources[key] = (await stack.enter_async_context(opening)).source
