@@ -84,8 +84,9 @@ async def test_one_button_updates_and_reboots_both_nodes(world: World, is_manage
     machines.systems["n1"].repository.publish(Package("tool", "2", postinst=NEEDS_REBOOT))
     await cluster.run("POST", f"{PATH}/refresh")
     await cluster.call("POST", PATH)
-    for name in ("n1", "n2"):
-        await until(lambda name=name: machines.boots[name])
+    await until(lambda: machines.boots["n2"])
+    await until(lambda: cluster.node_of(100) == "n2")
+    await until(lambda: machines.boots["n1"])
     assert (await ended(cluster)).startswith("The update has ended on")
     await asyncio.gather(*machines.reboots)
     logs = await migration_logs(world)

@@ -77,7 +77,7 @@ async def test_each_change_of_the_disks_ends_in_sync_with_equal_bytes(world: Wor
         ("POST", "move_disk", {"disk": "scsi1", "storage": "local", "format": "qcow2", "delete": 1}),
         ("POST", "snapshot", {"snapname": "plain"}),
         ("POST", "snapshot", {"snapname": "memory", "vmstate": 1}),
-        ("PUT", "resize", {"disk": "scsi2", "size": "+1M"}),  # the BIOS would take it for an error
+        ("PUT", "resize", {"disk": "scsi2", "size": "+1M"}),  # the BIOS counts a unit attention
         ("DELETE", "snapshot/plain", {}),
         ("POST", "config", {"delete": "scsi2"}),
         ("POST", "clone", {"newid": 101, "full": 1}),
