@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.guests import storage_daemon
 from kvorum.guests.synchronous.graph import MIN_QEMU
 from kvorum.lab.cache import cache_dir, hold
 
@@ -40,6 +41,7 @@ def use(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
         line = f'QEMU_MODULE_DIR={modules} exec {shlex.join(map(str, words))} "$@"'
         (scripts / name).write_text(f"#!/bin/sh\n{line}\n")
         (scripts / name).chmod(0o755)
+    monkeypatch.setattr(storage_daemon, "INSTALLATION", (usr,))
     monkeypatch.setenv("PATH", str(scripts), prepend=os.pathsep)
 
 

@@ -40,13 +40,24 @@ class Sandbox:
     has_network: bool = False
     tmp: str = ""
     """A folder that the program gets as its /tmp."""
+    is_server: bool = False
+    """Let the started process become the program, so that signals reach it and its end is the program's.
+
+    The program then sees other processes. It gets a user of its own instead of ``nobody``.
+    """
 
     def command(self, arguments: Sequence[str]) -> list[str]:
         """Returns the command that runs a program in the sandbox. Raises ``FileNotFoundError``."""
         if (program := shutil.which(arguments[0])) is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), arguments[0])
         reads = (*self.reads, *(_NAME_SERVICE if self.has_network else ()))
-        numbers = (self.memory_bytes, self.processor_s, self.opens_any_owner, self.has_network)
+        numbers = (
+            self.memory_bytes,
+            self.processor_s,
+            self.opens_any_owner,
+            self.has_network,
+            self.is_server,
+        )
         return [
             sys.executable, "-I", "-S", sandbox_launcher.__file__, *(str(int(each)) for each in numbers),
             self.tmp, *(f"r{path}" for path in reads), *(f"w{path}" for path in self.writes),

@@ -1,6 +1,6 @@
 """Starts a program in the sandbox that ``sandbox.Sandbox`` describes.
 
-    sandbox_launcher.py MEMORY_BYTES PROCESSOR_S ANY_OWNER NETWORK TMP [rPATH | wPATH]... -- COMMAND...
+    sandbox_launcher.py MEMORY_BYTES PROCESSOR_S ANY_OWNER NETWORK SERVER TMP [rPATH | wPATH]... -- COMMAND...
 
 The script runs before each such program, so it imports only a few modules of the standard library. It ends
 like the program, or with ``FAILED``. The numbers are from Linux's headers, and equal on all architectures.
@@ -25,6 +25,8 @@ else:  # those two modules would take a quarter of the script's time
 
 FAILED = 125
 NOBODY = 65534
+SERVERS = 0x6FC0_0000
+"""A server's user id is this plus its pid, which has at most 22 bits. The guests' ids begin above."""
 SYSTEM = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/null", "/dev/urandom")
 _NEW_MOUNTS, _NEW_IPC, _NEW_PIDS, _NEW_NETWORK = 0x20000, 0x8000000, 0x20000000, 0x40000000
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
@@ -174,15 +176,21 @@ def _write_only(paths: list[str]) -> None:
     call("syscall", _LANDLOCK_RESTRICT_SELF, rules, 0)
 
 
-def _confine(program: str, named: dict[str, bool], any_owner: int, has_network: int, tmp: str) -> None:
+def _confine(
+    program: str, named: dict[str, bool], any_owner: int, has_network: int, is_server: int, tmp: str
+) -> None:
     """Returns in a process that is in the sandbox. True marks a writable path."""
     named = {path: is_writable for path, is_writable in named.items() if not _is_missing(path)}
-    user = 0 if any_owner and not all(map(_is_local, named)) else NOBODY
+    user = SERVERS + os.getpid() if is_server else NOBODY
+    user = 0 if any_owner and not all(map(_is_local, named)) else user
     system = dict.fromkeys(filter(os.path.exists, (*SYSTEM, program)), False)
     enter_empty_root(system | named, has_network=has_network, tmp=tmp)
     if any(stat.S_ISBLK(os.stat(path).st_mode) for path in named if not named[path]):
         _write_only(["/dev/null", *filter(named.get, named)])
-    continue_in_child(lambda: _drop_privileges(user, any_owner))
+    if is_server:
+        _drop_privileges(user, any_owner)
+    else:
+        continue_in_child(lambda: _drop_privileges(user, any_owner))
 
 
 def may_confine() -> bool:
@@ -192,14 +200,14 @@ def may_confine() -> bool:
 
 def main(arguments: list[str]) -> None:
     end = arguments.index("--")
-    memory_bytes, processor_s, any_owner, has_network = map(int, arguments[:4])
+    memory_bytes, processor_s, any_owner, has_network, is_server = map(int, arguments[:5])
     command = arguments[end + 1 :]
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python has changed these
         signal.signal(number, signal.SIG_DFL)
     if may_confine():
-        named = {each[1:]: each[0] == "w" for each in arguments[5:end]}
-        _confine(command[0], named, any_owner, has_network, arguments[4])
+        named = {each[1:]: each[0] == "w" for each in arguments[6:end]}
+        _confine(command[0], named, any_owner, has_network, is_server, arguments[5])
     resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
     if processor_s:
         resource.setrlimit(resource.RLIMIT_CPU, (processor_s, processor_s))

@@ -1,22 +1,26 @@
 """Serves disk images over NBD when no guest's QEMU has them open.
 
-Each call of ``serving`` starts a separate qemu-storage-daemon.
+Each call of ``serving`` starts a separate qemu-storage-daemon, in a sandbox.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
+import re
+import shutil
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
+from kvorum.core.sandbox import Sandbox
 from kvorum.guests.errors import GuestError
 from kvorum.storage import Source, has_file, protocol_options
+from kvorum.storage.images import qemu_img
 
 PROGRAM = "qemu-storage-daemon"
 _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")
@@ -24,10 +28,16 @@ _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")
 
 Otherwise qemu-storage-daemon would keep its disk images locked.
 """
+MEMORY_BYTES = 16 << 30
+"""The limit for the address space of data. It counts the stacks of all threads and coroutines in full."""
+INSTALLATION: tuple[Path, ...] = ()
+"""The folders of a QEMU that is not installed below /usr."""
 END_S = 30.0
 SNAPSHOT_S = 110.0
 """The deadline for a command of ``take_snapshot`` or ``delete_snapshot``."""
 Command = tuple[str, Mapping[str, object]]
+Nodes = Mapping[str, Mapping[str, Any]]
+_KEYS = re.compile(r"^tls-creds-psk,.*\bdir=([^,]+)")
 _ENVIRONMENT = {
     "LC_ALL": "C",
     # These variables make glibc reuse a request's memory for the next one (mallopt(3)). Otherwise the kernel
@@ -37,9 +47,36 @@ _ENVIRONMENT = {
 }
 
 
-def command() -> list[str]:
-    """Returns the words that run a qemu-storage-daemon with its environment."""
-    return ["env", *(f"{name}={value}" for name, value in _ENVIRONMENT.items()), PROGRAM]
+async def command(nodes: Nodes, objects: Iterable[str], prefix: Sequence[str] = ()) -> list[str]:
+    """Returns the words that run a qemu-storage-daemon in a sandbox that has only what its arguments name.
+
+    ``prefix`` is a program that runs before it, in the sandbox. Raises ``KvorumError``.
+    """
+    if (program := shutil.which(PROGRAM)) is None:
+        raise GuestError(f"'{PROGRAM}' is not installed; install the package qemu-system-common")
+    reads: list[str | Path] = [program, *(found[1] for each in objects if (found := _KEYS.search(each)))]
+    writes: list[str | Path] = []
+    has_network = False
+    for top in nodes.values():
+        for part, is_written in _parts(top, not top.get("read-only")):
+            has_network |= part.get("driver") in ("nbd", "rbd")
+            reads += [part["conf"]] if "conf" in part else []
+            (writes if is_written else reads).extend([part["filename"]] if "filename" in part else [])
+            if part.get("driver") == "qcow2" and "filename" in part.get("file", ()):
+                reads += await qemu_img.bases(Path(part["file"]["filename"]), "qcow2")
+    box = Sandbox(
+        memory_bytes=MEMORY_BYTES, reads=[*reads, *INSTALLATION], writes=writes, opens_any_owner=True,
+        has_network=has_network, is_server=True,
+    )  # fmt: skip
+    return box.command([*prefix, "env", *(f"{key}={value}" for key, value in _ENVIRONMENT.items()), program])
+
+
+def _parts(options: Mapping[str, Any], is_written: bool) -> Iterator[tuple[Mapping[str, Any], bool]]:
+    """Yields a block node and all below it, each with whether QEMU may write to it."""
+    yield options, is_written
+    for role, child in options.items():
+        if isinstance(child, Mapping):
+            yield from _parts(child, is_written and role != "backing")
 
 
 def node(
@@ -155,12 +192,13 @@ async def serving(
     monitor = f"fd={control.fileno()}" if control is not None else ""
     line = arguments(server.fileno(), nodes, exports, objects, credentials, monitor)
     inherited = [server] if control is None else [server, control]
+    start = await command(nodes, objects, _DIE_WITH_PARENT)
     with tempfile.TemporaryFile() as output:
         try:
             process = await asyncio.create_subprocess_exec(
-                *_DIE_WITH_PARENT, PROGRAM, *line, stdin=asyncio.subprocess.DEVNULL,
+                *start, *line, stdin=asyncio.subprocess.DEVNULL,
                 pass_fds=[passed_socket.fileno() for passed_socket in inherited],
-                stdout=output, stderr=output, env={**os.environ, **_ENVIRONMENT},
+                stdout=output, stderr=output,
             )  # fmt: skip
         except OSError as error:
             raise GuestError(f"'{PROGRAM}' can't be run: {error.strerror}") from error

@@ -8,7 +8,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
+
+from kvorum.core.sandbox_launcher import SERVERS, may_confine
+from kvorum.guests import storage_daemon
+from kvorum.guests.nbd import NbdClient
+from kvorum.storage import Source
 
 SCRIPT = """
 import asyncio, os, signal, sys
@@ -36,3 +42,30 @@ async def test_a_killed_daemon_leaves_no_image_locked(tmp_path: Path) -> None:
     async with asyncio.timeout(60):
         while subprocess.run(["qemu-io", "-c", "write 0 1k", tmp_path / "disk"], check=False).returncode:
             await asyncio.sleep(0.02)
+
+
+@pytest.mark.skipif(not (shutil.which("qemu-storage-daemon") and may_confine()), reason="needs QEMU and root")
+async def test_the_daemon_is_unprivileged_and_sees_only_its_disk_and_that_disks_base(tmp_path: Path) -> None:
+    base, clone, other = (tmp_path / name for name in ("9/base-9-disk-0.qcow2", "100/a.qcow2", "100/b"))
+    for path in (base, other):
+        path.parent.mkdir()
+        subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", path, "1M"], check=True)
+    subprocess.run(["qemu-io", "-c", "write -q -P 7 0 4k", base], check=True)
+    backing = ["-b", f"../9/{base.name}", "-F", "qcow2"]
+    subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", *backing, clone], check=True)
+    nodes = {"disk": storage_daemon.node(Source(clone, "qcow2"), read_only=False)}
+
+    def use() -> None:
+        with NbdClient(tmp_path / "nbd", "disk") as disk:
+            disk.write(512, b"new")
+            assert bytes(disk.read(511, 5)) == b"\7new\7"
+
+    with storage_daemon.listening(tmp_path / "nbd") as server:
+        async with storage_daemon.serving(server, nodes):
+            await asyncio.to_thread(use)
+            (process,) = (each for each in psutil.Process().children() if str(clone) in str(each.cmdline()))
+            root = Path(f"/proc/{process.pid}/root")
+            assert set(process.uids()) == {SERVERS + process.pid}
+            assert not Path(f"{root}{other}").exists() and not (root / "etc/shadow").exists()
+            with pytest.raises(OSError, match="Read-only"):
+                Path(f"{root}{base}").write_bytes(b"")

@@ -79,7 +79,10 @@ class ReplicaServer:
                 key=(key or secret.new_key()) if secure else "", disks=tuple(images),
             )  # fmt: skip
             fds = (listener.fileno(), control.fileno())
-            arguments = await durable.in_thread(_command_line, folder, endpoint, images, inactive, *fds)
+            nodes, objects = await durable.in_thread(_prepare, folder, endpoint, images, inactive)
+            arguments = await storage_daemon.command(nodes, objects) + _arguments(
+                endpoint, nodes, objects, *fds
+            )
             process = await Process.start(arguments, fds, folder / _LOG, None)
         record = _Record(
             pid=process.pid, started=start_time(process.pid), endpoint=endpoint,
@@ -171,6 +174,20 @@ class ReplicaServer:
             await self._monitor.execute(command, arguments, deadline_s=storage_daemon.SNAPSHOT_S)
 
 
+def _arguments(
+    endpoint: Endpoint, nodes: storage_daemon.Nodes, objects: Iterable[str], listener: int, control: int
+) -> list[str]:
+    """Returns the storage daemon's arguments. Each disk has a second export, for the join's copy."""
+    exports = []
+    for key in nodes:
+        for seed in (False, True):
+            name, through = export_name(endpoint.session, key, seed=seed), "on" if seed else "off"
+            options = f"writable=on,allow-inactive=on,writethrough={through}"
+            exports.append(f"id=e{name},name={name},node-name={key},{options}")
+    credentials, monitor = "tls" if endpoint.key else "", f"fd={control},server=on,wait=off"
+    return storage_daemon.arguments(listener, nodes, exports, objects, credentials, monitor)
+
+
 # Blocking functions, for threads
 
 
@@ -186,16 +203,11 @@ def _listen(stack: contextlib.ExitStack, folder: Path, address: str) -> tuple[so
     return listener, control
 
 
-def _command_line(
-    folder: Path,
-    endpoint: Endpoint,
-    images: Mapping[str, Source],
-    inactive: Collection[str],
-    listener: int,
-    control: int,
-) -> list[str]:
-    """Returns the storage daemon's arguments, and writes the TLS key that they name."""
-    objects, nodes, exports = [], {}, []
+def _prepare(
+    folder: Path, endpoint: Endpoint, images: Mapping[str, Source], inactive: Collection[str]
+) -> tuple[storage_daemon.Nodes, list[str]]:
+    """Returns the storage daemon's block nodes and objects, and writes the TLS key that they name."""
+    objects, nodes = [], {}
     if endpoint.key:
         secret.write(folder / _KEYS, PlainHostResources(), 0, endpoint.key)
         objects.append(secret.option(folder / _KEYS, "server"))
@@ -204,14 +216,7 @@ def _command_line(
         direct = direct and supports_guest_direct_io(image.path, image.format)
         node = storage_daemon.node(image, read_only=False, direct=direct, active=key not in inactive)
         nodes[key] = {**node, "detect-zeroes": "unmap"}
-        for seed in (False, True):
-            name, through = export_name(endpoint.session, key, seed=seed), "on" if seed else "off"
-            options = f"writable=on,allow-inactive=on,writethrough={through}"
-            exports.append(f"id=e{name},name={name},node-name={key},{options}")
-    credentials, monitor = "tls" if endpoint.key else "", f"fd={control},server=on,wait=off"
-    return storage_daemon.command() + storage_daemon.arguments(
-        listener, nodes, exports, objects, credentials, monitor
-    )
+    return nodes, objects
 
 
 def _sync(path: str) -> None:
