@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from kvorum.cluster.link_options import Link, addresses
 from kvorum.core.error_codes import Cause, ErrorCode
+from kvorum.core.guest_types import named
 from kvorum.corosync import Configuration, ConfiguredNode
 
 JOIN_API_VERSION = 2
@@ -38,6 +39,8 @@ class HostFacts:
     """The node's guests, each in a form such as ``VM 100``."""
     running: tuple[str, ...] = ()
     """The vmids of the guests that are running."""
+    containers: tuple[str, ...] = ()
+    """Those of ``running`` that are containers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +86,8 @@ def join_refusals(facts: HostFacts, links: Mapping[int, Link], *, keep_guests: b
     if facts.configuration_present:
         refusals.append("cluster config '/etc/pve/corosync.conf' already exists")
     if keep_guests and facts.running:
-        refusals.append(
-            f"VM {', '.join(facts.running)} is running. Shut it down before you join with --keep-guests."
-        )
+        running = named(facts.running, facts.containers)
+        refusals.append(f"{running} is running. Shut it down before you join with --keep-guests.")
     if facts.guests and not keep_guests:
         refusals.append(
             "this host already contains virtual guests, whose ids may exist in the cluster: "

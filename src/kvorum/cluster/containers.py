@@ -1,6 +1,7 @@
 """Preserves the configurations of a joining node's containers.
 
-The node writes these files itself after the join, so the cluster's version does not matter.
+A node of 0.3 admits a node without its containers, and so does a join with ``--force`` alone. The joining
+node then writes these files itself.
 """
 
 from __future__ import annotations
@@ -8,15 +9,16 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from kvorum.cluster.vmid_remap import free_ids
+from kvorum.cluster.vmid_remap import Renumbering, free_ids, own_guests
+from kvorum.core.guest_types import GuestType
 from kvorum.store import Edit, Store, edit_files
 
 _NOTE = "containers"
 
 
-def containers(store: Store) -> dict[str, str]:
+def containers(store: Store, renumbering: Renumbering) -> dict[str, str]:
     """Returns the configurations of this node's containers, to be saved in the journal during a join."""
-    texts = _texts(store)
+    texts = renumbering.of_guests(own_guests(store, GuestType.CONTAINER))
     return {_NOTE: json.dumps(texts)} if texts else {}
 
 
@@ -29,23 +31,11 @@ async def keep_containers(store: Store, notes: Mapping[str, str]) -> dict[str, s
     saved: dict[str, str] = json.loads(notes.get(_NOTE, "{}"))
 
     def restore(edit: Edit) -> dict[str, str]:
-        taken, present = store.guests(), _texts(store).values()
+        taken, present = store.guests(), own_guests(store, GuestType.CONTAINER).values()
         missing = {vmid: text for vmid, text in saved.items() if text not in present}
         new_ids = free_ids(missing.keys() & taken.keys(), {*taken, *saved})
         for vmid, text in missing.items():
-            edit.write(f"{_folder(store)}{new_ids.get(vmid, vmid)}.conf", text)
+            edit.write(GuestType.CONTAINER.config_path(store.node, int(new_ids.get(vmid, vmid))), text)
         return new_ids
 
     return await edit_files(store, restore, who="pvecm add") if saved else {}
-
-
-def _folder(store: Store) -> str:
-    return f"nodes/{store.node}/lxc/"
-
-
-def _texts(store: Store) -> dict[str, str]:
-    return {
-        vmid: file.text
-        for vmid, path in store.guests().items()
-        if path.startswith(_folder(store)) and (file := store.read(path))
-    }

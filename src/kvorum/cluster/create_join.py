@@ -319,7 +319,7 @@ async def join(
     join's journal file, so that the daemon can reach the peer again after a restart.
     """
     notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
-    notes |= storage_secrets(cluster.store) | containers(cluster.store)
+    notes |= storage_secrets(cluster.store) | containers(cluster.store, renumbering or Renumbering())
     if renumbering is not None and renumbering.vmids:
         notes["renumbering"] = renumbering.text()
     async with changing(cluster):

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from kvorum.access import read_users
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.core import sections
+from kvorum.core.guest_types import named
 from kvorum.storage import StorageConfig, StorageEntry, identities
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
@@ -21,8 +22,8 @@ from kvorum.store import Store
 from kvorum.tasks.scheduler import FILE as JOBS
 
 _VOLUME = re.compile(
-    r"^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused)\d+|vmstate):"
-    r"[ \t]*(?:.*,)?(?:file=)?([A-Za-z][\w.-]*):",
+    r"^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused|mp)\d+|vmstate|rootfs):"
+    r"[ \t]*(?:.*,)?(?:file=|volume=)?([A-Za-z][\w.-]*):",
     re.MULTILINE,
 )
 _VMID = re.compile(r"[1-9]\d{2,8}")
@@ -31,18 +32,24 @@ MAX_BYTES = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class GuestImport:
-    """The data that a joining node brings along: its guests' configurations by vmid, and its storage.cfg."""
+    """The data that a joining node brings along: its VMs' configurations by vmid, and its storage.cfg."""
 
     guests: Mapping[str, str] = field(default_factory=dict)
     storages: str = ""
     identities: Mapping[str, str] = field(default_factory=dict)
     """The text of each guest's file in ``identities/``, if the guest has one."""
+    containers: Mapping[str, str] = field(default_factory=dict)
+    """The containers' configurations by vmid. A node of 0.3 ignores them; see ``cluster.containers``."""
+
+    @property
+    def configurations(self) -> dict[str, str]:
+        """The configurations of both types of guests, by vmid."""
+        return {**self.guests, **self.containers}
 
     def text(self) -> str:
         """Returns this data as JSON for the join request."""
-        return json.dumps(
-            {"guests": dict(self.guests), "storages": self.storages, "identities": dict(self.identities)}
-        )
+        mappings = {"guests": self.guests, "containers": self.containers, "identities": self.identities}
+        return json.dumps({"storages": self.storages, **{key: dict(each) for key, each in mappings.items()}})
 
 
 def read_import(text: str | None) -> GuestImport:
@@ -52,15 +59,17 @@ def read_import(text: str | None) -> GuestImport:
     try:
         raw = json.loads(text)
         guests, storages = dict(raw["guests"]), str(raw["storages"])
-        known = {vmid: str(text) for vmid, text in dict(raw.get("identities", {})).items() if vmid in guests}
+        containers = dict(raw.get("containers", {}))
+        both = guests | containers
+        known = {vmid: str(text) for vmid, text in dict(raw.get("identities", {})).items() if vmid in both}
     except (ValueError, KeyError, TypeError):
         raise ValueError(
             "is not a valid list of a node's guests; install the same version of Kvorum on both nodes"
         ) from None
-    for vmid, configuration in guests.items():
+    for vmid, configuration in (*guests.items(), *containers.items()):
         if not _VMID.fullmatch(vmid) or not isinstance(configuration, str):
             raise ValueError(f"the entry '{vmid}' is not a VM id with a configuration")
-    return GuestImport(guests, storages, known)
+    return GuestImport(guests, storages, known, containers)
 
 
 def brought_identities(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
@@ -76,11 +85,14 @@ def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[
     Returns a list with one error message if they do, and an empty list otherwise. ``taken`` maps the
     cluster's vmids to the paths of their configurations.
     """
-    duplicates = [v for v in imported.guests if v in taken and not taken[v].startswith(f"nodes/{node}/")]
+    duplicates = [
+        v for v in imported.configurations if v in taken and not taken[v].startswith(f"nodes/{node}/")
+    ]
     if not duplicates:
         return []
     details = ", ".join(
-        f"VM {vmid} (exists on {_owner(taken[vmid])})" for vmid in sorted(duplicates, key=int)
+        f"{named([vmid], imported.containers)} (exists on {_owner(taken[vmid])})"
+        for vmid in sorted(duplicates, key=int)
     )
     return [
         f"these VM ids already exist in the cluster: {details}; use --renumber to give the guests of node "
@@ -100,7 +112,7 @@ def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[
     """
     cluster_config, node_config = StorageConfig.parse(cluster_text), StorageConfig.parse(imported.storages)
     cluster_storages = {entry.id: entry for entry in cluster_config.entries}
-    used = {name for text in imported.guests.values() for name in _VOLUME.findall(text)}
+    used = {name for text in imported.configurations.values() for name in _VOLUME.findall(text)}
     refusals: list[str] = []
     entries = list(cluster_config.entries)
     for entry in node_config.entries:

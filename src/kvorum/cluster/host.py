@@ -57,6 +57,7 @@ class Host:
             corosync_running=await self._is_active(COROSYNC_UNIT),
             guests=tuple(guests),
             running=self.running_guests(),
+            containers=self.running_containers(),
         )
 
     async def own_address(self) -> str:
@@ -83,8 +84,8 @@ class Host:
         )
 
     def running_guests(self) -> tuple[str, ...]:
-        """Returns the vmids of the guests that have a process on this node. The store is not read."""
-        vmids = []
+        """Returns the vmids of the guests that run on this node. The store is not read."""
+        vmids = [*self.running_containers()]
         for file in self._paths.guests_run.glob("*.pid"):
             try:
                 pid = int(file.read_text())
@@ -93,6 +94,10 @@ class Host:
             if psutil.pid_exists(pid):
                 vmids.append(file.stem)
         return tuple(sorted(vmids))
+
+    def running_containers(self) -> tuple[str, ...]:
+        """Returns the vmids of the containers whose volumes are attached, also by ``pct mount``."""
+        return tuple(path.name for path in self._paths.container_volumes.glob("*") if path.name.isdecimal())
 
     def make_authkey(self) -> bool:
         """Make Corosync's key if there is none. Returns whether it was made."""

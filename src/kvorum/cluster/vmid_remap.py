@@ -22,11 +22,12 @@ from dataclasses import dataclass, field
 
 from kvorum.core import plain_text
 from kvorum.core.errors import Conflict
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.names import owner
 from kvorum.storage.roles.allocation import Allocation
-from kvorum.store import Delete, Expect, Operation, Store, Write
+from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 FIRST = 100
 LAST = 999_999_999
@@ -34,6 +35,7 @@ _VOLUME = re.compile(
     r"(?P<before>(?:^|[\s,=])(?P<id>[A-Za-z][\w.-]*:(?:\d+/|vm-|base-)[A-Za-z0-9_./-]+))(?=[,\s]|$)",
     re.MULTILINE,
 )
+_SUBVOLUME = re.compile(r"^(?:rootfs|mp\d+):.*:(?:\d+/)?subvol-", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +62,10 @@ class Renumbering:
             {new: old for old, new in self.vmids.items()}, {new: old for old, new in self.volumes.items()}
         )
 
+    def of_guests(self, configurations: Mapping[str, str]) -> dict[str, str]:
+        """Returns guests' configurations with the new volume ids, by the new guest ids."""
+        return {self.vmids.get(vmid, vmid): self.apply_to(text) for vmid, text in configurations.items()}
+
     def apply_to(self, configuration: str) -> str:
         """Returns a guest's configuration, including its snapshots, with the new volume ids."""
 
@@ -71,6 +77,17 @@ class Renumbering:
             line if line.startswith("#") else _VOLUME.sub(replace_volume, line)
             for line in plain_text.lines(configuration)
         )
+
+
+def own_guests(store: Store, type: GuestType) -> dict[str, str]:
+    """Returns the configurations of this node's guests of one type, by vmid."""
+    return {vmid: file.text for vmid, file in _files(store, type).items()}
+
+
+def _files(store: Store, type: GuestType) -> dict[str, File]:
+    folder = type.config_folder(store.node)
+    files = {name: store.read(f"{folder}/{name}") for name in store.names(folder) if name.endswith(".conf")}
+    return {name.removesuffix(".conf"): file for name, file in files.items() if file is not None}
 
 
 def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str]:
@@ -102,7 +119,12 @@ async def draft(storages: Storages, configs: Mapping[str, str], taken: Collectio
     if not clashing:
         return Renumbering()
     needed = {m["id"].partition(":")[0] for vmid in clashing for m in _VOLUME.finditer(configs[vmid])}
-    backends, contents, refusals = {}, {}, []
+    backends, contents = {}, {}
+    refusals = [
+        f"CT {vmid} has a subvolume, which can't be renamed; run 'pct convert {vmid}' first"
+        for vmid in clashing
+        if _SUBVOLUME.search(configs[vmid].partition("\n[")[0])
+    ]
     for entry in storages.config().entries:
         if not entry.holds_disks:
             continue
@@ -148,12 +170,8 @@ async def carry_out(
         await Allocation.of(storages.of(id)).hand_over(id, new_owner)
     operations: list[Operation] = []
     expect: list[Expect] = []
-    folder = f"nodes/{store.node}/qemu-server"
-    for name in store.names(folder):
-        file = store.read(f"{folder}/{name}")
-        vmid = name.removesuffix(".conf")
-        if file is None or not name.endswith(".conf"):
-            continue
+    for vmid, file in (each for type in GuestType for each in _files(store, type).items()):
+        folder = file.path.rpartition("/")[0]
         text, new_vmid = renumbering.apply_to(file.text), renumbering.vmids.get(vmid)
         if new_vmid is not None:
             operations += [Delete(file.path), Write.of(f"{folder}/{new_vmid}.conf", text)]

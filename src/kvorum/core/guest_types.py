@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Container, Iterable
 from enum import Enum
-from typing import Literal
+from typing import Literal, TypeVar
 
+_Id = TypeVar("_Id", int, str)
 ApiName = Literal["qemu", "lxc"]
 CONFIG_PATH = re.compile(r"nodes/(?P<node>[^/]+)/(?P<folder>qemu-server|lxc)/(?P<vmid>\d+)\.conf")
 """Matches the path of a guest's configuration below /etc/pve."""
@@ -46,3 +48,11 @@ class GuestType(Enum):
     def config_path(self, node: str, vmid: int) -> str:
         """Returns the path of a guest's configuration on a node."""
         return f"nodes/{node}/{self.folder}/{vmid}.conf"
+
+
+def named(vmids: Iterable[_Id], containers: Container[_Id]) -> str:
+    """Returns a text such as ``VM 100, 101 and CT 200``."""
+    by_type: dict[GuestType, list[str]] = {type: [] for type in GuestType}
+    for vmid in vmids:
+        by_type[GuestType.CONTAINER if vmid in containers else GuestType.VM].append(str(vmid))
+    return " and ".join(f"{type.noun} {', '.join(ids)}" for type, ids in by_type.items() if ids)

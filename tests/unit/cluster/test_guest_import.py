@@ -124,3 +124,14 @@ async def test_jobs_ha_resources_and_pools_that_stay_behind_are_named() -> None:
         f"the {kind} of this node were not taken into the cluster: {names}; add them again if you need them"
         for kind, names in (("backup jobs", "nightly"), ("HA resources", "vm:100, vm:101"), ("pools", "web"))
     ]
+
+
+@pytest.mark.parametrize("line", ["rootfs: fast:200/a.raw,size=1G", "mp3: mp=/a,volume=fast:200/a.raw"])
+def test_a_containers_id_and_storages_are_checked_like_a_vms(line: str) -> None:
+    text = f"{line}\nmp0: /tank/a,mp=/b,idmap=u:33:1000:1;g:33:1000:1\n"
+    imported = GuestImport({}, OWN, {"200": "identity"}, {"200": text})
+    assert read_import(imported.text()) == imported
+    assert "CT 200 (exists on node n1)" in clashes(imported, {"200": "nodes/n1/lxc/200.conf"}, "n2")[0]
+    assert with_storages(LOCAL, imported, "n2")[1] == []
+    (refusal,) = with_storages(LOCAL + "\ndir: fast\n\tpath /mnt/other\n", imported, "n2")[1]
+    assert "dir /mnt/other in the cluster" in refusal

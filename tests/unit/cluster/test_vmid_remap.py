@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -9,10 +10,13 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvorum.cluster import create_join
+from kvorum.cluster.admission import HostFacts, join_refusals
 from kvorum.cluster.create_join import RENUMBER, Cluster, Joining, cluster_on, join, recover
+from kvorum.cluster.host import Host
 from kvorum.cluster.saga import SequenceFailed
-from kvorum.cluster.vmid_remap import Renumbering, carry_out, draft, free_ids
+from kvorum.cluster.vmid_remap import Renumbering, carry_out, draft, free_ids, own_guests
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.server.cluster_files import CLUSTER_FILES
@@ -275,6 +279,38 @@ async def test_a_join_keeps_the_configurations_of_containers(
         name: joined.store.read(f"nodes/n2/lxc/{name}").text for name in joined.store.names("nodes/n2/lxc")
     }
     assert kept == {"102.conf": texts[102], "103.conf": texts[200]}
+
+
+async def test_a_container_is_renumbered_with_its_volumes_and_back(
+    node: Node, make_joining: Callable[[Node], Cluster]
+) -> None:
+    text = "rootfs: local:200/vm-200-disk-0.raw,size=1M\nmp0: volume=local:200/vm-200-disk-1.raw,mp=/a\n"
+    await node.store.write("nodes/n2/lxc/200.conf", text)
+    (node.images / "200").mkdir()
+    for name in ("vm-200-disk-0.raw", "vm-200-disk-1.raw"):
+        (node.images / "200" / name).write_text(name)
+    before = node.files()
+    renumbering = await draft(node.storages, {**OWN, "200": text}, {"200"})
+    cluster = make_joining(node)
+    with pytest.raises(PowerCut):
+        await join(cluster, Mock(admit=AsyncMock(side_effect=PowerCut)), lambda line: None, None, renumbering)
+    renumbered = {"102": text.replace("200", "102")}
+    assert own_guests(node.store, GuestType.CONTAINER) == renumbered
+    assert json.loads(cluster.journal.load()[2]["containers"]) == renumbered
+    assert node.files() == {name.replace("200", "102"): data for name, data in before.items()}
+
+    await carry_out(renumbering.inverse, node.store, node.storages)
+    assert (own_guests(node.store, GuestType.CONTAINER), node.files()) == ({"200": text}, before)
+    with pytest.raises(Conflict, match="run 'pct convert 200' first"):
+        await draft(node.storages, {"200": "rootfs: local:200/subvol-200-disk-0.subvol\n"}, {"200"})
+
+
+def test_a_container_with_attached_volumes_keeps_its_node_from_joining(node: Node) -> None:
+    (node.paths.container_volumes / "200").mkdir(parents=True)
+    (node.paths.container_volumes / "200.json").touch()
+    host = Host(node.store, node.paths)
+    facts = HostFacts("n2", (), False, False, False, (), host.running_guests(), host.running_containers())
+    assert join_refusals(facts, {}, keep_guests=True)[0].startswith("CT 200 is running.")
 
 
 class Peer:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kvorum.core.errors import unknown_node
+from kvorum.core.guest_types import GuestType, named
 from kvorum.corosync import Configuration
 
 
@@ -30,6 +31,8 @@ class Leaver:
     """The job's id and the node of the newest usable replica of each of its guests."""
     replicated: tuple[str, ...] = ()
     """The vmids of its guests that have a replication job or a replica, usable or not."""
+    containers: tuple[str, ...] = ()
+    """Those of ``guests`` that are containers."""
 
 
 def removal_refusals(
@@ -55,7 +58,7 @@ def removal_refusals(
 def _guests_refusal(leaver: Leaver) -> str:
     """Says how to rescue the guests of a node that can't be removed, and what ``--force`` deletes."""
     node = leaver.node
-    lines = [f"node '{node}' has guests: {_format_guests(leaver.guests)}"]
+    lines = [f"node '{node}' has guests: {_format_guests(leaver.guests, leaver)}"]
     lines[0] += "; migrate them first" if leaver.online else "; make sure that it is off, then rescue them"
     if not leaver.online:
         replicated = {job.partition("-")[0]: target for job, target in leaver.replicas}
@@ -72,9 +75,10 @@ def _guests_refusal(leaver: Leaver) -> str:
             if vmid in leaver.replicated
         ]
         if others := [vmid for vmid in rest if vmid not in leaver.replicated]:
+            folder = (GuestType.CONTAINER if others[0] in leaver.containers else GuestType.VM).folder
             lines.append(
-                f"  {_format_guests(others)}: move each whose disks are on a shared storage (mv /etc/pve/"
-                f"nodes/{node}/qemu-server/{others[0]}.conf /etc/pve/qemu-server/), and restore the others "
+                f"  {_format_guests(others, leaver)}: move each whose disks are on a shared storage (mv /etc/"
+                f"pve/nodes/{node}/{folder}/{others[0]}.conf /etc/pve/{folder}/), and restore the others "
                 "from a backup"
             )
     lines.append(
@@ -101,8 +105,8 @@ def leave_refusals(
     refusals = []
     if leaver.guests:
         refusals.append(
-            f"this node has guests: {_format_guests(leaver.guests)}; migrate or remove them first "
-            "(qm migrate VMID NODE)"
+            f"this node has guests: {_format_guests(leaver.guests, leaver)}; migrate or remove them "
+            "first (qm migrate VMID NODE)"
         )
     remaining = [n for n in configuration.nodes if n.name != node]
     if remaining:
@@ -118,5 +122,5 @@ def leave_refusals(
     return refusals
 
 
-def _format_guests(guests: Sequence[str]) -> str:
-    return ", ".join(f"VM {vmid}" for vmid in guests)
+def _format_guests(guests: Sequence[str], leaver: Leaver) -> str:
+    return ", ".join(named([vmid], leaver.containers) for vmid in guests)

@@ -22,6 +22,7 @@ from kvorum.cluster.methods.models import Added, AddNode, configured
 from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterError
+from kvorum.core.guest_types import GuestType
 from kvorum.interface import Context, RootOnly, method
 from kvorum.storage import identities
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
@@ -124,7 +125,7 @@ def _import_operations(store: Store, request: Admission) -> tuple[list[Operation
         imported = read_import(request.guest_import)
     except ValueError as error:
         raise ParameterError({"brought": str(error)}) from None
-    if not imported.guests and not imported.storages:
+    if not imported.configurations and not imported.storages:
         return [], []
     file = store.read("storage.cfg")
     refusals = clashes(imported, guest_paths(store), request.node)
@@ -132,8 +133,9 @@ def _import_operations(store: Store, request: Admission) -> tuple[list[Operation
     if refusals := refusals + storage_refusals:
         raise Conflict("\n".join(refusals))
     operations: list[Operation] = [
-        Write.of(f"nodes/{request.node}/qemu-server/{vmid}.conf", configuration)
-        for vmid, configuration in imported.guests.items()
+        Write.of(type.config_path(request.node, int(vmid)), configuration)
+        for type, guests in ((GuestType.VM, imported.guests), (GuestType.CONTAINER, imported.containers))
+        for vmid, configuration in guests.items()
     ]
     operations += [Write.of(identities.path(int(vmid)), each) for vmid, each in imported.identities.items()]
     if file is None or text != file.text:

@@ -34,13 +34,14 @@ from kvorum.cluster.peer import RemotePeer, check_cluster, cluster_guests
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.remote import RemoteNode, peer_fingerprint
-from kvorum.cluster.vmid_remap import Renumbering, draft
+from kvorum.cluster.vmid_remap import Renumbering, draft, own_guests
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import (
     Conflict,
     KvorumError,
     ParameterError,
 )
+from kvorum.core.guest_types import GuestType
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.interface import (
     Command,
@@ -51,7 +52,6 @@ from kvorum.interface import (
     method,
 )
 from kvorum.storage import Storages
-from kvorum.store import Store
 from kvorum.store.cluster_files import ClusterFiles
 
 
@@ -115,7 +115,9 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     address = await cluster.host.own_address() if 0 not in links else links[0].address
     warnings = [f"warning: {text}" for text in refusals]
     password = None if secret else p.password
-    guests = _own_guests(ctx.store) if keeps_guests else {}
+    vms = own_guests(ctx.store, GuestType.VM) if keeps_guests else {}
+    containers = own_guests(ctx.store, GuestType.CONTAINER) if keeps_guests else {}
+    guests = vms | containers
     async with RemoteNode(p.hostname, password, fingerprint) as remote:
         ring = addresses(links) or {0: address}
         version = await check_cluster(remote, ctx.store.node, ring, secret, force=p.force)
@@ -128,14 +130,13 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     renumbering = Renumbering()
     if p.renumber:
         renumbering = await draft(Storages(ctx.store, cluster.paths, claimants=()), guests, taken)
-    elif conflicts := clashes(GuestImport(guests), taken, ctx.store.node):
+    elif conflicts := clashes(GuestImport(vms, containers=containers), taken, ctx.store.node):
         raise Conflict(format_refusals(conflicts)).because(ErrorCode.JOIN_IDS_TAKEN)
     if keeps_guests:
-        renumbered = {
-            renumbering.vmids.get(vmid, vmid): renumbering.apply_to(text) for vmid, text in guests.items()
-        }
         identities = brought_identities(ctx.store, guests, renumbering.vmids)
-        form["brought"] = GuestImport(renumbered, storages, identities).text()
+        form["brought"] = GuestImport(
+            renumbering.of_guests(vms), storages, identities, renumbering.of_guests(containers)
+        ).text()
     if secret is None:
         form["withdrawal"] = new_secret()
 
@@ -150,7 +151,8 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             withdrawal = secret or form["withdrawal"]
             peer_notes = {"host": p.hostname, "fingerprint": fingerprint, "secret": withdrawal}
             for vmid, new in renumbering.vmids.items():
-                log.line(f"VM {vmid} becomes VM {new}, because the cluster already has a VM {vmid}")
+                noun = "CT" if vmid in containers else "VM"
+                log.line(f"{noun} {vmid} becomes {noun} {new}, because the cluster already has a VM {vmid}")
             await join(cluster, peer, log.line, peer_notes, renumbering)
         await _follow_device(ctx, log)
         cluster_storage_file = ctx.store.read("storage.cfg")
@@ -209,12 +211,6 @@ async def _follow_device(ctx: Context, log: TaskLog) -> None:
         warning = mismatch_warning(configured(ctx.store)[1])
         if warning:
             log.warn(warning)
-
-
-def _own_guests(store: Store) -> dict[str, str]:
-    directory = f"nodes/{store.node}/qemu-server"
-    files = [store.read(f"{directory}/{name}") for name in store.names(directory) if name.endswith(".conf")]
-    return {file.path.rpartition("/")[2].removesuffix(".conf"): file.text for file in files if file}
 
 
 def _request(links: dict[int, Link], address: str, p: Join, version: int) -> dict[str, str]:

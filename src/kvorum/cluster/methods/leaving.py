@@ -20,6 +20,7 @@ from kvorum.cluster.leave.steps import leave
 from kvorum.cluster.methods.models import configured
 from kvorum.cluster.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict, NoQuorum
+from kvorum.core.guest_types import GuestType, named
 from kvorum.interface import (
     Anyone,
     Boolean,
@@ -143,7 +144,8 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
             "node that has quorum (pvecm delnode), then run 'pvecm leave' here again"
         )
     if is_removed and (running := cluster.host.running_guests()):
-        raise Conflict(f"VM {', '.join(running)} is running on this node; shut it down first")
+        guests = named(running, cluster.host.running_containers())
+        raise Conflict(f"{guests} is running on this node; shut it down first")
     who = ctx.identity.name
 
     async def run(log: TaskLog) -> None:
@@ -174,9 +176,11 @@ def _leaver(store: Store, node: str) -> Leaver:
     states = {vmid: reader.of(int(vmid)) for vmid in filter(str.isdecimal, guests)}
     usable = ([state for state in each if state.usable] for each in states.values())
     newest = [max(each, key=lambda state: state.at) for each in usable if each]
+    paths = store.guests()
     return Leaver(
         node, store.membership.is_online(node), guests, bool(own_fingerprint(store, node)),
         tuple((state.job, state.node) for state in newest), tuple(vmid for vmid in states if states[vmid]),
+        tuple(vmid for vmid in guests if GuestType.of_path(paths.get(vmid, "")) is GuestType.CONTAINER),
     )  # fmt: skip
 
 
