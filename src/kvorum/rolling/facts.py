@@ -13,6 +13,7 @@ import msgspec
 from kvorum.cluster.quorum import Shape
 
 OLD_LISTS_S = 2 * 86400
+CONTAINERS_STAY = "containers can't migrate, so it must be shut down for the reboot and started again"
 
 
 class GuestReport(msgspec.Struct, frozen=True):
@@ -29,6 +30,7 @@ class GuestReport(msgspec.Struct, frozen=True):
     """The nodes to which the guest can't migrate, each with a sentence. Only a full report has them."""
     local: Mapping[str, int] = {}
     """The bytes of the guest's disks on each local storage. Only a full report has them."""
+    is_container: bool = False
 
 
 class Packages(msgspec.Struct, frozen=True):
@@ -154,6 +156,12 @@ class Cluster:
         if device is None or all(report.has_device_vote for report in self.reports.values()):
             return self.shape
         return replace(self.shape, device=replace(device, present=False))
+
+    @property
+    def containers(self) -> frozenset[int]:
+        """The ids of the containers on the nodes that have sent a report."""
+        guests = (guest for report in self.reports.values() for guest in report.guests)
+        return frozenset(guest.vmid for guest in guests if guest.is_container)
 
     @property
     def nodes(self) -> tuple[str, ...]:

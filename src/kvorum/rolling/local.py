@@ -11,12 +11,13 @@ import psutil
 
 from kvorum.cluster.current import configuration_of, present_shape
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.migration.fit import verdicts
 from kvorum.ha.closing import Closing
 from kvorum.node.services import HA, ServiceControl
-from kvorum.rolling.facts import GuestReport, NodeReport
+from kvorum.rolling.facts import CONTAINERS_STAY, GuestReport, NodeReport
 from kvorum.rolling.packages import NodePackages
 from kvorum.storage import Storages, statistics
 from kvorum.storage.problems import unsettled_ceph
@@ -80,7 +81,7 @@ class LocalNode:
         return self._closing.is_under_way
 
     def running(self) -> list[int]:
-        """Returns the guests that have a QEMU here, including those that are arriving."""
+        """Returns the guests that run here, including those that are arriving."""
         return [guest.vmid for guest in self._manager.all_running()]
 
     def work(self) -> str:
@@ -119,8 +120,11 @@ class LocalNode:
         local: dict[str, int] = {}
         with contextlib.suppress(KvorumError):
             lock = manager.registry.lock(vmid)
-        if guest is not None and full:
-            others = [node for node in self._store.membership.online if node != self._store.node]
+        is_container = manager.type_of(vmid) is GuestType.CONTAINER
+        others = [node for node in self._store.membership.online if node != self._store.node]
+        if is_container:
+            obstacles = dict.fromkeys(others if full else (), CONTAINERS_STAY)  # for a planner of 0.3
+        elif guest is not None and full:
             try:
                 record, config = manager.record(vmid), manager.registry.vm_config(vmid)
                 memory = record.mem or record.maxmem
@@ -133,4 +137,4 @@ class LocalNode:
             except KvorumError as error:
                 obstacles = dict.fromkeys(others, str(error))
         is_busy = manager.gate.busy(vmid) is not None or (guest is not None and guest.is_incoming)
-        return GuestReport(vmid, guest is not None, memory, lock, is_busy, obstacles, local)
+        return GuestReport(vmid, guest is not None, memory, lock, is_busy, obstacles, local, is_container)

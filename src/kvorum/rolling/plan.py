@@ -12,7 +12,8 @@ from dataclasses import dataclass, field, replace
 
 from kvorum.cluster.quorum.shape import Rules, Shape, has_quorum
 from kvorum.core.features import version_key
-from kvorum.rolling.facts import Cluster, GuestReport, Packages
+from kvorum.core.guest_types import GuestType, named
+from kvorum.rolling.facts import CONTAINERS_STAY, Cluster, GuestReport, Packages
 from kvorum.rolling.record import Immovable, Options, Reboot
 
 RESERVE = 0.05
@@ -52,6 +53,7 @@ class Placement:
     """Whether HA would move the guest although the target lacks the memory."""
     must_run: bool = False
     """Whether the other nodes would lose quorum if the guest went off with its node."""
+    is_container: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,13 +171,14 @@ def blockers(guests: Collection[Placement], options: Options, may_stop: Collecti
 
 def cannot_leave(node: str, guest: Placement) -> str:
     """Returns the sentence about a guest that keeps its node from being updated."""
-    return f"VM {guest.vmid} can't leave {node}: {guest.reason.rstrip('.')}."
+    type = GuestType.CONTAINER if guest.is_container else GuestType.VM
+    return f"{type.label(guest.vmid)} can't leave {node}: {guest.reason.rstrip('.')}."
 
 
-def named_vms(vmids: Sequence[int]) -> str:
+def named_vms(vmids: Sequence[int], containers: Collection[int] = ()) -> str:
     """Returns a text such as "VM 100, 101"."""
     more = len(vmids) - NAMED_GUESTS
-    return f"VM {', '.join(map(str, vmids[:NAMED_GUESTS]))}" + f" and {more} more" * (more > 0)
+    return named(vmids[:NAMED_GUESTS], containers) + f" and {more} more" * (more > 0)
 
 
 def doubt_about_lists(node: str, packages: Packages) -> str:
@@ -202,7 +205,9 @@ def place(
     running = [guest for guest in cluster.reports[node].guests if guest.running]
     placements = []
     for guest in sorted(running, key=lambda guest: (guest.vmid not in cluster.ha.guests, -guest.memory)):
-        if (managed := cluster.ha.guests.get(guest.vmid)) is not None:
+        if guest.is_container:
+            placement = Placement(guest.vmid, False, reason=CONTAINERS_STAY, is_container=True)
+        elif (managed := cluster.ha.guests.get(guest.vmid)) is not None:
             placement = Placement(guest.vmid, True, managed.target, managed.reason)
             if managed.target in room.memory and (lack := room.lacks_memory(guest, managed.target)):
                 placement = replace(placement, reason=f"HA would move it, but {lack}", overloads=True)

@@ -222,7 +222,7 @@ class _Step:
             Action.MIGRATE: f"VM {order.vmid} could not migrate from {order.node} to {order.target}",
             Action.INSTALL: f"{order.node} could not install its updates",
             Action.REBOOT: f"{order.node} could not reboot",
-            Action.START: f"VM {order.vmid} could not start on {order.node}",
+            Action.START: f"{self._named(order.vmid)} could not start on {order.node}",
         }[order.action]
         if count < ATTEMPTS and (order.vmid or order.result is Result.REFUSED):
             return Outcome(record.noting(f"{text} yet: {error}.", self.now))
@@ -271,11 +271,14 @@ class _Step:
             return self._wait(self.report.storage_trouble, "let the storage recover")
         return None
 
+    def _named(self, *vmids: int) -> str:
+        return plan.named_vms(vmids, self.cluster.containers)
+
     def _await_guest(self, guest: GuestReport) -> Outcome | None:
         if guest.busy:
-            return self._bide(f"VM {guest.vmid} is busy" + f" ({guest.lock})" * bool(guest.lock))
+            return self._bide(f"{self._named(guest.vmid)} is busy" + f" ({guest.lock})" * bool(guest.lock))
         if guest.lock and guest.running:
-            return self._wait(f"VM {guest.vmid} has the lock '{guest.lock}'", "see its tasks")
+            return self._wait(f"{self._named(guest.vmid)} has the lock '{guest.lock}'", "see its tasks")
         return None
 
     def _await_work(self) -> Outcome | None:
@@ -290,7 +293,8 @@ class _Step:
         return plan.place(self.cluster, self.node, set(self.cluster.nodes) - pending, planned)
 
     def _await_blocker(self, guest: plan.Placement) -> Outcome:
-        return self._wait(plan.cannot_leave(self.node, guest), "mend that or shut the VM down", GRACE_S)
+        remedy = "shut it down" if guest.is_container else "mend that or shut the VM down"
+        return self._wait(plan.cannot_leave(self.node, guest), remedy, GRACE_S)
 
     def _clear(self) -> Outcome | None:
         """Get the node ready for an interruption. Guests may arrive at any time, so each phase calls this."""
@@ -377,9 +381,7 @@ class _Step:
                 self.record, note or f"{self.node} needs no reboot.", phase=Phase.VERIFY, note=note
             )
         stopped = tuple(guest.vmid for guest in self.report.guests if guest.running)
-        text = (
-            f"Rebooting {self.node}" + f", which shuts down {plan.named_vms(stopped)}" * bool(stopped) + "."
-        )
+        text = f"Rebooting {self.node}" + f", which shuts down {self._named(*stopped)}" * bool(stopped) + "."
         off = tuple(guest.vmid for guest in self.report.guests if not guest.running)
         record = self.record.with_turn(boot=self.report.boot, stopped=stopped, off=off)
         return self._clear() or self._order(record, text, self.node, Action.REBOOT)
@@ -424,7 +426,7 @@ class _Step:
             return Outcome(self.record.with_turn(stopped=tuple(v for v in self.turn.stopped if v != vmid)))
         if managed is not None:
             return self._wait(f"HA has not started VM {vmid} again", "see 'ha-manager status'")
-        text = f"Starting VM {vmid} on {self.node}."
+        text = f"Starting {self._named(vmid)} on {self.node}."
         return self._await_guest(guest) or self._order(
             self.record, text, self.node, Action.START, Move(vmid, "")
         )

@@ -5,12 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 from rolling_world import GIB, Vm, World
 
 from kvorum.cluster.quorum import Device, Rules
 from kvorum.core.errors import KvorumError
 from kvorum.rolling.facts import Ha, state_of_lists
-from kvorum.rolling.plan import Plan, holds_without, make_plan
+from kvorum.rolling.plan import Plan, holds_without, make_plan, named_vms
 from kvorum.rolling.record import Immovable, Options, Reboot
 
 
@@ -158,3 +159,15 @@ def test_an_unfinished_installation_is_the_reason_for_a_turn_without_updates() -
     assert [one.message for one in world.plan().warnings] == [
         "n2 has an unfinished installation, which the update tries to complete."
     ]
+
+
+def test_a_container_never_moves_but_is_shut_down_with_consent() -> None:
+    cluster = World.of(3, {1: Vm("n2"), 2: Vm("n2")}).cluster()
+    vm, other = cluster.reports["n2"].guests
+    report = structs.replace(cluster.reports["n2"], guests=(vm, structs.replace(other, is_container=True)))
+    cluster = replace(cluster, reports={**cluster.reports, "n2": report})
+    (obstacle,) = make_plan(cluster, Options(), last="n1").obstacles
+    assert obstacle.message.startswith("CT 2 can't leave n2: containers can't migrate, so it must be shut")
+    plan = make_plan(cluster, Options(immovable=Immovable.SHUTDOWN), last="n1")
+    assert not plan.obstacles and plan.may_stop(plan.nodes[0]) == (2,) and not targets(plan)[2]
+    assert named_vms([1, 2, 3], cluster.containers) == "VM 1, 3 and CT 2"
