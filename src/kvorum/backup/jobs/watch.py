@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
 
+from kvorum.backup.errors import NO_CONTAINERS
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, overdue, updated_states
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.sections import Section
 from kvorum.guests import owners, read_records
+from kvorum.guests.registry import containers
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
 from kvorum.store import Edit, Store, edit_files
@@ -51,9 +54,17 @@ async def find_problems(store: Store) -> list[Problem]:
         return []
     states, late = last_backups(store), overdue_now(store, time.time())
     failed = {vmid for vmid, state in states.items() if state.last_failure}
+    refused = containers(store.guests())
     return [
-        _failed(vmid) if vmid in failed else _overdue(vmid) for vmid in sorted((failed | late) & set(vmids))
+        _refused(vmid) if vmid in refused else _failed(vmid) if vmid in failed else _overdue(vmid)
+        for vmid in sorted((failed | late) & set(vmids))
     ]
+
+
+def _refused(vmid: int) -> Problem:
+    return replace(
+        _failed(vmid), message=f"CT {vmid} has a backup job, but no backup.", remedy=f"{NO_CONTAINERS}."
+    )
 
 
 def _failed(vmid: int) -> Problem:

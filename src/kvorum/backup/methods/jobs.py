@@ -17,11 +17,12 @@ from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
-from kvorum.guests import GuestConfig, config_path, owners
+from kvorum.guests import GuestConfig, owners
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, containers
+from kvorum.guests.registry import Registry, config_file, containers
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
@@ -225,9 +226,11 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
     )
     children = []
     for vmid in sorted(covered & owner_of.keys()):
-        if (file := ctx.store.read(config_path(owner_of[vmid], vmid))) is not None:
+        if (file := config_file(ctx.store, owner_of[vmid], vmid)) is not None:
             config = parse_config(vmid, file.text, file.path)
-            children.append({"id": vmid, "name": config.name, "type": "qemu", "children": _disks(config)})
+            children.append(
+                {"id": vmid, "name": config.name, "type": config.type.api, "children": _disks(config)}
+            )
     return {"children": children}
 
 
@@ -258,6 +261,8 @@ def _disks(config: GuestConfig) -> list[Row]:
             continue
         included = disk.flag("backup", True)
         reason = "included" if included else "backup=0"
+        if config.type is GuestType.CONTAINER:
+            included, reason = False, "containers can't be backed up yet"
         rows.append({"id": key, "name": disk.file, "included": included, "reason": reason})
     return rows
 

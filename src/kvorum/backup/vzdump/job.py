@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.backup.errors import BackupError
+from kvorum.backup.errors import NO_CONTAINERS, BackupError
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.notice import Recipients, Result
@@ -23,6 +23,7 @@ from kvorum.backup.vzdump.turns import Turn, Turns
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager
 from kvorum.interface import TaskLog
 from kvorum.storage.host import programs
@@ -133,6 +134,9 @@ class BackupJobs:
         """
         log, started, target = InfoLog(task_log), time.monotonic(), None
         name, start_time, succeeded, cause = "", time.time(), False, None
+        if self._manager.type_of(vmid) is GuestType.CONTAINER:
+            log.error(f"Backup of CT {vmid} failed - {NO_CONTAINERS}")
+            return Result(vmid, name, 0.0, tuple(log.lines), "", 0, None)
         log.line(f"Starting Backup of VM {vmid} (qemu)")
         log.line(f"Backup started at {_now()}")
         environment = {"VMTYPE": "qemu", "HOSTNAME": "", **self._backups.hook_environment(options)}
