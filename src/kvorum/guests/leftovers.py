@@ -23,7 +23,7 @@ from kvorum.guests.config.drives import parse_drives
 from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.registry import SUSPENDED, containers, owners
+from kvorum.guests.registry import MOUNTED, SUSPENDED, containers, owners
 from kvorum.guests.volumes.origins import Maker, maker, why_kept
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Volume
@@ -197,7 +197,11 @@ class Leftovers:
             except KvorumError:
                 continue
             if lock and lock != SUSPENDED and vmid not in recovering and not self._manager.gate.busy(vmid):
-                message = f"VM {vmid} is locked ({lock}), but no operation is running; run 'qm unlock {vmid}'"
+                type = self._manager.type_of(vmid)
+                command = f"{type.command} {'unmount' if lock == MOUNTED else 'unlock'} {vmid}"
+                message = (
+                    f"{type.label(vmid)} is locked ({lock}), but no operation is running; run '{command}'"
+                )
                 leftovers.append(Leftover(kind="lock", vmid=vmid, why=message))
         return leftovers
 

@@ -23,7 +23,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.guests.errors import GuestError
 from kvorum.guests.firewall import start_warning
 from kvorum.guests.gate import Gate, Kind, Operation, Origin, Participant
-from kvorum.guests.lifecycle import hooks, stray_qemus
+from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.publisher import Publisher
 from kvorum.guests.lifecycle.stale_locks import StaleLocks
@@ -148,8 +148,8 @@ class GuestManager:
         """Raise ``GuestError`` if any node runs a guest with this id."""
         if vmid in self._running:
             raise GuestError(self._records.of(vmid).problem or f"{self.label(vmid)} is running on this node")
-        if node := self._strays.node_of(vmid):
-            raise GuestError(stray_qemus.runs_there(vmid, node))
+        if refusal := self._strays.refusal(vmid):
+            raise GuestError(refusal)
 
     # Operations
 
@@ -216,8 +216,8 @@ class GuestManager:
                 await hooks.run_or_warn(self.storages, guest.config, Phase.PRE_STOP, log_line)
                 await guest.stop("stopped by request")
                 await self._wait_for_cleanup(vmid)
-            elif node := self._strays.node_of(vmid):
-                raise GuestError(stray_qemus.runs_there(vmid, node))
+            elif refusal := self._strays.refusal(vmid):
+                raise GuestError(refusal)
 
     async def shutdown(self, operation: Operation, log_line: LogLine = lambda text: None) -> None:
         """Ask the guest to shut down, and wait until it is off. ``operation`` is a shutdown or a reboot.

@@ -11,6 +11,7 @@ import math
 import time
 from collections.abc import Iterable, Mapping
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.errors import GuestError
 from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.store import Store
@@ -69,13 +70,25 @@ class StrayQemus:
 
         ``besides`` is the name of a node to ignore.
         """
+        return self._find(vmid, besides)[0]
+
+    def refusal(self, vmid: int, besides: str = "") -> str:
+        """Returns the error message for an operation on a guest that runs on another node, or else ""."""
+        node, type = self._find(vmid, besides)
+        return node and (
+            f"{type.label(vmid)} runs on node '{node}', but its configuration is no longer there; stop it "
+            f"there ('{type.command} stop {vmid}'), or move the configuration back"
+        )
+
+    def _find(self, vmid: int, besides: str) -> tuple[str, GuestType]:
         store = self._store
         others = set(store.membership.online) - {store.node, besides}
         for by_node in (read_strays(store), read_records(store)):
             for node, records in by_node.items():
-                if node in others and any(r.vmid == vmid and r.status == "running" for r in records):
-                    return node
-        return ""
+                for record in records if node in others else ():
+                    if record.vmid == vmid and record.status == "running":
+                        return node, GuestType.VM if record.type == GuestType.VM.api else GuestType.CONTAINER
+        return "", GuestType.VM
 
     async def check_none(self, vmid: int, besides: str = "") -> None:
         """Raise ``GuestError`` if the guest runs on another node. The node ``besides`` is ignored.
@@ -87,13 +100,5 @@ class StrayQemus:
             if not self.node_of(vmid, besides):
                 return
             await asyncio.sleep(_POLL_S)  # there is no event for published values
-        if node := self.node_of(vmid, besides):
-            raise GuestError(runs_there(vmid, node))
-
-
-def runs_there(vmid: int, node: str) -> str:
-    """Returns the error message for an operation on a guest that runs on another node."""
-    return (
-        f"VM {vmid} runs on node '{node}', but its configuration is no longer there; stop it there ('qm "
-        f"stop {vmid}'), or move the configuration back"
-    )
+        if refusal := self.refusal(vmid, besides):
+            raise GuestError(refusal)
