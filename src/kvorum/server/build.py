@@ -66,6 +66,7 @@ from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.core.recovery import Finisher, Recovery, Urgency
 from kvorum.guests import service as guests_service
+from kvorum.guests import start_problems
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
@@ -91,7 +92,7 @@ from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.restoring import Restoring
 from kvorum.guests.running import Runner as GuestRunner
 from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.vm import device_problems, emulation, start_problems
+from kvorum.guests.vm import device_problems, emulation
 from kvorum.guests.vm.change import Changes
 from kvorum.guests.vm.config import VmConfig, cpu_models
 from kvorum.guests.vm.console import SerialPorts
@@ -122,7 +123,7 @@ from kvorum.ha.gap_watch import GapWatch
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.prospects import Prospects
 from kvorum.ha.protection import Gaps
-from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services
+from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services, TaskLog
 from kvorum.metrics import exporter as metrics_exporter
 from kvorum.metrics.collector import Collector
 from kvorum.moving import hold as moving_hold
@@ -347,7 +348,8 @@ def build(
     settle = partial(recovery.catch_up, Urgency.BEFORE_GUESTS)
     shutdown = services.add(NodeShutdown, NodeShutdown(store, closing, tasks, replication.runner))
     may_start = partial(rolling_record.starts_at_boot, store)
-    host = HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, shutdown.around_guests, may_start)
+    around = partial(_around_guests, shutdown, services.get(ContainerVolumes))
+    host = HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, around, may_start)
     services.add(HostGuests, host)
     migrations = Migrations(
         MigrationServices(manager, storages, peers, guests.unfinished, replication.copies)
@@ -516,6 +518,18 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     late_removals = add(LateRemovals, LateRemovals(manager, Changes(manager, storages, unfinished)))
     part = guests_service.attached(manager, incoming, late_removals, found)
     return _Guests(manager, unfinished, points, finishers, part)
+
+
+@asynccontextmanager
+async def _around_guests(
+    shutdown: NodeShutdown, volumes: ContainerVolumes, log: TaskLog
+) -> AsyncIterator[None]:
+    """Surrounds the shutdown of all guests with their host."""
+    async with shutdown.around_guests(log):
+        try:
+            yield
+        finally:
+            await volumes.unmount_all(log.line)
 
 
 def _container_volumes(base: _Base, starter: QemuStarter) -> ContainerVolumes:

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
+from guests_world import Lines
 from three_nodes import ThreeNodes, until
 
+from kvorum.backup.vzdump.defaults import BUILT_IN
+from kvorum.backup.vzdump.job import BackupJob, BackupJobs
+from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestManager, start_problems
 from kvorum.guests.fit import Code, Guest, Node, Offer, Way, judge
 from kvorum.server import packages
 
@@ -19,8 +25,8 @@ tags: a
 """
 
 
-async def with_container(cluster: ThreeNodes) -> GuestManager:
-    await cluster.store.write(PATH, TEXT)
+async def with_container(cluster: ThreeNodes, more: str = "") -> GuestManager:
+    await cluster.store.write(PATH, TEXT + more)
     manager = cluster["n1"].service(GuestManager)
     await until(lambda: manager.registry.exists(200))
     return manager
@@ -70,3 +76,32 @@ async def test_what_only_vms_have_refuses_a_container_and_changes_nothing(three_
     node = Node("n2", Offer("kvm", bridges=frozenset({"vmbr0"}), has_layouts=False))
     codes = {finding.code for finding in judge(guest, node, Way.FAILOVER).obstacles}
     assert codes == {Code.VERSION, Code.BRIDGE, Code.REPLICA}
+
+
+async def test_a_container_that_cannot_start_is_a_problem(three_nodes: ThreeNodes, tmp_path: Path) -> None:
+    more = f"mp0: {tmp_path}/none,mp=/a\nmp1: {tmp_path},mp=/b\ndev0: /dev/none\nlxc.none: 1\n"
+    manager = await with_container(three_nodes, more)
+    problems = await start_problems.find(manager)
+    assert all(
+        each.message.startswith("CT 200 can't start: ") and "qm" not in each.remedy for each in problems
+    )
+    named = (
+        "lxc.none is unknown",
+        "dev0: this node has no",
+        "mp0: '",
+        "rootfs: 'local:200/vm-200-disk-0.raw'",
+    )
+    assert [text in problem.message for text, problem in zip(named, problems, strict=True)] == [True] * 4
+
+
+async def test_a_backup_fails_for_a_container_and_goes_on(three_nodes: ThreeNodes) -> None:
+    await with_container(three_nodes)
+    await three_nodes.create(201)
+    await three_nodes.call("POST", "/cluster/backup", {"id": "j", "all": "1", "schedule": "2099-01-01"})
+    container, _ = (await three_nodes.call("GET", "/cluster/backup/j/included_volumes"))["children"]
+    assert (container["type"], container["children"][0]["included"]) == ("lxc", False)
+    log, job = Lines(), BackupJob([200, 201], BackupOptions.of({**BUILT_IN, "storage": "local"}, 1), "")
+    with pytest.raises(KvorumError, match="job errors"):
+        await three_nodes["n1"].service(BackupJobs).run(job, log, "root@pam")
+    assert "Backup of CT 200 failed - Kvorum can't back up containers" in str(log.lines)
+    assert "Finished Backup of VM 201" in str(log.lines) and "VM 200" not in str(log.lines)

@@ -14,8 +14,7 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions
-from kvorum.guests import GuestManager
-from kvorum.guests.vm import start_problems
+from kvorum.guests import GuestManager, start_problems
 from kvorum.guests.volumes.unfinished import Note, Unfinished
 from kvorum.moving.hold import RECORD, Hold, Waiting, encode
 from kvorum.store import node_versions

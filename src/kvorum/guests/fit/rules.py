@@ -266,9 +266,10 @@ class _Case(Findings):
                 code, remedy = Code.CD, f"copy the image to that storage, or {eject}"
                 if not disk.is_cdrom:
                     code = Code.VOLUME
-                    remedy = (
-                        f"put it back, restore a backup, or detach it (qm set {self._vmid} --delete {key})"
-                    )
+                    detach = f"{self._guest.config.type.command} set {self._vmid} --delete {key}"
+                    remedy = f"put it back, restore a backup, or detach it ({detach})"
+                    if key == "rootfs":
+                        remedy = "put it back, or restore a backup"
                 self.obstacles.append(
                     Finding(code, f"{key}: '{volume}' does not exist", remedy, key, str(volume))
                 )

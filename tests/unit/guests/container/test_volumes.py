@@ -14,6 +14,7 @@ import subprocess
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import psutil
 import pytest
@@ -32,7 +33,7 @@ from kvorum.guests.container.volumes.problems import VolumeProblems
 from kvorum.guests.errors import GuestError
 from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
-from kvorum.server import packages
+from kvorum.server import build, packages
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
 from kvorum.store.memory import MemoryStore
@@ -265,6 +266,18 @@ async def test_a_mounted_container_is_locked_until_nobody_uses_it(node: Node) ->
     assert (await node.pct("df"))[0]["used"] >= len(DATA)
     await node.pct("unmount")
     assert not node.config.lock and node.remains() == []
+
+
+async def test_the_hosts_shutdown_writes_out_what_was_left_mounted(node: Node) -> None:
+    await node.create("qcow2")
+    await node.pct("mount")
+    (node.volumes.directory / f"{CT}/rootfs/file").write_bytes(DATA)
+    shutdown = Mock(around_guests=contextlib.nullcontext)
+    async with build._around_guests(shutdown, node.volumes, Lines()):
+        pass
+    assert node.remains() == []
+    async with node.volumes.tree(node.config, print) as tree:
+        assert (tree.root / "file").read_bytes() == DATA
 
 
 async def test_a_release_ends_all_writing(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

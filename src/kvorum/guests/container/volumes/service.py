@@ -200,6 +200,19 @@ class ContainerVolumes:
         if (attachment := self.attachment(vmid)) is not None and attachment.record.purpose is not Purpose.RUN:
             await self._close(vmid, PATIENCE_S, by_force=False)
 
+    async def unmount_all(self, log_line: LogLine) -> None:
+        """Undo every ``mount``, also of files that are in use. This needs no gate, and never raises.
+
+        At the host's shutdown, systemd would end a volume's QEMU before the last data is written.
+        """
+        for vmid, attachment in list(self.attachments().items()):
+            if attachment.record.purpose is Purpose.ADMIN:
+                try:
+                    await self._close(vmid, PATIENCE_S, by_force=True)
+                    log_line(f"CT {vmid}: unmounted its volumes; 'pct unmount {vmid}' unlocks it")
+                except KvorumError as error:
+                    log_line(f"WARN: {error}")
+
     # All attachments
 
     def attachments(self) -> Mapping[int, Attachment]:

@@ -1,4 +1,4 @@
-"""Adds each stopped VM that can't start on its own node to the list of problems.
+"""Adds each stopped guest that can't start on its own node to the list of problems.
 
 It asks the checks that a start and a failover ask, starts no QEMU, and lists each storage once. A missing
 bridge, device or package has an entry of its own.
@@ -13,10 +13,12 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import content_type_error, is_cloudinit
+from kvorum.guests.container import obstacles
+from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.fit import Code, Guest, Node, offers
 from kvorum.guests.fit.rules import start_obstacles
 from kvorum.guests.gate import Gate
@@ -39,7 +41,7 @@ _HARDWARE = re.compile(r"/dev/(?:disk/(?!by-id/(?:dm|md|lvm)-)|sd|nvme|sr|serial
 
 
 async def find(manager: GuestManager) -> list[Problem]:
-    """Returns an entry for each reason why one of this node's stopped VMs can't start."""
+    """Returns an entry for each reason why one of this node's stopped guests can't start."""
     starter, node, configs = manager.starter, manager.store.node, await _stopped(manager)
     try:
         entries = {entry.id: entry for entry in starter.storages.config().entries}
@@ -51,12 +53,16 @@ async def find(manager: GuestManager) -> list[Problem]:
     for id in errors.keys() - entries.keys():
         errors[id] = f"storage '{id}' does not exist; add it with 'pvesm add TYPE {id}'"
     here = Node(node, offers.own(starter), storage_errors=errors, volumes=volumes)
-    of_files = await asyncio.to_thread(lambda: [list(each) for each in map(_missing_files, configs, guests)])
+    of_files = await asyncio.to_thread(lambda: [list(each) for each in map(_missing_files, guests)])
     problems = []
     for config, guest, reasons in zip(configs, guests, of_files, strict=True):
         await asyncio.sleep(0)  # there may be thousands of guests
-        reasons = [*_refused_settings(config), *reasons, *_misfits(manager.gate, guest, here)]
-        reasons += (f"{key}: {each}" for key, each in (await starter.obstacles(config)).items())
+        reasons += _misfits(manager.gate, guest, here)
+        if isinstance(config, ContainerConfig):
+            reasons = [*obstacles.refused_settings(config), *reasons]
+        elif isinstance(config, VmConfig):
+            reasons = [*_refused_settings(config), *reasons]
+            reasons += (f"{key}: {each}" for key, each in (await starter.obstacles(config)).items())
         if reasons and _is_idle(manager, config.vmid) and _is_current(manager, config):
             problems += [_problem(config, reason) for reason in dict.fromkeys(reasons)]
     return problems
@@ -65,20 +71,20 @@ async def find(manager: GuestManager) -> list[Problem]:
 def _is_idle(manager: GuestManager, vmid: int) -> bool:
     """Returns whether a guest is off, and no operation may be changing its volumes."""
     is_locked = manager.registry.lock(vmid) not in ("", SUSPENDED)
-    return manager.qemu(vmid) is None and manager.gate.busy(vmid) is None and not is_locked
+    return manager.running(vmid) is None and manager.gate.busy(vmid) is None and not is_locked
 
 
-def _is_current(manager: GuestManager, config: VmConfig) -> bool:
+def _is_current(manager: GuestManager, config: GuestConfig) -> bool:
     file = manager.store.read(manager.registry.path(config.vmid))
     return file is not None and file.version == config.version
 
 
-async def _stopped(manager: GuestManager) -> list[VmConfig]:
+async def _stopped(manager: GuestManager) -> list[GuestConfig]:
     configs = []
-    for vmid in manager.registry.vmids_of(GuestType.VM):
+    for vmid in manager.registry.vmids():
         await asyncio.sleep(0)
         with contextlib.suppress(KvorumError):  # the guest has just left
-            if _is_idle(manager, vmid) and not (config := manager.registry.vm_config(vmid)).template:
+            if _is_idle(manager, vmid) and not (config := manager.registry.config(vmid)).template:
                 configs.append(config)
     return configs
 
@@ -133,8 +139,12 @@ def _refused_settings(config: VmConfig) -> Iterator[str]:
             yield f"{key}: {how_to_convert(config.vmid, key, disk, disk.volume)}"
 
 
-def _missing_files(config: VmConfig, guest: Guest) -> Iterator[str]:
+def _missing_files(guest: Guest) -> Iterator[str]:
     """Yields the files of the node that a guest lacks. This call blocks."""
+    if isinstance(config := guest.config, ContainerConfig):
+        yield from obstacles.missing_files(config)
+        return
+    assert isinstance(config, VmConfig)
     try:
         check_installed(config)
     except KvorumError as error:
@@ -155,18 +165,16 @@ def _misfits(gate: Gate, guest: Guest, node: Node) -> Iterator[str]:
             yield "; ".join((finding.message, *(copies or [finding.remedy])))
 
 
-def _problem(config: VmConfig, text: str) -> Problem:
+def _problem(config: GuestConfig, text: str) -> Problem:
     """``text`` is an error message, whose remedy follows a semicolon."""
-    vmid = config.vmid
-    reason, _, remedy = (
-        text.removeprefix(f"VM {vmid} can't start: ").removeprefix(f"VM {vmid}: ").partition("; ")
-    )
-    remedy = remedy.rstrip(".") or f"change the setting with 'qm set {vmid}'"
+    vmid, label = config.vmid, config.label
+    reason, _, remedy = text.removeprefix(f"{label} can't start: ").removeprefix(f"{label}: ").partition("; ")
+    remedy = remedy.rstrip(".") or f"change the setting with '{config.type.command} set {vmid}'"
     return Problem(
         code="guest-cannot-start",
         severity=Severity.ERROR if config.flag("onboot") else Severity.WARNING,
         object=Object.guest(vmid),
-        message=f"VM {vmid} can't start: {reason}.",
+        message=f"{label} can't start: {reason}.",
         remedy=f"{remedy[0].upper()}{remedy[1:]}.",
         values={"vmid": vmid, "reason": reason, "remedy": remedy},
     )
