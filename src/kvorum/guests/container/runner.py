@@ -7,6 +7,7 @@ import logging
 import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 import msgspec
@@ -92,7 +93,16 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         assert self._systemd is not None
         files = Files(config.vmid)
         unit = Unit(self._systemd, files)
-        return RunningContainer(config, files, unit, self._volumes, mounted, self._taken_processors)
+        check_own = partial(self._check_own, config.vmid)
+        return RunningContainer(
+            config, files, unit, self._volumes, mounted, self._taken_processors, check_own
+        )
+
+    async def _check_own(self, vmid: int) -> None:
+        manager = self._manager
+        await manager.store.transact((), who="root@pam")  # needs quorum, and waits for all earlier changes
+        manager.registry.file(vmid, GuestType.CONTAINER)
+        await manager.check_not_elsewhere(vmid)
 
     def _taken_processors(self) -> list[int]:
         guests = cast("list[RunningContainer]", self._manager.all_running(GuestType.CONTAINER))

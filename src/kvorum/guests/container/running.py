@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from kvorum.core import durable
@@ -31,7 +31,7 @@ KILL_S = 5.0
 """How long killed processes get to end before their volumes are cut off, and then twice that again."""
 REPEAT_SHUTDOWN_S = 2.0
 """An init system that is only just starting misses the signal to shut down, so it is sent again."""
-_REBOOTING = "rebooting"
+_REBOOTING, _REMOUNTING = "rebooting", "remounting"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +61,13 @@ class RunningContainer(Running):
         volumes: ContainerVolumes,
         mounted: Mapping[str, Mounted],
         taken_processors: Callable[[], Iterable[int]],
+        check_own: Callable[[], Awaitable[None]],
     ) -> None:
-        """``taken_processors`` returns the processors of all running containers, including this one."""
+        """``taken_processors`` returns the processors of all running containers, including this one.
+
+        ``check_own`` raises ``KvorumError`` unless this node may mount the container's volumes anew.
+        """
+        self._check_own = check_own
         self._config = config
         self._files = files
         self._unit = unit
@@ -72,6 +77,7 @@ class RunningContainer(Running):
         self._monitor: Process | None = None
         self._is_paused = False
         self._is_shutting_down = False
+        self._needs_remount = False
         self._has_booted = asyncio.Event()
         """Set when the first boot is over, also if it has failed."""
         self._is_stopped = asyncio.Event()
@@ -114,7 +120,8 @@ class RunningContainer(Running):
             self.running_since = files.init_pid.stat().st_mtime
             self.processors = limits.parse_processors(read(self._unit.payload.path / limits.FILES["cores"]))
             self._is_paused = read(self._unit.payload.path / "cgroup.freeze").strip() == "1"
-        elif pid == _REBOOTING:
+        elif pid in (_REBOOTING, _REMOUNTING):
+            self._needs_remount = pid == _REMOUNTING
             files.reboot.touch()
         else:
             self.end_reason = "its start was interrupted"
@@ -287,8 +294,9 @@ class RunningContainer(Running):
                 return crash and f"{label} has crashed: {crash}"
             if loss:
                 report(f"{loss}; it is restarted")
+                self._needs_remount = True
             try:
-                await self._reboot(remount=bool(loss))
+                await self._reboot()
             except (KvorumError, OSError) as error:
                 return "" if self.end_reason else f"{label} is off, because its reboot failed: {error}"
         return ""
@@ -300,20 +308,22 @@ class RunningContainer(Running):
         done = await until_first(lost, asyncio.create_task(self._monitor.ended.wait()))
         return lost.result() if lost in done else ""
 
-    async def _reboot(self, *, remount: bool) -> None:
-        """Boot again with the same settings. As for a VM, that needs neither the gate nor quorum."""
+    async def _reboot(self) -> None:
+        """Boot again with the same settings. As for a VM, that needs no quorum, unless volumes were lost."""
 
         def log_line(text: str) -> None:
             log.info("%s: reboot: %s", self._config.label, text)
 
         files = self._files
-        files.write(files.init_pid, _REBOOTING)
+        files.write(files.init_pid, _REMOUNTING if self._needs_remount else _REBOOTING)
         await self._kill()
         await self._end_processes()
         files.reboot.unlink(missing_ok=True)
-        if remount:
+        if self._needs_remount:
             await self._volumes.release(self.vmid, force=True)
+            await self._check_own()  # the volumes' locks are gone, so another node may have taken them
             self._mounted = await self._volumes.attach(self._config, log_line)
+            self._needs_remount = False
         await self._boot(log_line)
 
     async def _end_processes(self) -> None:

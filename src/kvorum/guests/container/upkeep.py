@@ -127,9 +127,14 @@ class Upkeep:
                 raise
         return await asyncio.to_thread(_linked, link, tree.root) if link else tree.root
 
+    def check_unmount(self) -> None:
+        """Check what ``unmount`` can check before its task. A mounted container needs no configuration."""
+        if self._volumes.attachment(self._vmid) is None:
+            self.check(Kind.CLEAN_UP)
+
     async def unmount(self, link: Path | None) -> None:
         """Undo ``mount``. After the node's reboot, only the lock is left."""
-        self._registry.container_config(self._vmid)
+        self.check_unmount()
         async with self._manager.gate.hold(Operation(Kind.CLEAN_UP, self._vmid, Origin.USER, "unmount")):
             await self._volumes.unmount(self._vmid)
             if link:

@@ -280,6 +280,14 @@ async def test_the_hosts_shutdown_writes_out_what_was_left_mounted(node: Node) -
         assert (tree.root / "file").read_bytes() == DATA
 
 
+async def test_a_container_whose_configuration_has_gone_can_be_unmounted(node: Node) -> None:
+    await node.create()
+    await node.pct("mount")
+    await node.services.get(GuestManager).registry.remove(CT, "root@pam")
+    await node.pct("unmount")
+    assert node.remains() == []
+
+
 async def test_a_release_ends_all_writing(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(attachment, "LET_GO_S", 0.3)
     config = await node.create()

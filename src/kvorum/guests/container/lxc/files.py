@@ -62,7 +62,7 @@ class Files:
 
     @property
     def init_pid(self) -> Path:
-        """Has the pid of the first process when a boot is complete, and ``rebooting`` during a reboot."""
+        """Has the pid of the first process when a boot is complete, and a word during a reboot."""
         return self.settings.with_name("init.pid")
 
     @property
@@ -109,7 +109,7 @@ class Files:
                 *_PROFILE_CACHE.glob(f"**/lxc-{self.vmid}_*"),
             ]
             own += [self.seccomp, self.hook, self.dhcp_script, self.config]
-        for path in own:
+        for path in (*own, *self.settings.parent.glob("*.new")):  # a folder that stays counts as a container
             with contextlib.suppress(OSError):
                 path.unlink()
         for folder in (self.stage, self.settings.parent, self.config.parent):

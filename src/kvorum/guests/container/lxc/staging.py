@@ -146,6 +146,8 @@ def _source(mount: Mount, volume: Volume | None) -> Iterator[tuple[str, list[str
     path = Path(mount.disk.file)
     if volume is not None:
         yield str(volume.path), bind
+    elif mount.source is Source.VOLUME:  # as a path, its name would lead to the node's own files
+        raise GuestError(f"{mount.key}: '{mount.disk.file}' is not mounted; start the container again")
     elif mount.source is Source.DEVICE and path.is_block_device():
         yield str(path), list(mount.options)
     else:

@@ -82,7 +82,7 @@ async def mount(ctx: Context, p: ContainerPath) -> Work:
         commands=(Command("pct unmount", "vmid"),))  # fmt: skip
 async def unmount(ctx: Context, p: ContainerPath) -> Work:
     """Unmount a container's volumes from the node, and unlock the container."""
-    (upkeep := _upkeep(ctx, p)).check(Kind.CLEAN_UP)
+    (upkeep := _upkeep(ctx, p)).check_unmount()
 
     async def run(log: TaskLog) -> None:
         await upkeep.unmount(_link(ctx, p.vmid))

@@ -82,6 +82,10 @@ async def prepare(device: str, fsck_command: str, log_line: LogLine) -> None:
         try:
             await programs.run("e2fsck", "-p", device, ok=_REPAIRED)
         except programs.Failed as error:
+            if found.has_mmp and "mmp" in str(error).lower():
+                raise GuestError(
+                    f"another server has it mounted ({error}); stop the container there"
+                ) from None
             raise GuestError(f"its file system is damaged ({error}); run '{fsck_command}'") from None
     if found.has_mmp:  # without -f, tune2fs refuses while another node has the volume mounted
         log_line("removing the file system's multi-mount protection, which would delay every failover")

@@ -1,0 +1,76 @@
+"""Tests a container's restart after the loss of its volumes, with stand-ins for systemd and the volumes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from built import daemon_in
+
+from kvorum.guests import GuestManager
+from kvorum.guests.container import runner, running
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.lxc import staging
+from kvorum.guests.container.lxc.files import Files
+from kvorum.guests.container.running import RunningContainer
+from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.errors import GuestError
+from kvorum.store.memory import MemoryStore
+
+TEXT = "rootfs: lvm:vm-200-disk-0,size=1G\n"
+CONFIG = ContainerConfig.parse(200, TEXT, "nodes/n1/lxc/200.conf")
+
+
+class Node:
+    """A node on which the container 200 has just lost its volumes."""
+
+    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.store, self.files = MemoryStore("n1"), Files(200, root / "lxc", root / "run-lxc")
+        self.volumes = AsyncMock(ContainerVolumes, until_lost=AsyncMock(return_value="lost"))
+        self.boot, manager = AsyncMock(), daemon_in(root, self.store).services.get(GuestManager)
+        self.unit = AsyncMock(monitor=lambda: Mock(ended=asyncio.Event()), payload=Mock(path=root))
+        monkeypatch.setattr(runner, "Files", lambda vmid: self.files)
+        monkeypatch.setattr(runner, "Unit", lambda systemd, files: self.unit)
+        monkeypatch.setattr(running.RunningContainer, "_boot", self.boot)
+        self.runner = runner.ContainerRunner(manager, self.volumes, Mock(), print)
+        self.files.write(self.files.init_pid, "7")
+
+    def found(self) -> RunningContainer:
+        (guest := self.runner._container(CONFIG, {})).attach()
+        return guest
+
+
+async def test_a_restart_that_a_daemon_did_not_finish_mounts_the_volumes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Node(tmp_path, monkeypatch)
+    await node.store.write("nodes/n1/lxc/200.conf", TEXT)
+    node.volumes.attach.side_effect = [asyncio.CancelledError, {}]
+    with contextlib.suppress(asyncio.CancelledError):
+        await node.found().until_ended(print)
+    await node.found().until_ended(print)
+    assert (node.volumes.attach.await_count, node.boot.await_count) == (2, 1)
+
+
+async def test_lost_volumes_are_not_mounted_again_for_another_nodes_container(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Node(tmp_path, monkeypatch)
+    await node.store.write("nodes/n2/lxc/200.conf", TEXT)
+    assert "CT 200 is on node 'n2'" in await node.found().until_ended(print)
+    assert (node.volumes.attach.await_count, node.boot.await_count) == (0, 0)
+
+
+def test_a_volume_that_is_not_mounted_is_never_taken_for_a_folder_of_the_node() -> None:
+    with pytest.raises(GuestError, match="is not mounted"), staging._source(CONFIG.mounts["rootfs"], None):
+        pass
+
+
+def test_an_interrupted_write_leaves_no_folder(tmp_path: Path) -> None:
+    files = Files(200, tmp_path / "lxc", tmp_path / "run")
+    files.write(files.settings.with_name("running.conf.new"), "")
+    files.remove()
+    assert not files.settings.parent.exists()
