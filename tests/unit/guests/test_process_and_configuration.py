@@ -136,7 +136,7 @@ async def listed_row(world: World) -> dict[str, Any] | None:
     rows = json.loads((await status.index(ctx, status.ListParameters(node="n1"))).json)
     listed = next((row for row in rows if row["vmid"] == 100), None)
     if listed is not None:
-        current = await status.current(ctx, status.GuestPath(node="n1", vmid=100))
+        current = await status.current(ctx, status.VmPath(node="n1", vmid=100))
         assert (current["status"], current["qmpstatus"]) == (listed["status"], listed["qmpstatus"])
     return listed
 
