@@ -18,7 +18,7 @@ from kvorum.store import Membership
 
 CLOCK_SKEW_S = 60.0
 """A backup that lies further in the future than this has no known age."""
-_TAP = re.compile(r"tap([0-9]+)i[0-9]+")
+_TAP = re.compile(r"(?:tap|veth)([0-9]+)i[0-9]+")
 
 
 class Host(NamedTuple):
@@ -81,7 +81,7 @@ def of_guests(node: str, guests: Sequence[GuestRecord], host: Host) -> Iterator[
     ]  # fmt: skip
     yield Table(catalog.GUESTS, rows)
     names = {str(guest.vmid): guest.name for guest in guests}
-    # A guest receives what the host sends into its tap.
+    # A guest receives what the host sends into its tap or veth.
     rows = [
         ((node, tap[1], names[tap[1]], name), (sent, got))
         for name, got, sent in host.nics

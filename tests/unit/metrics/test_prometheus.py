@@ -25,9 +25,10 @@ from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.corosync import CorosyncGone
 from kvorum.guests.status.statistics import KEY as GUESTS
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.ha.prospects import Prospects
 from kvorum.interface import Caller, Identity, NoAudit, NoTasks
-from kvorum.metrics import collector, lines, rationed, states
+from kvorum.metrics import collector, lines, rationed, states, tables
 from kvorum.problems import report
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.server.pveproxy import proxy_services
@@ -315,3 +316,9 @@ def test_each_alert_fires_for_its_fault_and_for_nothing_else(tmp_path: Path) -> 
         )
     (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
     assert (tested := promtool("test", "rules", tmp_path / "tests.yml")).returncode == 0, tested.stderr
+
+
+def test_a_containers_card_is_the_guests_and_not_the_nodes() -> None:
+    container = GuestRecord(vmid=200, name="dns", status="running", type="lxc")
+    _, cards, *_ = tables.of_guests("n1", [container], tables.Host(nics=(("veth200i0", 13, 14),)))
+    assert list(cards.rows) == [(("n1", "200", "dns", "veth200i0"), (14, 13))]
