@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container.config import DEFAULT_ID_MAP, IdMap, IdRange, Mount
-from kvorum.guests.container.volumes import model
+from kvorum.guests.container.volumes import ext4, model
 from kvorum.guests.container.volumes.model import Entry, Purpose, Way
 from kvorum.guests.container.volumes.problems import full_percent
 from kvorum.guests.errors import GuestError
@@ -79,3 +80,16 @@ def test_a_volume_is_as_full_as_its_blocks_or_its_inodes() -> None:
         return full_percent(os.statvfs_result((4096, 4096, 100, free, avail, 50, free_inodes, 0, 0, 255)))
 
     assert (percent(100, 95, 50), percent(5, 0, 50), percent(100, 95, 1)) == (0, 100, 98)
+
+
+async def test_a_volume_that_another_server_has_mounted_is_not_called_damaged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    output = "e2fsck: MMP: device currently active while trying to open i\n" + "e2fsck -b 8193 <device>\n" * 4
+    (program := tmp_path / "e2fsck").write_text(f"#!/bin/sh\necho '{output}'\nexit 8\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(ext4, "superblock", AsyncMock(return_value=ext4.Superblock(True, True)))
+    for work in (lambda: ext4.prepare("i", "pct fsck", print), lambda: ext4.check("i", force=True)):
+        with pytest.raises(GuestError, match=r"^another server has it mounted; stop the container there$"):
+            await work()

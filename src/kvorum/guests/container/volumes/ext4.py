@@ -80,12 +80,8 @@ async def prepare(device: str, fsck_command: str, log_line: LogLine) -> None:
     if found.needs_check:
         log_line("checking the file system, which was not unmounted or has had errors")
         try:
-            await programs.run("e2fsck", "-p", device, ok=_REPAIRED)
+            await _e2fsck("-p", device)
         except programs.Failed as error:
-            if found.has_mmp and "mmp" in str(error).lower():
-                raise GuestError(
-                    f"another server has it mounted ({error}); stop the container there"
-                ) from None
             raise GuestError(f"its file system is damaged ({error}); run '{fsck_command}'") from None
     if found.has_mmp:  # without -f, tune2fs refuses while another node has the volume mounted
         log_line("removing the file system's multi-mount protection, which would delay every failover")
@@ -98,7 +94,16 @@ async def check(device: str, *, force: bool) -> str:
     With ``force``, a file system that seems clean is checked too, and all questions are answered with yes.
     """
     await superblock(device)
-    return await programs.run("e2fsck", "-fy" if force else "-p", device, ok=_REPAIRED)
+    return await _e2fsck("-fy" if force else "-p", device)
+
+
+async def _e2fsck(options: str, device: str) -> str:
+    try:
+        return await programs.run("e2fsck", options, device, ok=_REPAIRED)
+    except programs.Failed as error:
+        if "MMP: device currently active" in error.output:  # e2fsck goes on to call the superblock corrupt
+            raise GuestError("another server has it mounted; stop the container there") from None
+        raise
 
 
 def can_grow_mounted() -> bool:
@@ -110,7 +115,7 @@ def can_grow_mounted() -> bool:
 async def grow(device: str, *, is_mounted: bool) -> None:
     """Let a file system fill its device. Only the growth of a mounted one survives an interruption."""
     if not is_mounted:
-        await programs.run("e2fsck", "-fp", device, ok=_REPAIRED)
+        await _e2fsck("-fp", device)
     growing = asyncio.ensure_future(programs.run("resize2fs", device))
     try:
         await asyncio.shield(growing)

@@ -16,7 +16,9 @@ _PACKAGES = {"mount": "mount", "umount": "mount", "fstrim": "util-linux", "sync"
 
 
 class Failed(GuestError):
-    """A program has failed. The message has the end of its output."""
+    """A program has failed. The message has the last lines of its output."""
+
+    output = ""
 
 
 async def run(*command: str, ok: Collection[int] = (0,)) -> str:
@@ -41,7 +43,9 @@ async def run(*command: str, ok: Collection[int] = (0,)) -> str:
     text = output.decode(errors="replace").strip()
     if status not in ok:
         last = " / ".join(line.strip() for line in text.splitlines()[-4:] if line.strip())
-        raise Failed(last or f"{command[0]} ended with status {status}")
+        failure = Failed(last or f"{command[0]} ended with status {status}")
+        failure.output = text
+        raise failure
     return text
 
 
