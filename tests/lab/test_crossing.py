@@ -162,6 +162,7 @@ class LabSite(Site):
 
     async def freeze(self, node: str) -> None:
         await asyncio.to_thread(self._lab.freeze, node)
+        await self.partition(node)  # after its watchdog's reset, a container is back before HA takes over
 
     async def fill(self, node: str) -> None:
         self._full.add(node)
