@@ -28,7 +28,7 @@ from replication_world import KEYS, MIB, Replication
 
 from kvorum.guests import storage_daemon
 from kvorum.guests.qemu import secret
-from kvorum.replication.transfer.serving import serve
+from kvorum.guests.transport.serving import serve
 from kvorum.storage import Source
 
 DATA_MIB, FIRST, NEXT = 256, 5, 10

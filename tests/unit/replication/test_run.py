@@ -24,8 +24,9 @@ from replication_world import KEYS, MIB, Replication
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.rate import RateLimiter
+from kvorum.guests.transport import remote
 from kvorum.guests.vm.change import Changes
-from kvorum.replication.transfer import remote, target
+from kvorum.replication.transfer import target
 from kvorum.replication.transfer.source import differing
 from kvorum.replication.transfer.target import DIGEST_BYTES, Request
 from kvorum.storage.kinds.zfspool import storage as zfspool

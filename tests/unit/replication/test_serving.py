@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.guests.errors import QmpLost
 from kvorum.guests.storage_daemon import PROGRAM
-from kvorum.replication.transfer.serving import Served, serve_for_writing
+from kvorum.guests.transport.serving import Served, serve_for_writing
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which(PROGRAM), reason=f"needs {PROGRAM}")]
 

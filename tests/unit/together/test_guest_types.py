@@ -71,6 +71,9 @@ async def test_what_only_vms_have_refuses_a_container_and_changes_nothing(three_
     with pytest.raises(KvorumError, match="CT 200 already exists"):
         await three_nodes.create(200)
     assert manager.registry.file(200).text == TEXT
+    for verb, action in (("POST", "start"), ("POST", "stop"), ("GET", "current")):
+        with pytest.raises(KvorumError, match=r"lxc/201\.conf' does not exist: no node has a CT 201"):
+            await three_nodes.call(verb, f"/nodes/n1/lxc/201/status/{action}")
 
     guest = Guest(manager.registry.config(200), "n1", {})
     node = Node("n2", Offer("kvm", bridges=frozenset({"vmbr0"}), has_layouts=False))

@@ -140,7 +140,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(spice|tpm)-/, { guest: "hardware", node: "shell" }],
   [/^device-/, { guest: "hardware", node: "devices" }],
   [/^guest-cannot-start$|^container-volume/, { guest: "hardware" }],
-  [/^move-unconfirmed$/, { node: "shell" }],
+  [/^(move-unconfirmed|sandbox-unavailable)$/, { node: "shell" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],
   [/^update-/, { node: "updates" }],

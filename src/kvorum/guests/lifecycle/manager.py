@@ -125,10 +125,10 @@ class GuestManager:
         """Returns the id and the API's row, as JSON, of each guest of a type."""
         return self._records.rows(type)
 
-    def check_known(self, vmid: int) -> None:
+    def check_known(self, vmid: int, expected: GuestType = GuestType.VM) -> None:
         """Raise ``GuestError`` if the guest neither has its configuration on this node, nor runs here."""
         if vmid not in self._running:
-            self.registry.file(vmid)
+            self.registry.file(vmid, expected)
 
     def check_off(self, vmid: int) -> None:
         """Raise ``GuestError`` if the guest runs on this node."""

@@ -25,13 +25,13 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.snapshots import tree
 from kvorum.guests.synchronous.nodes import Endpoint
 from kvorum.guests.synchronous.server import ReplicaServer
+from kvorum.guests.transport.serving import OpenVolumes
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Sync
 from kvorum.replication.sync.obstacles import session_keys
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.replication.transfer.storages import StorageVolumes
-from kvorum.replication.transfer.volumes import OpenVolumes
 from kvorum.storage import OpenVolume, Storages
 from kvorum.storage.images.formats import Holds
 from kvorum.store import Store

@@ -21,10 +21,11 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
 from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.guests.transport.serving import OpenVolumes
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer import replica as core
 from kvorum.replication.transfer.replica import Labels, Point, Replica
-from kvorum.replication.transfer.volumes import OpenVolumes, Volumes
+from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import NotADiskImage, names
 from kvorum.storage.model import Stamp
 

@@ -27,14 +27,14 @@ from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.point_in_time import Extent, PointDisk
 from kvorum.guests.rate import RateLimiter
 from kvorum.guests.snapshots import tree
+from kvorum.guests.transport.remote import connect_nbd
+from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.ranges import copy
-from kvorum.replication.transfer.remote import connect_nbd
 from kvorum.replication.transfer.replicas import ReplicationError
-from kvorum.replication.transfer.serving import Endpoint
 from kvorum.replication.transfer.source import MIB, Sender, replicated, size_of
 from kvorum.storage import StorageError, Storages
 

@@ -27,16 +27,16 @@ from kvorum.guests.migration.history import PRESENT, Step
 from kvorum.guests.point_in_time import Extent, PointDisk, PointInTime
 from kvorum.guests.rate import RateLimiter
 from kvorum.guests.snapshots.states import known_changes, open_state
+from kvorum.guests.transport.remote import connect_nbd
+from kvorum.guests.transport.serving import Endpoint, serve_locally
 from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.carried import START
 from kvorum.replication.transfer.ranges import copy
-from kvorum.replication.transfer.remote import connect_nbd
 from kvorum.replication.transfer.replica import PREFIX, Labels
 from kvorum.replication.transfer.replicas import KEPT, Change, NewVolume
 from kvorum.replication.transfer.room import Room
-from kvorum.replication.transfer.serving import Endpoint, serve_locally
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import StorageError, Storages
 

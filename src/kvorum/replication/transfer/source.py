@@ -29,6 +29,8 @@ from kvorum.guests.point_in_time import (
     PointsInTime,
 )
 from kvorum.guests.rate import RateLimiter
+from kvorum.guests.transport.remote import Connections
+from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import Peers, TaskLog
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import LOCK
@@ -36,11 +38,9 @@ from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.ranges import copy
-from kvorum.replication.transfer.remote import Connections
 from kvorum.replication.transfer.replica import Replica, Send, send_mode
 from kvorum.replication.transfer.replicas import Change, Disk, ReplicationError, Snapshots
 from kvorum.replication.transfer.room import Room
-from kvorum.replication.transfer.serving import Endpoint
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
 from kvorum.replication.transfer.verification import Verification

@@ -20,9 +20,9 @@ from kvorum.guests import config_path, storage_daemon
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.migration import differences
 from kvorum.guests.rate import RateLimiter
+from kvorum.guests.transport.serving import serve_locally
 from kvorum.replication.transfer.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
-from kvorum.replication.transfer.serving import serve_locally
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import NotADiskImage, NoVolume, Source, StorageError, StorageKind, Storages
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded

@@ -29,6 +29,14 @@ from kvorum.guests.migration.transport import cluster_transport
 from kvorum.guests.point_in_time import NbdClient
 from kvorum.guests.registry import Registry
 from kvorum.guests.synchronous import nodes as session_nodes
+from kvorum.guests.transport.serving import (
+    Endpoint,
+    OpenVolumes,
+    Served,
+    serve,
+    serve_for_writing,
+    serve_locally,
+)
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.jobs.config import jobs
@@ -43,8 +51,6 @@ from kvorum.replication.transfer.replicas import (
     ReplicationError,
     Snapshots,
 )
-from kvorum.replication.transfer.serving import Endpoint, Served, serve, serve_for_writing, serve_locally
-from kvorum.replication.transfer.volumes import OpenVolumes
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.renames import Renames

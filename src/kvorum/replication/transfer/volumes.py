@@ -1,9 +1,9 @@
-"""Declares the storage operations that replicas need. ``storages`` and ``serving`` implement them."""
+"""Declares the storage operations that replicas need. ``storages`` implements them."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 
 
 class Volumes(ABC):
@@ -64,21 +64,3 @@ class Volumes(ABC):
     @abstractmethod
     async def delete_snapshot(self, volume: str, name: str) -> None:
         """Delete a snapshot."""
-
-
-class OpenVolumes(ABC):
-    """Takes and deletes snapshots of volumes that another process has open for writing.
-
-    That process does the work, because it alone is allowed to change the snapshots.
-    """
-
-    keys: frozenset[str]
-    """The keys of the disks that are open."""
-
-    @abstractmethod
-    async def snapshot(self, keys: Collection[str], name: str) -> None:
-        """Make a snapshot of these disks."""
-
-    @abstractmethod
-    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        """Delete the snapshot ``name`` of each disk in ``keys``."""

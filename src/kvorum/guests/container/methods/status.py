@@ -137,6 +137,7 @@ async def status_directory(ctx: Context, p: ContainerPath) -> list[Row]:
 async def current(ctx: Context, p: ContainerPath) -> ContainerStatusRow:
     """Tell whether a container runs, and get its resource usage."""
     manager = ctx.service(GuestManager)
+    manager.check_known(p.vmid, GuestType.CONTAINER)
     row = guest_row(manager.record(p.vmid))
     with contextlib.suppress(GuestError):
         if warning := ctx.service(ContainerRunner).unenforced_warning(
@@ -150,7 +151,7 @@ async def current(ctx: Context, p: ContainerPath) -> ContainerStatusRow:
 async def interfaces(ctx: Context, p: ContainerPath) -> list[Interface]:
     """List the network interfaces inside a container, with their addresses. A stopped container has none."""
     manager = ctx.service(GuestManager)
-    manager.check_known(p.vmid)
+    manager.check_known(p.vmid, GuestType.CONTAINER)
     if manager.running(p.vmid) is None or not (guest := ctx.service(ContainerRunner).require(p.vmid)).pid:
         return []
     return await guest.cards.interfaces()
@@ -207,6 +208,7 @@ async def resume(ctx: Context, p: ContainerPath) -> Work:
 
 
 def _operation(ctx: Context, kind: Kind, p: ContainerPath) -> Operation:
+    ctx.service(GuestManager).check_known(p.vmid, GuestType.CONTAINER)
     return Operation(
         kind,
         p.vmid,

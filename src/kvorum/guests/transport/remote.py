@@ -13,7 +13,7 @@ from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.guests import storage_daemon
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.replication.transfer.serving import Endpoint
+from kvorum.guests.transport.serving import Endpoint
 
 KEEP_OPEN_S = 20.0
 """How long a connection stays open after a run, so that the next run need not start a new process."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
@@ -15,7 +16,6 @@ from kvorum.guests.errors import QmpError
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.qmp import Monitor
-from kvorum.replication.transfer.volumes import OpenVolumes
 
 RECEIVE_BYTES = 4 << 20
 """The size of the NBD server's receive buffer.
@@ -42,6 +42,24 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
     The target node flushes these disks itself when it takes its snapshot.
     """
+
+
+class OpenVolumes(ABC):
+    """Takes and deletes snapshots of volumes that another process has open for writing.
+
+    That process does the work, because it alone is allowed to change the snapshots.
+    """
+
+    keys: frozenset[str]
+    """The keys of the disks that are open."""
+
+    @abstractmethod
+    async def snapshot(self, keys: Collection[str], name: str) -> None:
+        """Make a snapshot of these disks."""
+
+    @abstractmethod
+    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
+        """Delete the snapshot ``name`` of each disk in ``keys``."""
 
 
 class Served(OpenVolumes):

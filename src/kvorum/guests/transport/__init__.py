@@ -1,0 +1,1 @@
+"""Serves volumes to another node by NBD with TLS, and connects to such a server."""
