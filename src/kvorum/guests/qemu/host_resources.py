@@ -283,7 +283,8 @@ class SystemHostResources(HostResources):
         properties = {
             "Slice": Variant("s", "qemu.slice"),
             "CollectMode": Variant("s", "inactive-or-failed"),
-            "Before": Variant("as", [HOST_UNIT, "pvedaemon.service"]),
+            # Containers stop before lxcfs. So their volumes' server outlasts them, even without pvedaemon.
+            "Before": Variant("as", [HOST_UNIT, "pvedaemon.service", "lxcfs.service"]),
         }
         await self._systemd.start_scope(
             f"kvorum-{name}-{pid}.scope", [pid], description=f"Kvorum: {name}", properties=properties
