@@ -30,6 +30,8 @@ FAIL_BY_DESIGN = frozenset(
 """Paths that return an error by design when the cluster is healthy, or when HA is off."""
 NEED_RUNNING_GUEST = ("/agent/", "/screenshot")
 """Parts of the paths that need a running guest. test_guest_agent.py and test_consoles.py cover them."""
+ELSEWHERE = ("/lxc/", "/aplinfo")
+"""Parts of the paths that need a container or another server. The tests of containers cover them."""
 
 
 @pytest.fixture
@@ -70,7 +72,7 @@ def test_no_get_method_returns_a_server_error(
     errors, request_count = [], 0
     for method in GETS:
         path = fill(method, values)
-        if path is None or any(word in path for word in (*STREAMS, *NEED_RUNNING_GUEST)):
+        if path is None or any(word in path for word in (*STREAMS, *NEED_RUNNING_GUEST, *ELSEWHERE)):
             continue
         fields = {field.alias or name: field for name, field in method.parameters.model_fields.items()}
         needed = [n for n, f in fields.items() if f.is_required() and f"{{{n}}}" not in method.path]

@@ -216,6 +216,7 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
         ("GET", "/kvorum/nodes/{node}/imports"),
         ("DELETE", "/kvorum/nodes/{node}/imports"),
         ("POST", "/kvorum/nodes/{node}/qemu/{vmid}/import"),
+        ("DELETE", "/kvorum/nodes/{node}/templates"),  # checks the right on the template's storage
         ("POST", "/kvorum/nodes/{node}/restore-test"),  # checks the rights to read and restore the backup
         ("GET", "/kvorum/nodes/{node}/qemu/{vmid}/spicesocket"),  # checks ticket and password
     }
