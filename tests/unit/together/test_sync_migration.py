@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
@@ -13,6 +14,7 @@ from depth import soak_only
 from sync_world import JOB, KEYS, World, running_world
 from three_nodes import TaskFailed, until
 
+from kvorum.core.ids import VolumeId
 from kvorum.guests.errors import GuestError
 from kvorum.guests.migration import target as incoming
 from kvorum.guests.migration.sequence import Do
@@ -69,8 +71,11 @@ async def halted_after(world: World, step: Do) -> AsyncIterator[asyncio.Event]:
     with after_step(step, halt):
         parameters = {"target": "n2", "online": 1, "with-local-disks": 1}
         await world.cluster.call("POST", f"{world.cluster.vm(100)}/migrate", parameters)
-        await until(reached.is_set)
-        yield goes_on
+        try:
+            await until(reached.is_set)
+            yield goes_on
+        finally:
+            goes_on.set()  # a step after the commit can't be cancelled
 
 
 @pytest.mark.parametrize("storage", ["local", pytest.param("thin", marks=SIMILAR)])
@@ -260,3 +265,21 @@ async def test_a_migration_says_why_it_leaves_sync(world: World, monkeypatch: py
     assert "can't stay in sync during this migration, because no space" in log and "only changes" in log
     await world.in_sync(after=session)
     await world.assert_equal_disks()
+
+
+async def test_a_restore_point_that_is_being_read_outlasts_the_migration(world: World) -> None:
+    cluster = world.cluster
+    await world.start(second="qcow2")
+    point, replicas = world.replica().points[-1], cluster["n2"].service(Receiver).replicas
+
+    def disks_with_point() -> int:
+        images = [cluster.image("n2", VolumeId.parse(d.file)) for d in cluster.config(100).disks.values()]
+        lists = [subprocess.check_output(["qemu-img", "snapshot", "-lU", each], text=True) for each in images]
+        return sum(point.snapshot in each for each in lists)
+
+    with replicas.holding(JOB, point.id):
+        await migrate(world, "n2")
+        assert disks_with_point() == len(KEYS)
+    await settled(world)
+    await world.in_sync()
+    assert disks_with_point() == 0

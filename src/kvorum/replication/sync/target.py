@@ -159,13 +159,15 @@ class SessionHost:
         """End the session of a replica that a migration has promoted. Raises ``KvorumError``.
 
         The guest is paused meanwhile. Its QEMU could not delete a snapshot inside an image while it is in
-        sync, so the storage daemon first deletes the restore points that the guest does not keep.
+        sync, so the storage daemon first deletes the restore points that the guest does not keep. While one
+        is being read, that is left to ``CopyKeeper``.
         """
         hosted, replica = self.attached().get(job), await self._replicas.current(job)
         if hosted is None or replica is None or not primary.promoted_volumes(self._store, replica):
             return
         server, kept = hosted.server, tree.snapshots(Registry(self._store).config(replica.vmid))
-        for point in (point for point in replica.points if point.snapshot not in kept):
+        unwanted = [point for point in replica.points if point.snapshot not in kept]
+        for point in () if self._replicas.is_held(job) else unwanted:
             for key in server.keys & point.disks.keys():
                 try:
                     await server.delete_snapshot([key], point.snapshot)
