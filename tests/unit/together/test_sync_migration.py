@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import signal
 import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -283,3 +285,31 @@ async def test_a_restore_point_that_is_being_read_outlasts_the_migration(world: 
     await settled(world)
     await world.in_sync()
     assert disks_with_point() == 0
+
+
+async def test_a_disk_that_ignores_flushes_is_durable_before_it_becomes_the_replica(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a power cut takes data from the restore point, on which the next catch-up builds."""
+    cluster, synced, fdatasync = world.cluster, list[Path](), os.fdatasync
+    await world.create()
+    disk = cluster.config(100).disks["scsi0"]
+    await world.cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi0": f"{disk.file},cache=unsafe"})
+    await world.add_job()
+    await world.operate("POST", "status/start")
+    await world.in_sync()
+
+    def note(descriptor: int) -> None:
+        synced.append(Path(f"/proc/self/fd/{descriptor}").readlink())
+        fdatasync(descriptor)
+
+    async def watch() -> None:
+        monkeypatch.setattr(os, "fdatasync", note)
+
+    async def unwatch() -> None:
+        monkeypatch.setattr(os, "fdatasync", fdatasync)
+
+    image = cluster.image("n1", VolumeId.parse(disk.file))
+    with after_step(Do.SEND, watch), after_step(Do.FINISH_MEMORY, unwatch):
+        await migrate(world, "n2")
+    assert image in synced

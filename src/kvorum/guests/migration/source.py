@@ -58,6 +58,7 @@ from kvorum.guests.migration.transfer import (
     nbd_targets,
 )
 from kvorum.guests.qemu import block_nodes, secret
+from kvorum.guests.qemu.disks import ignores_flushes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots import tree
@@ -471,6 +472,7 @@ class Migration:
     async def _send(self) -> None:
         _, answer = self._need_guest_and_answer()
         assert self._memory is not None
+        await self._sync_old_disks()  # so that little is left for the pause
         if self._turn is not None:
             self._turn.check()
         await self._memory.send(answer.address, answer.memory_port)
@@ -480,6 +482,19 @@ class Migration:
         await finish_disks(guest.monitor, self._sent_keys())
         if self._turn is not None:
             await self._turn.end_copies()
+        await self._sync_old_disks()
+
+    async def _sync_old_disks(self) -> None:
+        """Flush the future replica where QEMU does not. The target's bitmap lacks what a power cut takes."""
+        guest, _ = self._need_guest_and_answer()
+        keys = self._protection.ids if self._protection is not None else {}
+        for key, disk in guest.config.disks.items():
+            if key in keys and ignores_flushes(disk) and (volume := disk.volume) is not None:
+                path = self._services.storages.of(volume).path(volume)
+                try:
+                    await asyncio.to_thread(durable.sync_file, path)
+                except OSError as error:
+                    raise MigrationFailed(f"'{volume}' can't be written to disk: {error.strerror}") from error
 
     async def _commit(self) -> None:
         store, options, copies = self._manager.store, self._options, self._services.copies

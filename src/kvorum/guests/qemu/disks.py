@@ -84,6 +84,11 @@ def writes_back(disk: Disk) -> bool:
     return _CACHE[disk.options.get("cache", "none")][0]
 
 
+def ignores_flushes(disk: Disk) -> bool:
+    """Returns whether flushed writes may stay in the host's cache."""
+    return _CACHE[disk.options.get("cache", "none")][2]
+
+
 def bypasses_host_cache(disk: Disk, drive: Drive) -> bool:
     """Returns whether QEMU bypasses the host's cache (O_DIRECT)."""
     return _CACHE[disk.options.get("cache", "none")][1] and drive.direct_io
@@ -91,7 +96,7 @@ def bypasses_host_cache(disk: Disk, drive: Drive) -> bool:
 
 def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
     """Returns the definition of a disk for ``-blockdev`` and ``blockdev-add``."""
-    direct, no_flush = bypasses_host_cache(disk, drive), _CACHE[disk.options.get("cache", "none")][2]
+    direct, no_flush = bypasses_host_cache(disk, drive), ignores_flushes(disk)
     read_only = is_read_only(disk)
     cache = {"direct": direct, "no-flush": no_flush}
     discard = "unmap" if disk.options.get("discard") == "on" else "ignore"

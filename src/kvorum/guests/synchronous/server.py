@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import secrets
 import shutil
 import socket
@@ -133,9 +132,9 @@ class ReplicaServer:
 
     async def flush(self, images: Iterable[Source]) -> None:
         """Write the raw images' data to disk, before a storage's snapshot. Raises ``GuestError``."""
-        for path in (str(each.path) for each in images if each.format == "raw" and has_file(each.path)):
+        for path in (each.path for each in images if each.format == "raw" and has_file(each.path)):
             try:
-                await asyncio.to_thread(_sync, path)
+                await asyncio.to_thread(durable.sync_file, path)
             except OSError as error:
                 raise GuestError(f"'{path}' can't be written to disk: {error.strerror}") from error
 
@@ -217,11 +216,3 @@ def _prepare(
         node = storage_daemon.node(image, read_only=False, direct=direct, active=key not in inactive)
         nodes[key] = {**node, "detect-zeroes": "unmap"}
     return nodes, objects
-
-
-def _sync(path: str) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fdatasync(descriptor)
-    finally:
-        os.close(descriptor)
