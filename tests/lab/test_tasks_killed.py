@@ -527,6 +527,22 @@ NOT_KILLED = {
     "POST /nodes/{node}/storage/{storage}/download-url": "works like the upload",
     "POST /nodes/{node}/storage/{storage}/oci-registry-pull": "works like the upload",
     "POST /nodes/{node}/aplinfo": "works like the upload",
+    "POST /nodes/{node}/lxc": "a crash in tests/unit/guests/container/test_configuration.py",
+    "DELETE /nodes/{node}/lxc/{vmid}": "the same task as for a VM, which is killed",
+    "PUT /nodes/{node}/lxc/{vmid}/resize": "it can be repeated; not killed yet",
+    "POST /kvorum/nodes/{node}/lxc/{vmid}/convert": "its new volumes are recorded first; not killed yet",
+    **{
+        f"POST /kvorum/nodes/{{node}}/lxc/{{vmid}}/{action}": "a finisher releases the mounts; not killed yet"
+        for action in ("fsck", "fstrim", "mount", "unmount")
+    },
+    **{
+        f"POST /kvorum/nodes/{{node}}/lxc/{{vmid}}/{action}": "it copies one file, like cp"
+        for action in ("pull", "push")
+    },
+    **{
+        f"POST /nodes/{{node}}/lxc/{{vmid}}/status/{action}": "the next daemon attaches; not killed yet"
+        for action in ("reboot", "resume", "shutdown", "start", "stop", "suspend")
+    },
     "DELETE /nodes/{node}/storage/{storage}/prunebackups": "one unlink removes each backup",
     "POST /nodes/{node}/suspendall": "it runs one ordinary suspend for each guest",
     "POST /nodes/{node}/migrateall": "it runs one ordinary migration for each guest",

@@ -57,7 +57,8 @@ MOVED_IN = 831
 """A guest with Proxmox VE's layout, which the previous release does not know."""
 PLAIN = 832
 """A q35 guest that the previous release has started."""
-HOLD = "/run/hold-the-switch"
+HOLD = "/usr/local/hold-the-switch"
+"""It lies below /usr, because the sandbox of qemu-img shows nothing else."""
 HELD_QEMU_IMG = f"""#!/bin/sh
 case "$*" in snapshot*vm-{PENDING}-*) while [ -e {HOLD} ]; do touch {HOLD}.reached; sleep 0.2; done ;; esac
 exec /usr/bin/qemu-img "$@"

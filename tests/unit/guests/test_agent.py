@@ -265,7 +265,7 @@ class Files:
 
 
 def context(channel: AgentChannel, qemu: Qemu | None = None) -> Any:
-    manager = SimpleNamespace(agent=lambda vmid: channel, require_running=lambda vmid: qemu)
+    manager = SimpleNamespace(agent=lambda vmid: channel, require_qemu=lambda vmid: qemu)
     return SimpleNamespace(service=lambda kind: manager if kind is GuestManager else None)
 
 

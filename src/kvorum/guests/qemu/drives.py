@@ -87,8 +87,9 @@ class Drives:
 
 def missing(text: str, vmid: int, key: str, disk: Disk) -> GuestError:
     """Returns the error for a drive whose file does not exist."""
-    code = ErrorCode.CD_MISSING if disk.is_cdrom else ErrorCode.DRIVE_VOLUME_MISSING
-    return GuestError(text).because(code, vmid=vmid, drive=key, volume=disk.file)
+    if disk.is_cdrom:
+        return GuestError(text).because(ErrorCode.CD_MISSING, vmid=vmid, drive=key, volume=disk.file)
+    return GuestError(text).because(ErrorCode.DRIVE_VOLUME_MISSING, vmid=vmid, drive=key, volume=disk.file)
 
 
 def direct_io(path: Path, format: str) -> bool | None:

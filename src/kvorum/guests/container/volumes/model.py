@@ -115,7 +115,7 @@ def way_for(
     needs_points = purpose is Purpose.RUN and (replicated or not has_snapshots)
     if format != "raw" or protocol == "rbd" or capabilities.shared or needs_points:
         return Way.NBD if has_nbd else Way.FUSE
-    return Way.DEVICE if protocol == "host_device" else Way.LOOP
+    return Way.LOOP if protocol == "file" else Way.DEVICE
 
 
 def mount_options(mount: Mount, purpose: Purpose) -> str:
