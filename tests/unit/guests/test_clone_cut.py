@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from fake_qemu import Qemu
 from guests_world import MemoryStore
 from images_world import ImagesWorld, config_path, copy_of, fails_at, image_io, moments_of, opened
 from stand_ins import Everything
@@ -307,7 +308,7 @@ async def test_a_tpm_is_copied_only_while_its_guest_is_off(
     world = await copy_of(prepared[False], tmp_path / "world")
     state = await world.node.storages.get("local").allocate(100, 4 << 20, "raw")
     await world.store.write(config_path(100), world.texts[100] + f"tpmstate0: {state},size=4M,version=v2.0\n")
-    world.node.manager._running[100] = object()  # type: ignore[assignment]
+    world.node.manager._running[100] = Qemu(world.config(100))  # type: ignore[assignment]
     with pytest.raises(GuestError, match=r"its TPM can't be copied; stop the VM first"):
         world.node.clones.check(CloneOptions(100, 101))
     del world.node.manager._running[100]

@@ -76,7 +76,7 @@ async def test_the_id_of_a_container_or_of_a_volume_is_not_free(
         with pytest.raises(ParameterError) as refusal:
             await cluster.call("GET", "/cluster/nextid", {"vmid": vmid})
         assert f"VM {vmid} already exists" in refusal.value.errors["vmid"]
-    with pytest.raises(KvorumError, match="a container has the id 100"):
+    with pytest.raises(KvorumError, match="CT 100 already exists"):
         await cluster.create(100)
 
     monkeypatch.setattr(storages_module, "STATUS_DEADLINE_S", 0.05)
