@@ -161,6 +161,9 @@ class QmpServer:
     def do_query_balloon(self) -> dict[str, int]:
         return {"actual": 16 << 20}
 
+    def do_query_block_exports(self) -> list[object]:
+        return []
+
     def do_query_status(self) -> dict[str, object]:
         return {"status": self.status, "running": self.status == "running"}
 

@@ -44,6 +44,7 @@ async def start_reader(gate: Gate) -> list[str]:
 async def test_only_a_few_kinds_run_without_quorum(kind: Kind) -> None:
     store = MemoryStore("n1")
     gate = Gate(Registry(store), list)
+    await store.write(kind.rules.types[0].config_path("n1", 100), "")
     store.set_membership(msgspec.structs.replace(store.membership, quorate=False))
     try:
         async with gate.hold(operation(kind)):

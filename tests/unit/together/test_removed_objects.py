@@ -52,7 +52,7 @@ DELETIONS = {
     "have no rights of their own": r"""
         /access/tfa/.* /cluster/(backup|replication|jobs/realm-sync)/{id} /cluster/ha/(resources|rules)/.*
         /cluster/notifications/matchers/{name} /kvorum/cluster/(links/.*|qdevice|nodes/.*/page-certificate)
-        /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail)
+        /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail|templates)
         /nodes/{node}/(certificates/custom|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
         /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}""",
 }
