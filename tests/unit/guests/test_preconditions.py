@@ -92,7 +92,7 @@ BEGIN_TASKS = {
     f"{method.verb} {method.path}": method
     for method in packages.methods()
     if method.task
-    and method.handler.__module__.startswith("kvorum.guests")
+    and method.handler.__module__.startswith(("kvorum.guests.methods", "kvorum.guests.vm"))
     and not any(word in method.path for word in MANY)
 }
 

@@ -68,6 +68,7 @@ EXEMPT = {
     "/kvorum/nodes/{node}/incoming": {"token"},
     "/kvorum/nodes/{node}/qemu/{vmid}/import": {"cipassword", "sshkeys"},
     "/nodes/{node}/certificates": {"key"},
+    "/nodes/{node}/lxc": {"password", "ssh-public-keys"},
     "/nodes/{node}/qemu/{vmid}/agent": {"password"},
     # These are used once and not stored. Their methods need Corosync.
     "/cluster/config/join": {"password", "token"},
