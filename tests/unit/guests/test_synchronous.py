@@ -21,6 +21,7 @@ import counting_guest
 import guests_world
 import msgspec
 import node_qemu
+import psutil
 import pytest
 from depth import SOAK, soak_only
 from guests_world import QEMU, Lines, World
@@ -189,7 +190,11 @@ def freeze(server: ReplicaServer) -> None:
 
 
 def fill(server: ReplicaServer) -> None:
-    resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (1, 1))
+    """Root may lack the capability to limit another user's process, so the server's own user does it."""
+    pid = server.process.pid
+    owner = psutil.Process(pid)
+    user, group = owner.uids().real, owner.gids().real
+    subprocess.run(["prlimit", f"--pid={pid}", "--fsize=1:1"], user=user, group=group, check=True)
 
 
 async def test_a_join_under_writes_makes_the_disks_equal(pair: Pair) -> None:
