@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import glob
 import json
 import logging
 import random
@@ -180,7 +181,9 @@ class Node(Peers):
 
     def images(self) -> list[str]:
         """Returns the names of the disk images in the node's storage ``local``."""
-        return sorted(path.name for path in self.paths.state.glob("vz/images/*/*") if path.is_file())
+        # Unlike ``Path.glob``, this passes over a folder that a daemon has just removed.
+        found = glob.glob(f"{self.paths.state}/vz/images/*/*", include_hidden=True)  # noqa: PTH207
+        return sorted(path.name for path in map(Path, found) if path.is_file())
 
     async def boot(self) -> None:
         """Switch the node on, and wait until its daemons run. Guests with ``onboot`` are not started."""
