@@ -19,8 +19,9 @@ from kvorum.core.paths import Paths
 from kvorum.core.recovery import DaemonLog
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.tools import Tools
-from kvorum.storage import StorageError, StorageKind, Storages
+from kvorum.storage import StorageError, Storages
 from kvorum.storage.kinds.lvm import archive, commands, remedies
+from kvorum.storage.kinds.lvm.base import LogicalStorage
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.storage.problems import volume_groups
@@ -36,13 +37,13 @@ def sh(script: str) -> str:
     return subprocess.run(["sh", "-euc", script], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-def storage(type: str, node: Storages = STORAGES, **settings: str) -> StorageKind:
-    return node.open(entry_of(type, "s1", {"vgname": GROUP, **settings}))
+def storage(type: str, node: Storages = STORAGES, **settings: str) -> LogicalStorage:
+    return LogicalStorage.of(node.open(entry_of(type, "s1", {"vgname": GROUP, **settings})))
 
 
-def thin() -> StorageKind:
+def thin() -> LvmThinStorage:
     sh(f"lvcreate -y --type thin-pool -L 16M --poolmetadatasize 2M --poolmetadataspare n -n data {GROUP}")
-    return storage("lvmthin", thinpool="data")
+    return LvmThinStorage.of(storage("lvmthin", thinpool="data"))
 
 
 def write(path: Path, word: str) -> None:

@@ -25,6 +25,7 @@ from kvorum.core import features
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.clone.plan import CloneOptions
+from kvorum.guests.config.changes import ConfigChange
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
 from kvorum.guests.fit import Verdict
@@ -37,7 +38,7 @@ from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.process import Identity
 from kvorum.guests.registry import config_path
 from kvorum.guests.status import statistics
-from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.change import Changes
 from kvorum.guests.vm.machine import starter
 from kvorum.ha.daemons import takeover
 from kvorum.ha.round import Lock, Takeover
@@ -45,6 +46,8 @@ from kvorum.storage import Storages, inspect, mounts, opened
 from kvorum.storage.host import programs
 from kvorum.storage.images import image_locks
 from kvorum.storage.kinds.network import directory
+from kvorum.storage.roles.disks import GuestDisks
+from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.store import File, Member, Membership, Rename
 from kvorum.store.memory import MemoryStore
 
@@ -119,7 +122,7 @@ class Client(guests_world.Node):
 
     async def write(self, vmid: int, value: int) -> None:
         """Write to the first sector of the guest's two disks, and check the server."""
-        monitor = self.manager.require_running(vmid).monitor
+        monitor = self.manager.require_qemu(vmid).monitor
         for key in ("scsi0", "scsi1"):
             for command in (f"write -P {value} 0 4k", "flush"):
                 line = f'qemu-io -d {key} "{command}"'
@@ -157,7 +160,7 @@ class Cluster:
     async def kill(self, node: Client) -> None:
         """Pull a node's cable and freeze its guests. Had they ended, they would try to unlock for ever."""
         subprocess.run(["ip", "link", "set", node.name, "down"], check=True)
-        pids = [pid for each in node.manager.all_running() for pid in (each.record.pid, each.record.tpm_pid)]
+        pids = [pid for each in node.manager.all_qemus() for pid in (each.record.pid, each.record.tpm_pid)]
         await node.manager.detach()
         for pid in filter(None, pids):
             os.kill(pid, signal.SIGSTOP)
@@ -212,7 +215,7 @@ async def second_writers_are_refused(cluster: Cluster, other: Client) -> None:
     holder = f"VM 100 uses it on node '{owner.name}'"
     await refused(other.start(200), "is locked", holder)
     await refused(other.manager.break_disk_locks(200, LOG.line), "can't be broken", holder)
-    await refused(other.storages.of(volume).snapshot(volume, "foreign"), "lock")
+    await refused(Snapshots.of(other.storages.of(volume)).snapshot(volume, "foreign"), "lock")
     await other.manager.registry.remove(200, ROOT)
 
 
@@ -283,7 +286,7 @@ async def a_guest_is_moved_by_hand(cluster: Cluster, n1: Client, n2: Client) -> 
 async def the_guest_is_protected_again(cluster: Cluster, n2: Client, n3: Client) -> None:
     await n2.manager.detach()  # the daemon restarts, and the lock must outlast it
     assert await is_held(n3, n2.volume(100, "scsi1"))
-    guest = await n2.manager.starter.attach(n2.manager.registry.config(100))
+    guest = await n2.manager.starter.attach(n2.manager.registry.vm_config(100))
     assert guest is not None
     n2.manager.adopt(guest)
     await second_writers_are_refused(cluster, n3)
@@ -342,7 +345,7 @@ async def disks_move(n2: Client) -> None:
 
 
 async def is_held(node: Client, volume: VolumeId) -> bool:
-    kind = node.storages.of(volume)
+    kind = GuestDisks.of(node.storages.of(volume))
     await kind.activate()
     lock = image_locks.inspect(image_locks.Image(kind.path(volume), await kind.lock_path(volume)))
     return lock is not None and lock.is_held

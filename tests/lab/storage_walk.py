@@ -13,11 +13,14 @@ import sys
 import threading
 from pathlib import Path
 
-from kvorum.storage import StorageError, StorageKind
+from kvorum.storage import StorageError
 from kvorum.storage.images.direct_io import supports_guest_direct_io
+from kvorum.storage.kinds.btrfs.storage import BtrfsStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
+from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 
 MIB = 1 << 20
+Kind = BtrfsStorage | ZfsPoolStorage
 
 
 def write(path: Path, word: str) -> None:
@@ -41,7 +44,7 @@ async def assert_refused(word: str, operation: object) -> None:
         raise AssertionError(f"not refused: {word}")
 
 
-async def snapshots(kind: StorageKind) -> None:
+async def snapshots(kind: Kind) -> None:
     """Check that a disk can be rolled back, even after it has grown, and that its snapshot can be read."""
     volume = await kind.allocate(100, 5 * MIB)
     path = kind.path(volume)
@@ -64,7 +67,7 @@ async def snapshots(kind: StorageKind) -> None:
     assert not path.exists()
 
 
-async def names(kind: StorageKind) -> None:
+async def names(kind: Kind) -> None:
     """Check that a new disk is empty, even if it gets a name that another disk had a moment ago."""
     for attempt in range(2):
         old = await kind.allocate(100, MIB)
@@ -84,7 +87,7 @@ async def names(kind: StorageKind) -> None:
     assert kind.list_blocking() == []
 
 
-async def templates(kind: StorageKind) -> None:
+async def templates(kind: Kind) -> None:
     """Check that a linked clone has the template's content as soon as it is created."""
     volume = await kind.allocate(100, MIB)
     write(kind.path(volume), "template")
@@ -102,7 +105,7 @@ async def templates(kind: StorageKind) -> None:
         assert await kind.free(disk)
 
 
-async def busy(kind: StorageKind) -> None:
+async def busy(kind: Kind) -> None:
     """Check that removing a disk waits for a program to close it, and is refused while QEMU has it open."""
     volume = await kind.allocate(100, MIB)
     descriptor = os.open(kind.path(volume), os.O_RDONLY)
@@ -123,7 +126,7 @@ async def busy(kind: StorageKind) -> None:
     assert await kind.free(volume)
 
 
-async def odd_sizes(kind: StorageKind) -> None:
+async def odd_sizes(kind: Kind) -> None:
     """Check that a disk is at least as large as requested, even if the size is not a round number."""
     volume = await kind.allocate(100, 540_672)
     size = await kind.size(volume)
@@ -133,7 +136,7 @@ async def odd_sizes(kind: StorageKind) -> None:
     await kind.free(volume)
 
 
-async def checksums(kind: StorageKind) -> None:
+async def checksums(kind: Kind) -> None:
     """Check that guests use the page cache where btrfs keeps checksums, and direct I/O elsewhere."""
     volume = await kind.allocate(100, MIB)
     checksummed = kind.type == "btrfs" and kind.entry.options.get("nocow") != "1"
@@ -144,6 +147,7 @@ async def checksums(kind: StorageKind) -> None:
 async def main() -> None:
     name, settings = sys.argv[1:]
     kind = KINDS[name](entry_of(name, "s1", {"content": "images", **json.loads(settings)}))
+    assert isinstance(kind, BtrfsStorage | ZfsPoolStorage)
     await kind.activate()
     usage = kind.status_blocking()
     assert usage.total >= usage.avail > 0
