@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Protocol, TypeVar
 
 from kvorum.guests.config import GuestConfig
@@ -80,6 +80,9 @@ class Runner(Protocol[C, R]):
 
     async def release(self, guest: R) -> None:
         """Give back all that an ended guest had, such as its volumes. It counts as running until then."""
+
+    def in_use(self) -> Collection[int]:
+        """Returns the guests whose volumes this node has mounted. Running ones may be left out."""
 
     def measure(self, guests: Sequence[R]) -> None:
         """Measure the usage of all running guests of this type. This is called about once a second."""

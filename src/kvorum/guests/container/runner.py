@@ -6,7 +6,7 @@ import contextlib
 import logging
 import os
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
@@ -164,6 +164,9 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
 
     async def release(self, guest: RunningContainer) -> None:
         await guest.release()
+
+    def in_use(self) -> Collection[int]:
+        return self._volumes.attachments().keys()
 
     def measure(self, guests: Sequence[RunningContainer]) -> None:
         for guest in guests:

@@ -1,7 +1,7 @@
 """Prevents a guest from running twice, by checking which QEMUs the other nodes report.
 
 Each node publishes two lists: its own guests (``statistics.KEY``) and its strays (``KEY`` in this module). A
-stray is a running guest whose configuration file was deleted or moved away by hand.
+stray is a running or mounted guest whose configuration file was deleted or moved away by hand.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.errors import GuestError
+from kvorum.guests.registry import MOUNTED
 from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.store import Store
 
@@ -74,21 +75,25 @@ class StrayQemus:
 
     def refusal(self, vmid: int, besides: str = "") -> str:
         """Returns the error message for an operation on a guest that runs on another node, or else ""."""
-        node, type = self._find(vmid, besides)
-        return node and (
-            f"{type.label(vmid)} runs on node '{node}', but its configuration is no longer there; stop it "
-            f"there ('{type.command} stop {vmid}'), or move the configuration back"
+        node, record = self._find(vmid, besides)
+        if record is None:
+            return ""
+        type = GuestType.VM if record.type == GuestType.VM.api else GuestType.CONTAINER
+        state, remedy = ("runs", "stop") if record.status == "running" else ("is mounted", "unmount")
+        return (
+            f"{type.label(vmid)} {state} on node '{node}', but its configuration is no longer there; "
+            f"{remedy} it there ('{type.command} {remedy} {vmid}'), or move the configuration back"
         )
 
-    def _find(self, vmid: int, besides: str) -> tuple[str, GuestType]:
+    def _find(self, vmid: int, besides: str) -> tuple[str, GuestRecord | None]:
         store = self._store
         others = set(store.membership.online) - {store.node, besides}
         for by_node in (read_strays(store), read_records(store)):
             for node, records in by_node.items():
                 for record in records if node in others else ():
-                    if record.vmid == vmid and record.status == "running":
-                        return node, GuestType.VM if record.type == GuestType.VM.api else GuestType.CONTAINER
-        return "", GuestType.VM
+                    if record.vmid == vmid and (record.status == "running" or record.lock == MOUNTED):
+                        return node, record
+        return "", None
 
     async def check_none(self, vmid: int, besides: str = "") -> None:
         """Raise ``GuestError`` if the guest runs on another node. The node ``besides`` is ignored.

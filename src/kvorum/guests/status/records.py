@@ -15,7 +15,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import MemoEach
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.registry import Registry
+from kvorum.guests.registry import MOUNTED, Registry
 from kvorum.guests.running import Runner, Running
 from kvorum.guests.status.row import encoded_row
 from kvorum.guests.status.statistics import GuestRecord
@@ -53,8 +53,15 @@ class Records:
         return [self._configured(vmid) for vmid in vmids]
 
     def strays(self) -> list[GuestRecord]:
-        """Returns the guests that run on this node without their configuration, sorted by id."""
-        return [self._stray(guest) for vmid, guest in sorted(self._running.items()) if self._is_stray(vmid)]
+        """Returns the guests that run or are mounted here without their configuration, sorted by id."""
+        records = [self._stray(guest) for vmid, guest in self._running.items() if self._is_stray(vmid)]
+        records += [
+            self._mounted_stray(type, vmid)
+            for type in GuestType
+            for vmid in self._runner(type).in_use()
+            if vmid not in self._running and not self._registry.exists(vmid)
+        ]
+        return sorted(records, key=lambda record: record.vmid)
 
     def rows(self, type: GuestType) -> list[tuple[int, bytes]]:
         """Returns the id and the API's row, as JSON, of each guest of a type. Unchanged rows are cached."""
@@ -82,6 +89,15 @@ class Records:
     def _stray(self, guest: Running) -> GuestRecord:
         record = self._record(guest.config, guest, self._stray_message(guest.config))
         return msgspec.structs.replace(record, lock=self._registry.lock(guest.vmid))
+
+    def _mounted_stray(self, type: GuestType, vmid: int) -> GuestRecord:
+        problem = (
+            f"{type.label(vmid)} is mounted here, but its configuration is no longer here; run "
+            f"'{type.command} unmount {vmid}'"
+        )
+        return GuestRecord(
+            vmid=vmid, name=type.label(vmid), status="stopped", lock=MOUNTED, problem=problem, type=type.api
+        )
 
     def _is_stray(self, vmid: int) -> bool:
         guest, registry = self._running.get(vmid), self._registry

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 
 import msgspec
 
@@ -155,6 +155,9 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
         await self._starter.release(guest.vmid)
         if self._manager.running(guest.vmid) is guest:
             self._starter.files.remove(guest.vmid)
+
+    def in_use(self) -> Collection[int]:
+        return ()
 
     def measure(self, guests: Sequence[RunningGuest]) -> None:
         for guest in guests:

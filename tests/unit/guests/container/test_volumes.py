@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import ctypes
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import AsyncIterator, Iterator
@@ -31,6 +32,8 @@ from kvorum.guests.container.volumes import ContainerVolumes, attachment
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.container.volumes.problems import VolumeProblems
 from kvorum.guests.errors import GuestError
+from kvorum.guests.lifecycle import stray_qemus
+from kvorum.guests.status.statistics import encode_records
 from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
 from kvorum.server import build, packages
@@ -332,3 +335,20 @@ async def test_a_full_volume_and_a_dead_server_are_problems(node: Node) -> None:
     psutil.Process(node.volumes.attachments()[CT].record.server[0]).kill()
     assert "CT 100 has lost its volumes" in await node.volumes.until_lost(CT)
     assert [problem.code for problem in await check.find()] == ["container-volumes-lost"]
+
+
+async def test_no_other_node_mounts_a_container_whose_configuration_was_moved_to_it(node: Node) -> None:
+    await node.create()
+    await node.pct("mount")
+    await node.services.get(GuestManager).registry.remove(CT, "root@pam")
+    await node.store.write(f"nodes/n2/lxc/{CT}.conf", "")
+    records = node.services.get(GuestManager)._records
+    published = {stray_qemus.KEY: {"n1": encode_records(records.strays(), compressed=False)}}
+    other = Mock(
+        node="n2", membership=Mock(online=("n1", "n2")), published=lambda key: published.get(key, {})
+    )
+    assert re.search(
+        r"CT 100 is mounted on node 'n1'.*'pct unmount 100'", stray_qemus.StrayQemus(other).refusal(CT)
+    )
+    await node.pct("unmount")
+    assert records.strays() == []
