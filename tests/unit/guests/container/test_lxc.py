@@ -205,6 +205,24 @@ def test_the_working_directory_lies_in_the_containers_own_files(
         staging.check_working_directory(configured(f"lxc.init.cwd: {folder}"), placed)
 
 
+@pytest.mark.parametrize(
+    ("target", "link"),
+    [
+        *((target, "") for target in ("srv/new", "srv/file", "missing/a", "dev/net/tun", "/on/the/node")),
+        *((target, "/out") for target in ("out", "out/new/a")),
+        (r"srv/a\040b/new", "/srv/a b"),
+    ],
+)
+def test_a_raw_line_creates_no_mount_point_behind_a_link(tmp_path: Path, target: str, link: str) -> None:
+    (tmp_path / "srv").mkdir()
+    (tmp_path / "srv/file").touch()
+    for name in ("out", "srv/a b", "dev"):
+        (tmp_path / name).symlink_to("/tmp")
+    config = configured(f"lxc.mount.entry: /source {target} none bind,create=file")
+    with pytest.raises(GuestError, match=f"line 2.*'{link}' is a") if link else contextlib.nullcontext():
+        staging.check_raw_targets(config, {PurePosixPath("/"): tmp_path})
+
+
 def test_a_missing_device_is_named() -> None:
     assert staging.device_numbers(configured("dev0: /dev/null")) == {"dev0": "c 1:3"}
     with pytest.raises(GuestError, match="dev1: this node has no '/dev/no-such-device'"):

@@ -107,6 +107,7 @@ class _Stage:
             except OSError as error:
                 raise GuestError(f"{self.current} can't be mounted: {error.strerror}") from error
             placed[PurePosixPath(mount.path)] = self._folder / mount.key
+        check_raw_targets(self._config, placed)
         check_working_directory(self._config, placed)
         for key, device in self._config.devices.items():
             self._make_device(key, device)
@@ -183,20 +184,47 @@ def open_without_links(start: Path, parts: tuple[str, ...]) -> int:
 
 def _check_target(mount: Mount, placed: Mapping[PurePosixPath, Path]) -> None:
     """Raise ``GuestError`` if a mount point lies behind a link. LXC would create it where the link leads."""
-    path = PurePosixPath(mount.path)
-    if (parent := next((folder for folder in (path, *path.parents) if folder in placed), None)) is None:
-        return
     try:
-        os.close(open_without_links(placed[parent], path.relative_to(parent).parts))
-    except FileNotFoundError:
-        return
+        link = _link_in(PurePosixPath(mount.path), placed)
     except NotADirectoryError:
-        raise GuestError(f"{mount.key}: '{path}' is not a folder inside the container") from None
-    except LinkInPath as link:
+        raise GuestError(f"{mount.key}: '{mount.path}' is not a folder inside the container") from None
+    if link:
         raise GuestError(
-            f"{mount.key}: '{parent / str(link)}' is a symbolic link inside the container; set mp= to the "
-            "folder's real path"
-        ) from None
+            f"{mount.key}: '{link}' is a symbolic link inside the container; set mp= to the folder's real "
+            "path"
+        )
+
+
+def check_raw_targets(config: ContainerConfig, placed: Mapping[PurePosixPath, Path]) -> None:
+    """Raise ``GuestError`` if a raw line would have LXC create a mount point behind a link. This call blocks.
+
+    LXC would follow the link among the node's files.
+    """
+    for line in config.raw:
+        fields = line.unquoted.split()
+        if line.key != "lxc.mount.entry" or len(fields) < 4 or "create=" not in fields[3]:
+            continue
+        path = PurePosixPath("/", fields[1].replace("\\040", " "))
+        if fields[1].startswith("/") or "".join(path.parts[1:2]) in KERNEL_FOLDERS:
+            continue  # a path on the node, or in a file system that LXC has just made
+        with contextlib.suppress(NotADirectoryError):
+            if link := _link_in(path, placed):
+                raise GuestError(
+                    f"{config.document.location(line.line)}: {line.key}: '{link}' is a symbolic link inside "
+                    "the container; write the real path"
+                )
+
+
+def _link_in(path: PurePosixPath, placed: Mapping[PurePosixPath, Path]) -> PurePosixPath | None:
+    """Returns the first link in a path inside the container. Raises ``NotADirectoryError`` at a file."""
+    if (parent := next((folder for folder in (path, *path.parents) if folder in placed), None)) is None:
+        return None
+    try:
+        with contextlib.suppress(FileNotFoundError):
+            os.close(open_without_links(placed[parent], path.relative_to(parent).parts))
+    except LinkInPath as link:
+        return parent / str(link)
+    return None
 
 
 def check_working_directory(config: ContainerConfig, placed: Mapping[PurePosixPath, Path]) -> None:

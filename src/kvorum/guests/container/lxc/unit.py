@@ -27,6 +27,8 @@ SLICE = "lxc.slice"
 START_S = 120.0
 COMMAND_S = 30.0
 _SHUTDOWN_S = 60
+_TASKS_SHARE = 1 / 3
+"""The share of the node's processes and threads that one container may have, as for a user who logs in."""
 _END_S = 10.0
 """How long LXC's monitor gets to clean up after the container's processes have ended."""
 _NEEDED = ["lxc.service", "lxcfs.service"]
@@ -81,7 +83,7 @@ class Unit:
             "StandardError": ("s", "null"),  # a container without a console inherits both
             "Delegate": ("b", True),
             "KillMode": ("s", "mixed"),
-            "TasksMax": ("t", 2**64 - 1),
+            "TasksMaxScale": ("u", int(_TASKS_SHARE * (2**32 - 1))),
             "CPUWeight": ("t", config.cpu_weight),
             "TimeoutStartUSec": ("t", int(START_S * 1e6)),
             "Wants": ("as", _NEEDED),
