@@ -25,8 +25,8 @@ def containers(store: Store, renumbering: Renumbering) -> dict[str, str]:
 async def keep_containers(store: Store, notes: Mapping[str, str]) -> dict[str, str]:
     """Restore the configurations after the join. Can be repeated. Raises the errors of ``Store.transact``.
 
-    If the cluster uses a container's id, the file gets a free one. The volumes keep their names. Returns
-    the new ids by the old ones.
+    If the cluster has taken a container's id since the join's check, the file gets a free one. The volumes
+    keep their names. Returns the new ids by the old ones.
     """
     saved: dict[str, str] = json.loads(notes.get(_NOTE, "{}"))
 

@@ -116,7 +116,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     warnings = [f"warning: {text}" for text in refusals]
     password = None if secret else p.password
     vms = own_guests(ctx.store, GuestType.VM) if keeps_guests else {}
-    containers = own_guests(ctx.store, GuestType.CONTAINER) if keeps_guests else {}
+    containers = own_guests(ctx.store, GuestType.CONTAINER)  # also a forced join keeps them
     guests = vms | containers
     async with RemoteNode(p.hostname, password, fingerprint) as remote:
         ring = addresses(links) or {0: address}
