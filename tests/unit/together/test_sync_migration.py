@@ -10,6 +10,7 @@ import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from depth import soak_only
@@ -252,6 +253,24 @@ async def test_a_daemon_restarts_in_the_middle(
     await settled(world)
     await world.assert_equal_disks()
     assert len(world.witness.boots) == 1
+
+
+@SIMILAR
+async def test_a_qemu_that_a_migration_has_left_behind_does_not_prevent_a_failover(world: World) -> None:
+    cluster = world.cluster
+    await world.start()
+    await cluster.manage(100)
+    async with halted_after(world, Do.RESUME_TARGET) as goes_on:
+        with pytest.MonkeyPatch.context() as patch:
+            for step in ("migration.source.Migration._attempt", "volumes.unfinished.Unfinished._clean_up"):
+                patch.setattr(f"kvorum.guests.{step}", AsyncMock(side_effect=asyncio.CancelledError))
+            goes_on.set()
+            await cluster["n1"]._stop_daemon()
+    await world.witness.sees_writes("n2")
+    await cluster["n2"].kill()
+    await cluster["n1"]._start_daemon()
+    await until(lambda: len(world.witness.boots) == 2)
+    await world.witness.sees_writes("n1")
 
 
 @SIMILAR

@@ -104,7 +104,9 @@ class ReplicaCopies(Copies):
         store = self._manager.store
         if primary.node_of(store, vmid) != store.node:
             await store.transact(())  # the source may know of the commit before this node
-        for job in [job for job in self._receiver.sessions.attached() if job.startswith(f"{vmid}-")]:
+        # A session that has just ended is no longer attached, but its seal may still have the volumes.
+        known = {*self._receiver.sessions.attached(), *jobs(store)}
+        for job in sorted(job for job in known if job.startswith(f"{vmid}-")):
             async with self._receiver.exclusive(job, while_served=True):
                 await self._receiver.sessions.hand_to_guest(job)
 
