@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 
 from kvorum.core import ids
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import lines
 from kvorum.guests import firewall
 from kvorum.guests.container.config import ContainerConfig
@@ -86,7 +87,7 @@ def _add(move: Move, vmid: int, path: str) -> None:
     old, target = move.text(path), path.replace(f"nodes/{move.old}/", f"nodes/{move.node}/", 1)
     text = _with_storages(move, old)
     move.arriving.add(vmid)
-    if "/lxc/" in path:
+    if GuestType.of_path(path) is GuestType.CONTAINER:
         _note_container(move, ContainerConfig.parse(vmid, text, target))
     else:
         text = _adopted(move, VmConfig.parse(vmid, text)).document.render()

@@ -171,9 +171,4 @@ class Creation:
         """Mount the new volumes, and have their files written. A volume with earlier data is left alone."""
         only_new = config.edit({}, frozenset(config.mounts.keys() - new.wanted.keys()))
         async with self._volumes.tree(only_new, log.line) as mounted:
-            points = {
-                mount.path: inside.Volume(mounted.volumes[key].path)
-                for key, mount in only_new.mounts.items()
-                if key != ROOT
-            }
-            return await fill(inside.Tree(inside.Volume(mounted.volumes[ROOT].path), points), config, log)
+            return await fill(inside.tree_of(config, mounted.volumes), config, log)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import itertools
 import logging
-from collections.abc import Callable
 from enum import Enum
 
 from kvorum.core import scripts
@@ -17,12 +16,12 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
+from kvorum.guests.running import LogLine
 from kvorum.storage import Storages
 from kvorum.storage.names import content
 
 log = logging.getLogger(__name__)
 
-LogLine = Callable[[str], None]
 DEADLINE_S = 600.0
 _MAX_LINES = 1000
 _RUNS = itertools.count()

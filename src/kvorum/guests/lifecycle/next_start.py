@@ -5,7 +5,6 @@ The guest must be stopped, and the caller must hold it (``Gate.hold``).
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import cast
 
 from kvorum.core.errors import KvorumError
@@ -14,13 +13,12 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owned
 from kvorum.guests.config.model import C
 from kvorum.guests.registry import Registry
+from kvorum.guests.running import LogLine
 from kvorum.guests.vm.cloudinit import CloudInit
 from kvorum.guests.vm.cloudinit.drive import drive_of
 from kvorum.guests.vm.config import VmConfig
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
-
-LogLine = Callable[[str], None]
 
 
 async def applied(registry: Registry, storages: Storages, config: C, log_line: LogLine) -> C:

@@ -15,7 +15,7 @@ the value is still pending, and takes effect at the next start.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Set
+from collections.abc import Iterable, Set
 from dataclasses import dataclass, replace
 
 from kvorum.core.errors import KvorumError, ParameterError
@@ -39,6 +39,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disks import blockdev
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.running import LogLine
 from kvorum.guests.vm.cloudinit import CloudInit
 from kvorum.guests.vm.cloudinit.drive import drive_of
 from kvorum.guests.vm.cloudinit.settings import affects_drive
@@ -51,8 +52,6 @@ from kvorum.storage import Storages, names
 from kvorum.storage.roles.disks import GuestDisks
 
 log = logging.getLogger(__name__)
-
-LogLine = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from kvorum.guests.config import Disk
 from kvorum.guests.errors import GuestConfigError, GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.running import LogLine
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine import secure_boot, uefi_variables
 from kvorum.guests.vm.machine.firmware import VARIABLES_BYTES, has_outdated_disk, replacement_command
@@ -26,7 +26,6 @@ from kvorum.storage import Storages, convert
 from kvorum.store.node_versions import node_versions
 
 KEY = "efidisk0"
-LogLine = Callable[[str], None]
 
 
 class EfiDisks:

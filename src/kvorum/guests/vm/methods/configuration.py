@@ -27,8 +27,9 @@ from kvorum.guests.rate import import_rates_kib_s
 from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.guests.rights import Request, check_rights
+from kvorum.guests.running import LogLine
 from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.change import Changes, LogLine
+from kvorum.guests.vm.change import Changes
 from kvorum.guests.vm.cloudinit import given_passwords
 from kvorum.guests.vm.cloudinit.settings import MASK
 from kvorum.guests.vm.config import Cpu, VmConfig, cpu_models, options
