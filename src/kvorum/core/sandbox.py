@@ -3,9 +3,9 @@
     box = Sandbox(memory_bytes=256 << 20, reads=[image])
     process = await asyncio.create_subprocess_exec(*box.command(["qemu-img", "info", str(image)]), ...)
 
-The program sees the system's programs and the files that are named here, at their usual paths. It runs as
-``nobody``, and can't signal other processes. Killing the process that was started ends the program. After
-SIGTERM, that process ends only when the program has closed its files.
+The program sees the system's programs and the files that are named here, at their usual paths. By default, it
+runs as ``nobody``, and can't signal other processes. Killing the process that was started ends the program.
+After SIGTERM, that process ends only when the program has closed its files.
 
 ``sandbox_launcher`` does the work. A caller that may not mount gets only the limits. That is a user other
 than root, or root in a container without ``CAP_SYS_ADMIN``. A node's daemons need that capability anyway.
@@ -37,6 +37,8 @@ class Sandbox:
     writes: Sequence[str | Path] = ()
     opens_any_owner: bool = False
     """Open the named files whoever owns them. If one is on a file server, that takes the user id 0."""
+    uses_reserve: bool = False
+    """Also use the space that ext4 reserves for root. That takes the user id 0."""
     has_network: bool = False
     tmp: str = ""
     """A folder that the program gets as its /tmp."""
@@ -54,7 +56,7 @@ class Sandbox:
         numbers = (
             self.memory_bytes,
             self.processor_s,
-            self.opens_any_owner,
+            sandbox_launcher.AS_ROOT if self.uses_reserve else self.opens_any_owner,
             self.has_network,
             self.is_server,
         )

@@ -24,6 +24,8 @@ else:  # those two modules would take a quarter of the script's time
     import _signal as signal
 
 FAILED = 125
+AS_ROOT = 2
+"""The value of ANY_OWNER that also keeps the user id 0."""
 NOBODY = 65534
 SERVERS = 0x6FC0_0000
 """A server's user id is this plus its pid, which has at most 22 bits. The guests' ids begin above."""
@@ -63,9 +65,9 @@ def detached(path: str, flags: int, *, is_recursive: bool = True, id_map: int = 
     return tree
 
 
-def attach(tree: int, place: int) -> None:
+def attach(tree: int, place: int, about: str = "") -> None:
     """Attach a ``detached`` mount to an open file or folder."""
-    call("syscall", _MOVE_MOUNT, tree, b"", place, b"", _MOVE_MOUNT_EMPTY_PATHS)
+    call("syscall", _MOVE_MOUNT, tree, b"", place, b"", _MOVE_MOUNT_EMPTY_PATHS, about=about)
 
 
 def enter_empty_root(
@@ -91,7 +93,7 @@ def enter_empty_root(
             os.mknod(path)
         elif not paths[path]:
             continue  # its folder shows it
-        attach(tree, os.open(path, os.O_PATH))
+        attach(tree, os.open(path, os.O_PATH), path)
     os.umask(umask)
     call("mount", None, b"/", None, _MS_REMOUNT | _MS_RDONLY | _MS_NOSUID, None)
 
@@ -156,6 +158,12 @@ def _is_missing(path: str) -> bool:
     return False
 
 
+def _keep_mounted(paths: Collection[str], is_server: int) -> None:
+    """Keep the files' file systems busy. The program's own mounts are copies, which umount(8) ignores."""
+    for path in filter(os.path.isfile, paths):  # a folder's descriptor would lead out of the sandbox
+        os.set_inheritable(os.open(path, os.O_PATH), bool(is_server))
+
+
 def _is_local(path: str) -> bool:
     """Returns whether this kernel alone decides who may open a file. A file server ignores capabilities."""
     facts = (ctypes.c_long * 32)()
@@ -182,7 +190,9 @@ def _confine(
     """Returns in a process that is in the sandbox. True marks a writable path."""
     named = {path: is_writable for path, is_writable in named.items() if not _is_missing(path)}
     user = SERVERS + os.getpid() if is_server else NOBODY
-    user = 0 if any_owner and not all(map(_is_local, named)) else user
+    user = 0 if any_owner == AS_ROOT or (any_owner and not all(map(_is_local, named))) else user
+    any_owner = bool(any_owner)
+    _keep_mounted(named, is_server)
     system = dict.fromkeys(filter(os.path.exists, (*SYSTEM, program)), False)
     enter_empty_root(system | named, has_network=has_network, tmp=tmp)
     if any(stat.S_ISBLK(os.stat(path).st_mode) for path in named if not named[path]):

@@ -33,6 +33,7 @@ def run(code: str, **options: Any) -> subprocess.CompletedProcess[str]:
     [
         ({}, 65534, 0),
         ({"opens_any_owner": True}, 65534, 0b10),
+        ({"uses_reserve": True}, 0, 0b10),
         ({"opens_any_owner": True, "reads": ["/proc/version"]}, 0, 0b10),  # like a file on a server
     ],
 )
@@ -120,3 +121,19 @@ def test_root_in_a_container_without_the_right_to_mount_gets_the_limits() -> Non
     arguments = [*container, *command("print('ran'); bytearray(100 << 20)")]
     done = subprocess.run(arguments, capture_output=True, text=True, check=False)
     assert done.stdout == "ran\n" and "MemoryError" in done.stderr, done.stderr
+
+
+@as_root
+@pytest.mark.parametrize("is_server", [False, True])
+def test_a_programs_file_system_cant_be_unmounted(tmp_path: Path, is_server: bool) -> None:
+    program = command("print(flush=True); input()", writes=[tmp_path / "image"], is_server=is_server)
+    script = """mount -t tmpfs disk "$0"; touch "$0/image"
+        { until test -e "$0/tried"; do sleep 0.02; done; echo; } | "$@" |
+        { read -r started; umount "$0" 2>&1 || true; touch "$0/tried"; }"""
+    done = subprocess.run(
+        ["unshare", "--mount", "sh", "-ec", script, tmp_path, *program],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert "busy" in done.stdout

@@ -129,6 +129,8 @@ async def _snapshot(flag: str, verb: str, path: Path, name: str) -> None:
     try:
         image = await _image_options(path, "qcow2")
         box = qemu_img.sandbox(await qemu_img.bases(path, "qcow2"), [path])
+        # People delete a snapshot to make room, but QEMU first writes a new table of snapshots.
+        box = replace(box, uses_reserve=flag == "-d")
         await qemu_img.run(["snapshot", "--image-opts", "-q", flag, name, image], SNAPSHOT_TIMEOUT_S, box)
     except qemu_img.Failed as error:
         raise StorageError(f"could not {verb} snapshot '{name}' of '{path}': {error}") from None

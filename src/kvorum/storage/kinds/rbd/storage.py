@@ -421,8 +421,14 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
         return self._folder / f"{self._place}~{self._image(volume)}~{suffix}"
 
     def _write_own_conf(self) -> None:
-        if self._is_saved:
-            self._write_conf(self._own_conf, {**self.client.options, **client.TIMEOUTS}, lambda conf: None)
+        """Leave a current file in place. A program's sandbox can't mount a file that is being replaced."""
+        if not self._is_saved:
+            return
+        options = {**self.client.options, **client.TIMEOUTS}
+        with contextlib.suppress(OSError):
+            if self._own_conf.read_text() == settings.render(options):
+                return
+        self._write_conf(self._own_conf, options, lambda conf: None)
 
     def _write_conf(self, path: Path, options: Mapping[str, str], give: Callable[[Path], None]) -> None:
         try:
