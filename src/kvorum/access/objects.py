@@ -19,6 +19,7 @@ from kvorum.access.changes import read_users
 from kvorum.access.edits import rights_on, without_rights_on
 from kvorum.access.files import user_cfg
 from kvorum.access.files.user_cfg import UserConfig
+from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import listed
 from kvorum.interface import Context
 from kvorum.store import Edit
@@ -80,9 +81,16 @@ def warn(ctx: Context, start: str, rights: Sequence[str], path: str = "/access")
 
 
 def named_guests(ctx: Context, vmids: Sequence[int]) -> str:
-    """Returns guests for a sentence, such as ``VM 100 and 101``. Those hidden from the caller are counted."""
-    shown = [str(vmid) for vmid in vmids if ctx.allowed(f"/vms/{vmid}", "VM.Audit")][:NAMED]
+    """Returns guests for a sentence, such as ``VM 100, 101 and CT 200``. Counts those that are hidden."""
+    guests = ctx.store.guests()
+    types = {vmid: GuestType.of_id(guests, vmid) for vmid in vmids}
+    shown = [vmid for vmid in vmids if ctx.allowed(f"/vms/{vmid}", "VM.Audit")][:NAMED]
     if not shown:
-        return f"{len(vmids)} VM{'s' * (len(vmids) != 1)}"
+        noun = "guest" if GuestType.CONTAINER in types.values() else "VM"
+        return f"{len(vmids)} {noun}{'s' * (len(vmids) != 1)}"
+    words: list[str] = []
+    for type in GuestType:
+        if ids := [vmid for vmid in shown if types[vmid] is type]:
+            words += [type.label(ids[0]), *map(str, ids[1:])]
     more = len(vmids) - len(shown)
-    return f"VM {listed([*shown, *([f'{more} more'] if more else ())], NAMED + 1)}"
+    return listed([*words, *([f"{more} more"] if more else ())], NAMED + 1)

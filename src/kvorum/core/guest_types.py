@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Mapping
 from enum import Enum
 from typing import Literal, TypeVar
 
@@ -36,6 +36,11 @@ class GuestType(Enum):
     def of_path(cls, path: str) -> GuestType:
         """Returns the type of the guest whose configuration is at ``path``."""
         return cls.CONTAINER if path.rpartition("/")[0].endswith(f"/{cls.CONTAINER.folder}") else cls.VM
+
+    @classmethod
+    def of_id(cls, guests: Mapping[str, str], vmid: int) -> GuestType:
+        """Returns a guest's type. ``guests`` is the result of ``Store.guests``. A free id is a VM's."""
+        return cls.of_path(guests.get(str(vmid), ""))
 
     def label(self, vmid: int) -> str:
         """Returns a guest's name in messages, such as ``CT 100``."""

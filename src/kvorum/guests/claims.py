@@ -121,9 +121,13 @@ def holder_of(path: str, key: str, section: str = "") -> str:
 
 async def guests_naming(storages: Storages, *volumes: VolumeId) -> set[int]:
     """Returns the ids of the guests whose configurations name one of the volumes."""
+    return set(await _types_naming(storages, *volumes))
+
+
+async def _types_naming(storages: Storages, *volumes: VolumeId) -> dict[int, GuestType]:
     found = await storages.volumes.claims(volumes, only=ConfigurationClaims.label)
     matches = (CONFIG_PATH.match(claim.holder) for claims in found.values() for claim in claims)
-    return {int(match["vmid"]) for match in matches if match}
+    return {int(match["vmid"]): GuestType.of_path(match[0]) for match in matches if match}
 
 
 def references_of(store: Store, type: GuestType, hint: str) -> Iterator[VolumeReference]:
@@ -133,8 +137,10 @@ def references_of(store: Store, type: GuestType, hint: str) -> Iterator[VolumeRe
             yield from volume_references(parse_config(int(vmid), file.text, path))
 
 
-async def check_luns(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:
-    """Raise ``GuestError`` if another VM names a LUN among these drives, unless the drive has ``shared=1``.
+async def check_luns(
+    storages: Storages, vmid: int, disks: Mapping[str, Disk], type: GuestType = GuestType.VM
+) -> None:
+    """Raise ``GuestError`` if another guest names a LUN among these drives that lacks ``shared=1``.
 
     A LUN has no owner in its name, and no lock that another node would see. No VM may have the LUN that
     holds a storage.
@@ -145,13 +151,15 @@ async def check_luns(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -
         for entry in storages.config().entries:
             if entry.base is not None and wwid_of(entry.base) == wwid_of(disk.volume):
                 raise GuestError(
-                    f"VM {vmid}: {key}: the LUN '{disk.volume}' holds the storage '{entry.id}'; create a "
-                    "disk on that storage instead"
+                    f"{type.label(vmid)}: {key}: the LUN '{disk.volume}' holds the storage '{entry.id}'; "
+                    "create a disk on that storage instead"
                 )
         if disk.flag("shared"):
             continue
-        if others := await guests_naming(storages, disk.volume) - {vmid}:
+        types = await _types_naming(storages, disk.volume)
+        if other := min(types.keys() - {vmid}, default=None):
             raise GuestError(
-                f"VM {vmid}: {key}: VM {min(others)} has the LUN '{disk.volume}' too; remove it from one of "
-                "them, or add shared=1 to both drives if the guests coordinate their writes"
+                f"{type.label(vmid)}: {key}: {types[other].label(other)} has the LUN '{disk.volume}' too; "
+                "remove it from one of them, or add shared=1 to both drives if the guests coordinate their "
+                "writes"
             )

@@ -13,11 +13,12 @@ from enum import StrEnum
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import named
 from kvorum.guests import owners
 from kvorum.guests.config.values import Startup
 from kvorum.guests.configs import parse_config
 from kvorum.guests.lifecycle.start_order import backwards
-from kvorum.guests.registry import config_file
+from kvorum.guests.registry import config_file, containers
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing
 from kvorum.interface import Peers, TaskLog
@@ -101,7 +102,7 @@ class ClusterShutdown:
             log.warn(f"Node '{node}' is offline. If it still runs, shut it down yourself.")
         log.progress(0.0, "cancelling backups")
         await self._on_nodes(Step.BEGIN, {node: [] for node in self._nodes}, log)
-        nodes = owners(store.guests())
+        nodes, container_ids = owners(store.guests()), containers(store.guests())
         running = {
             guest.vmid: _startup(store, node, guest.vmid)
             for node, guests in read_records(store).items()
@@ -110,7 +111,7 @@ class ClusterShutdown:
         }
         done = 0
         for group in backwards(running):
-            text = f"shutting down VM {', '.join(map(str, group.vmids))}"
+            text = f"shutting down {named(group.vmids, container_ids)}"
             log.line(text)
             log.progress(0.8 * done / len(running), text)
             by_node: dict[str, list[int]] = {}

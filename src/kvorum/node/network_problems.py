@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests import Registry
 from kvorum.node.host_files import HostFiles
@@ -30,20 +31,28 @@ async def find(store: Store, files: HostFiles, host: NetworkHost, change: Networ
     tools, running = await asyncio.to_thread(host.tools), await host.running()
     if change.is_busy():
         return []
-    registry, guests = Registry(store), {}
+    registry, guests, containers = Registry(store), {}, set()
     for vmid in registry.vmids():
         with contextlib.suppress(KvorumError):  # a guest that has just left, or whose file is damaged
             config = registry.config(vmid)
             if not config.template:
                 guests[vmid] = {*config.bridges.values()}
+                if config.type is GuestType.CONTAINER:
+                    containers.add(vmid)
         await asyncio.sleep(0)  # a node may have a thousand guests
-    return list(problems_of(store.node, file, tools, running, guests))
+    return list(problems_of(store.node, file, tools, running, guests, containers))
 
 
 def problems_of(
-    node: str, file: Interfaces, tools: Tools, running: Running, guests: Mapping[int, set[str]]
+    node: str,
+    file: Interfaces,
+    tools: Tools,
+    running: Running,
+    guests: Mapping[int, set[str]],
+    containers: Collection[int] = (),
 ) -> Iterator[Problem]:
     """Yields a node's problems. ``guests`` maps each of the node's guests to its bridges. Does no I/O."""
+    nouns = "VMs and containers" if containers else "VMs"
     bridges = {name for name, link in running.links.items() if link.kind == "bridge"}
     configured = [name for name in file.names() if "bridge-ports" in options_of(file, name)]
     # Docker and libvirt create bridges for themselves, which lead to no card.
@@ -56,11 +65,12 @@ def problems_of(
             "no-bridge",
             Severity.WARNING,
             Object.node(node),
-            f"Node {node} has no bridge, so its VMs can't reach the network.",
+            f"Node {node} has no bridge, so its {nouns} can't reach the network.",
             f"Run 'pvenode network bridge' on {node}.",
             {"node": node},
         )
     for vmid, needed in guests.items():
+        type = GuestType.CONTAINER if vmid in containers else GuestType.VM
         for bridge in sorted(needed - bridges):
             command = f"pvenode network bridge --bridge {bridge}"
             # The command's default card is probably the port of the bridge that exists.
@@ -69,8 +79,8 @@ def problems_of(
                 "guest-bridge-missing",
                 Severity.ERROR,
                 Object.guest(vmid),
-                f"VM {vmid} uses the bridge {bridge}, which does not exist on its node {node}.",
-                f"Run {creation} on {node}, or give the VM another bridge.",
+                f"{type.label(vmid)} uses the bridge {bridge}, which does not exist on its node {node}.",
+                f"Run {creation} on {node}, or give the {type.noun} another bridge.",
                 {"vmid": vmid, "bridge": bridge, "node": node},
             )
     for bridge in sorted(bridges):
@@ -80,7 +90,7 @@ def problems_of(
                 "bridge-unplugged",
                 Severity.WARNING,
                 Object.node(node),
-                f"The bridge {bridge} on node {node} has no link on {cards}, so its VMs can't reach the "
+                f"The bridge {bridge} on node {node} has no link on {cards}, so its {nouns} can't reach the "
                 "network.",
                 f"Check the cable and the switch of {cards}, or give {bridge} another port.",
                 {"node": node, "bridge": bridge, "ports": cards},

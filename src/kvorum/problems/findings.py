@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import cache
 
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import owners
 from kvorum.problems import cluster
 from kvorum.problems.cluster import Finding
@@ -21,7 +23,10 @@ def listed(
     store: Store, reports: Mapping[str, bytes], is_allowed: Rights, only_node: str | None = None
 ) -> list[Finding]:
     """Returns the list for one user. ``reports`` has what each node has published under ``report.KEY``."""
-    placement = Placement(lambda: owners(store.guests()), lambda: _storages(store))
+    guests = cache(store.guests)
+    placement = Placement(
+        lambda: owners(guests()), lambda: _storages(store), lambda vmid: GuestType.of_id(guests(), vmid)
+    )
     return listing(_findings(store, reports), is_allowed, placement, only_node)
 
 

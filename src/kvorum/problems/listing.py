@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, ObjectType, Problem, Severity
 from kvorum.problems.cluster import Finding
 from kvorum.problems.report import urgency
@@ -36,6 +37,7 @@ class Placement:
     owners: Callable[[], Mapping[int, str]]
     """Returns the node of each guest, by VM id."""
     storages: Callable[[], Iterable[StorageEntry]]
+    type_of: Callable[[int], GuestType]
 
 
 def may_see(is_allowed: Rights, object: Object) -> bool:
@@ -86,7 +88,7 @@ def _replacements(hidden: list[Finding], is_allowed: Rights, placement: Placemen
     for vmid, node in placement.owners().items():
         if node in in_doubt and may_see(is_allowed, Object.guest(vmid)):
             describe = _guest_unreachable if node in unreachable else _guest_unchecked
-            yield Finding(describe(vmid, node), (node,))
+            yield Finding(describe(placement.type_of(vmid), vmid, node), (node,))
     for entry in placement.storages():
         nodes = tuple(node for node in in_doubt if entry.available_on(node))
         if nodes and may_see(is_allowed, Object.storage(entry.id)):
@@ -98,37 +100,38 @@ def _without_storage(hidden: list[Finding], is_allowed: Rights, placement: Place
     if any(finding.problem.code == _NO_STORAGE for finding in hidden):
         for vmid, node in placement.owners().items():
             if may_see(is_allowed, Object.guest(vmid)):
-                yield Finding(_guest_storage_unusable(vmid), (node,))
+                yield Finding(_guest_storage_unusable(placement.type_of(vmid), vmid), (node,))
 
 
-def _guest_storage_unusable(vmid: int) -> Problem:
+def _guest_storage_unusable(type: GuestType, vmid: int) -> Problem:
     return Problem(
         code="guest-storage-unusable",
         severity=Severity.ERROR,
         object=Object.guest(vmid),
-        message=f"VM {vmid} can't open disks on any storage, because the storages' configuration is invalid.",
-        remedy="Ask the administrator of the cluster. Don't stop the VM until then, if it runs.",
+        message=f"{type.label(vmid)} can't open disks on any storage, because the storages' configuration "
+        "is invalid.",
+        remedy=f"Ask the administrator of the cluster. Don't stop the {type.noun} until then, if it runs.",
         values={"vmid": vmid},
     )
 
 
-def _guest_unreachable(vmid: int, node: str) -> Problem:
+def _guest_unreachable(type: GuestType, vmid: int, node: str) -> Problem:
     return Problem(
         code="guest-unreachable",
         severity=Severity.ERROR,
         object=Object.guest(vmid),
-        message=f"VM {vmid} can't be managed, because its node {node} is offline or read-only.",
+        message=f"{type.label(vmid)} can't be managed, because its node {node} is offline or read-only.",
         remedy=f"Ask the administrator of node {node}.",
         values={"vmid": vmid, "node": node},
     )
 
 
-def _guest_unchecked(vmid: int, node: str) -> Problem:
+def _guest_unchecked(type: GuestType, vmid: int, node: str) -> Problem:
     return Problem(
         code="guest-unchecked",
         severity=Severity.NOTICE,
         object=Object.guest(vmid),
-        message=f"VM {vmid} may have problems that its node {node} does not report.",
+        message=f"{type.label(vmid)} may have problems that its node {node} does not report.",
         remedy=f"If this entry stays, ask the administrator of node {node}.",
         values={"vmid": vmid, "node": node},
     )

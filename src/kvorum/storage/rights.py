@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import PermissionDenied
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Context
 from kvorum.storage import identities, names, prune
@@ -72,8 +73,9 @@ def require_disk(ctx: Context, volume: VolumeId, privilege: str, *, for_vmid: in
     if vmid is None:
         raise PermissionDenied(f"Permission check failed ({storage}): '{volume}'")
     if vmid != for_vmid and not ctx.allowed(f"/vms/{vmid}", privilege):
+        label = GuestType.of_id(ctx.store.guests(), vmid).label(vmid)
         raise PermissionDenied(
-            f"Permission check failed (/vms/{vmid}, {privilege}): '{volume}' belongs to VM {vmid}"
+            f"Permission check failed (/vms/{vmid}, {privilege}): '{volume}' belongs to {label}"
         )
     if not (covers_earlier_vms(ctx, vmid, privilege) or is_own_disk(ctx, volume)):
         raise refusal_of_earlier(ctx, vmid, f"'{volume}'", storage)

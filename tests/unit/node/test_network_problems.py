@@ -77,3 +77,12 @@ def test_a_message_from_the_cards_driver_does_not_hide_the_cards_vlans() -> None
 
     card = _with_vlans(_with_vlans(PORT, message((1, 0x6), (2, 0x8), (4094, 0x10))), message())
     assert (card.untagged, card.tagged) == (1, ((2, 4094),))
+
+
+@pytest.mark.parametrize(
+    ("containers", "noun", "nouns"), [((), "VM", "VMs"), ((100,), "CT", "VMs and containers")]
+)
+def test_a_missing_bridge_names_the_guests_type(containers: tuple[int, ...], noun: str, nouns: str) -> None:
+    node, guest = problems_of("n1", Interfaces.parse(""), ONE, running(), {100: {"vmbr0"}}, containers)
+    assert node.message == f"Node n1 has no bridge, so its {nouns} can't reach the network."
+    assert guest.message.startswith(f"{noun} 100 uses") and f"give the {noun} another" in guest.remedy

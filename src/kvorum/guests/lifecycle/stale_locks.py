@@ -132,8 +132,9 @@ class StaleLocks:
         for volume, lock in (await self._locks(config)).items():
             if lock.is_held or (lock.generation and not lock.by_qemu):
                 raise GuestError(
-                    f"VM {config.vmid} can't become a template, because another node still has a lock on "
-                    f"'{volume}'; try again when that node is back, or convert a full clone of the VM"
+                    f"{config.label} can't become a template, because another node still has a lock on "
+                    f"'{volume}'; try again when that node is back, or convert a full clone of the "
+                    f"{config.type.noun}"
                 )
 
     async def run(self) -> None:
@@ -216,7 +217,8 @@ class StaleLocks:
         """Returns who is known to use a volume and what to do about it, or "" if nobody is known."""
         for user in (vmid, *await self._other_guests(vmid, volume)):
             if node := self._store.node if self._runs_here(user) else self._strays.node_of(user):
-                return f"VM {user} uses it on node '{node}'; stop that VM first"
+                type = self._registry.type_of(user)
+                return f"{type.label(user)} uses it on node '{node}'; stop that {type.noun} first"
         kind = self._starter.storages.of(volume)
         with contextlib.suppress(OSError):
             if await asyncio.to_thread(image_locks.is_locked_here, kind.file(volume)):

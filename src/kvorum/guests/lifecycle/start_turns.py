@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.claims import check_luns, guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
@@ -35,12 +36,12 @@ async def turn(store: Store, storages: Storages, config: GuestConfig) -> AsyncIt
 
     Raises ``KvorumError`` if the lease can't be had, or if the common disk is a LUN (``check_luns``).
     """
-    await check_luns(storages, config.vmid, config.disks)
+    await check_luns(storages, config.vmid, config.disks, config.type)
     if not await _has_common_disk(storages, config):
         yield
         return
     owner = f"vm-{config.vmid}-{uuid.uuid4().hex}"
-    await _acquire(store, owner, config.vmid)
+    await _acquire(store, owner, config)
     try:
         async with cancelled_on_exit(asyncio.create_task(_renew(store, owner))):
             yield
@@ -55,15 +56,16 @@ async def _has_common_disk(storages: Storages, config: GuestConfig) -> bool:
     return bool(await guests_naming(storages, *(v for v in volumes if v.storage in shared)) - {config.vmid})
 
 
-async def _acquire(store: Store, owner: str, vmid: int) -> None:
+async def _acquire(store: Store, owner: str, config: GuestConfig) -> None:
     for _ in range(round(WAIT_S / _RETRY_S)):
         with contextlib.suppress(Conflict):
             await store.hold(LEASE, owner, LEASE_S)
             return
         await asyncio.sleep(_RETRY_S)  # there is no event for leases
+    other = "VM" if config.type is GuestType.VM else "guest"
     raise GuestError(
-        f"VM {vmid} has a disk that another VM names too, and has waited {WAIT_S:g} s for other such VMs to "
-        "start; try again"
+        f"{config.label} has a disk that another {other} names too, and has waited {WAIT_S:g} s for other "
+        f"such {other}s to start; try again"
     )
 
 

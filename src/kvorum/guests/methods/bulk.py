@@ -190,25 +190,26 @@ async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
     check_online(ctx, p.target)
 
     async def migrate(vmid: int, log: TaskLog) -> None:
-        log.line(f"Migrating VM {vmid} to node '{p.target}'")
+        label = ctx.service(GuestManager).label(vmid)
+        log.line(f"Migrating {label} to node '{p.target}'")
         request = MigrationRequest(vmid, p.target, Origin.BULK, who, with_local_disks=p.with_local_disks)
-        await migrations.submit(request).run(_GuestLog(vmid, log))
+        await migrations.submit(request).run(_GuestLog(label, log))
 
     return _work("migrateall", local_vmids, p.max_workers or p.maxworkers or 1, migrate)
 
 
 class _GuestLog:
-    """A task log that prefixes each line with the guest's id. Ignores progress."""
+    """A task log that prefixes each line with the guest's label. Ignores progress."""
 
-    def __init__(self, vmid: int, log: TaskLog) -> None:
-        self._vmid = vmid
+    def __init__(self, label: str, log: TaskLog) -> None:
+        self._label = label
         self._log = log
 
     def line(self, text: str) -> None:
-        self._log.line(f"VM {self._vmid}: {text}")
+        self._log.line(f"{self._label}: {text}")
 
     def warn(self, text: str) -> None:
-        self._log.warn(f"VM {self._vmid}: {text}")
+        self._log.warn(f"{self._label}: {text}")
 
     def progress(self, fraction: float, text: str = "") -> None:
         return
@@ -228,7 +229,7 @@ def _selected_vmids(ctx: Context, p: _NodeSelection, privilege: str) -> list[int
     require_all_named(ctx, p.vms, privilege)
     for vmid in p.vms or ():
         if vmid not in local_vmids:
-            raise ParameterError({"vms": f"VM {vmid} is not on node '{p.node}'"})
+            raise ParameterError({"vms": f"{manager.label(vmid)} is not on node '{p.node}'"})
     manager.gate.check_quorum()
     return local_vmids if p.vms is None else sorted(set(p.vms))
 

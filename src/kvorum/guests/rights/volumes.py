@@ -146,7 +146,7 @@ def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
     if (disk := config.disks.get(key)) is None:
         return
     if problem := content_type_error(disk):
-        raise GuestError(f"VM {config.vmid}: {key}: {problem}")
+        raise GuestError(f"{config.label}: {key}: {problem}")
     if disk.volume is not None:
         check_volume(ctx, config.vmid, disk.volume, ATTACH)
         ctx.require(f"/storage/{disk.volume.storage}", "Datastore.AllocateSpace")

@@ -50,7 +50,7 @@ def why_kept(volume: VolumeId | str, made_by: Maker) -> str:
     return f"it lacks the mark of the volumes that Kvorum makes; 'pvesm free {volume}' deletes it for good"
 
 
-async def earlier_volumes(storages: Storages, store: Store, vmid: int) -> list[str]:
+async def earlier_volumes(storages: Storages, store: Store, vmid: int, label: str) -> list[str]:
     """Returns a warning for each volume that has a new guest's id, and that nothing claims.
 
     A storage that does not answer at once is skipped.
@@ -67,7 +67,7 @@ async def earlier_volumes(storages: Storages, store: Store, vmid: int) -> list[s
     lists = await asyncio.gather(*(listed(entry.id) for entry in storages.with_disks()))
     claims = await storages.volumes.claims([volume for each in lists for volume in each])
     warnings = [
-        f"'{volume}' is older than VM {vmid} and has its id; if it is another guest's disk, use another id"
+        f"'{volume}' is older than {label} and has its id; if it is another guest's disk, use another id"
         for volume, each in claims.items()
         if not each and names.owner(volume) == vmid
     ]

@@ -340,7 +340,8 @@ class Unfinished:
                 raise
             if operation.needs_cleanup:
                 await self._clean_up(intent, operation.note, task_log, committed=True)
-        for warning in await earlier_volumes(self._storages, self._store, vmid) if creates_guest else ():
+        older = await earlier_volumes(self._storages, self._store, vmid, note.label) if creates_guest else []
+        for warning in older:
             task_log.line(f"WARN: {warning}")  # clients take the status WARNINGS for a failed creation
 
     async def finish_migration(

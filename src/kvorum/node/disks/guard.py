@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from kvorum.core.guest_types import GuestType
 from kvorum.node.disks import inventory, zpool
 from kvorum.node.disks.inventory import Row
 from kvorum.node.disks.tools import READ_S, DiskError, Tools
@@ -26,31 +27,32 @@ def real_path(path: str | Path) -> str:
     return os.path.realpath(path)
 
 
-def guest_devices(store: Store) -> dict[str, str]:
-    """Maps each device that a guest's configuration names, also in a snapshot, to the guest's id.
+def guest_devices(store: Store) -> dict[str, tuple[GuestType, str]]:
+    """Maps each device that a guest's configuration names, also in a snapshot, to the guest's type and id.
 
     On other nodes, only the names below /dev/disk count, because their /dev/sdb is another disk.
     """
     return {
-        device: name.removesuffix(".conf")
+        device: (type, name.removesuffix(".conf"))
         for node in store.names("nodes")
-        for folder in (f"nodes/{node}/qemu-server", f"nodes/{node}/lxc")
-        for name in store.names(folder)
-        if (file := store.read(f"{folder}/{name}")) is not None
+        for type in GuestType
+        for name in store.names(type.config_folder(node))
+        if (file := store.read(f"{type.config_folder(node)}/{name}")) is not None
         for device in _DEVICE.findall(file.text)
         if node == store.node or device.startswith("/dev/disk/")
     }
 
 
-def listing(guests: Mapping[str, str]) -> list[Row]:
+def listing(guests: Mapping[str, tuple[GuestType, str]]) -> list[Row]:
     """Returns the disks and partitions. Those that a guest has are marked as used by it. Blocks briefly."""
-    owners = {real_path(device): vmid for device, vmid in guests.items()}
+    owners = {real_path(device): guest for device, guest in guests.items()}
     rows = inventory.disks(partitions=True)
     for row in rows:
         parts = [other["devpath"] for other in rows if other.get("parent") == row["devpath"]]
         for device in (row["devpath"], row.get("parent"), *parts):
-            if vmid := owners.get(str(device)):
-                row |= {"used": f"VM {vmid}", "vmid": vmid}
+            if guest := owners.get(str(device)):
+                type, vmid = guest
+                row |= {"used": f"{type.noun} {vmid}", "vmid": vmid}
     return rows
 
 
@@ -65,7 +67,7 @@ async def require_idle(tools: Tools, store: Store, device: str, serial: str | No
             f"'{device}' is not the disk '{serial}'; names of disks can change, so list them again"
         )
     if "vmid" in row:
-        raise DiskError(f"VM {row['vmid']} has '{device}' in its configuration; remove it there first")
+        raise DiskError(f"{row['used']} has '{device}' in its configuration; remove it there first")
     if "/session" in real_path(inventory.members(str(disk["devpath"]))[-1]):
         raise DiskError(f"'{device}' is an iSCSI LUN, which other nodes may use; change it in a shell")
     if row.get("used") in inventory.SYSTEM_PARTITIONS.values():
