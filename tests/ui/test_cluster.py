@@ -241,10 +241,10 @@ class TestJoin:
         page.reload()
         open_tab(page)
         dialog = press(page, "Join Cluster")
-        expect(dialog).to_contain_text("There are 2 VMs on this node")
+        expect(dialog).to_contain_text("There are 2 guests on this node")
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
         dialog.get_by_label("Password", exact=True).fill("secret")
-        dialog.get_by_label("Keep this node's VMs and storages").check()
+        dialog.get_by_label("Keep this node's guests and storages").check()
         submit(dialog, "Join “home”")
         expect(dialog).to_contain_text("The node has joined the cluster.")
         assert changes(server)[0][2]["keep-guests"] == "1"
@@ -258,7 +258,7 @@ class TestJoin:
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
         dialog.get_by_label("Password", exact=True).fill("secret")
         submit(dialog, "Join “home”")
-        expect(dialog.get_by_role("alert")).to_contain_text("This node has VMs: VM 100. Select “Keep")
+        expect(dialog.get_by_role("alert")).to_contain_text("This node has guests: VM 100. Select “Keep")
 
     def test_guests_whose_ids_are_taken_can_get_free_ones(self, page: Page, server: Any) -> None:
         server.world.clustered = False
@@ -271,10 +271,10 @@ class TestJoin:
         dialog = press(page, "Join Cluster")
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
         dialog.get_by_label("Password", exact=True).fill("secret")
-        dialog.get_by_label("Keep this node's VMs and storages").check()
+        dialog.get_by_label("Keep this node's guests and storages").check()
         submit(dialog, "Join “home”")
-        expect(dialog.get_by_role("alert")).to_contain_text("Select “Give these VMs free ids”")
-        dialog.get_by_label("Give these VMs free ids").check()
+        expect(dialog.get_by_role("alert")).to_contain_text("Select “Give these guests free ids”")
+        dialog.get_by_label("Give these guests free ids").check()
         submit(dialog, "Join “home”")
         expect(dialog).to_contain_text("The node has joined the cluster.")
         assert changes(server)[0][2]["renumber"] == "1"
@@ -363,9 +363,9 @@ class TestNodes:
         server.world.online -= {"pve3"}
         expect(remove).not_to_have_attribute("aria-disabled", "true")
         dialog = press(tab, "Remove pve3 from the cluster")
-        expect(dialog).to_contain_text("These VMs are on it: 120 archive.")
+        expect(dialog).to_contain_text("These guests are on it: 120 archive.")
         expect(dialog.get_by_role("button", name="Remove", exact=True)).to_be_disabled()
-        dialog.get_by_label("Delete the configuration of its VMs too").check()
+        dialog.get_by_label("Delete the configuration of its guests too").check()
         submit(dialog, "Remove")
         expect(tab.get_by_role("region", name="Cluster Nodes").get_by_role("row")).to_have_count(3)
         assert changes(server) == [("DELETE", "/cluster/config/nodes/pve3", {"force": "1"})]

@@ -62,7 +62,7 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     start = main.get_by_role("button", name="Starten", exact=True)
     start.click()
     refusal = main.get_by_role("alert")
-    says(refusal, "VM 101 ist gesperrt (backup).")
+    says(refusal, "Gast 101 ist gesperrt (backup).")
     assert "qm unlock" not in refusal.inner_text()
     refusal.get_by_text("Details").click()
     says(refusal, "run 'qm unlock 101'")

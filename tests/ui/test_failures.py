@@ -68,7 +68,7 @@ def test_a_backup_job_shows_its_last_result(page: Page, server: Any) -> None:
 def test_the_page_promises_running_vms_only_where_no_watchdog_is_armed(page: Page, server: Any) -> None:
     card = page.get_by_role("region", name="Quorum")
     server.world.online = {"pve", "pve2"}
-    expect(card).to_contain_text("Running VMs keep running")
+    expect(card).to_contain_text("Running guests keep running")
     server.world.ha.resources = {"vm:100": {"state": "started"}}
     reset = "HA's watchdog restarts pve, and its VMs stop: 100 web, 101 database."
     expect(card).to_contain_text(reset)

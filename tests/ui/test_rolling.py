@@ -17,7 +17,7 @@ def test_the_plan_is_shown_and_the_update_is_started_paused_and_cancelled(page: 
     expect(main).to_contain_text("100 web: HA moves it to pve2")
     expect(main).to_contain_text("VM 110 can't leave pve2: usb0 is a device")
     expect(start).to_have_attribute("aria-disabled", "true")
-    page.get_by_label("If a VM can't move").select_option("shutdown")
+    page.get_by_label("If a guest can't move").select_option("shutdown")
     expect(main).to_contain_text("110 build: is off during a reboot")
     start.click()
     expect(page.get_by_role("dialog")).to_contain_text("110 build: is off during a reboot")

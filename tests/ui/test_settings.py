@@ -168,7 +168,7 @@ def test_a_token_gets_its_role_and_its_secret_works(root: Page, node: Served) ->
     open_section(root, "Settings", "API tokens")
     dialog = add(root, "API tokens")
     fill(root, {"Name": "monitoring"})
-    dialog.get_by_label("Applies to").select_option("All VMs")
+    dialog.get_by_label("Applies to").select_option("All guests")
     press(root, "Add")
     secret = dialog.get_by_role("textbox", name="Secret").input_value()
     root.keyboard.press("Escape")

@@ -295,7 +295,7 @@ export const de: Dictionary = {
         ? "Ein beliebiger Knoten kann ausfallen."
         : `${count} beliebige Knoten können gleichzeitig ausfallen.`,
     noneMayFail: "Fällt noch ein Knoten aus, sind keine Änderungen mehr möglich.",
-    keepRunning: "Laufende VMs laufen auch ohne Quorum weiter.",
+    keepRunning: "Laufende Gäste laufen auch ohne Quorum weiter.",
     resets: (nodes, count, vms) =>
       `Ohne Quorum startet der Watchdog von HA ${nodes} neu${vms && `, und ${count === 1 ? "seine" : "ihre"} VMs stoppen: ${vms}`}.`,
     someMayFail: (may, mayNot) =>

@@ -43,7 +43,7 @@ export const deCluster: Shape<typeof enCluster> = {
     title: "Cluster erstellen",
     name: "Name des Clusters",
     nameHint: "Höchstens 15 Buchstaben, Ziffern und Bindestriche. Der Name lässt sich später nicht ändern.",
-    text: "Der Knoten behält seine VMs, Storages und Benutzer und wird der erste Knoten des Clusters.",
+    text: "Der Knoten behält seine Gäste, Storages und Benutzer und wird der erste Knoten des Clusters.",
     submit: "Erstellen",
   },
   information: {
@@ -83,11 +83,11 @@ export const deCluster: Shape<typeof enCluster> = {
     askFingerprint: "Anzeigen",
     compare: "Vergleichen Sie ihn mit dem Fingerabdruck, den der andere Knoten zeigt, bevor Sie fortfahren.",
     guests: (count) =>
-      count === 1 ? "Auf diesem Knoten gibt es 1 VM" : `Auf diesem Knoten gibt es ${count} VMs`,
+      count === 1 ? "Auf diesem Knoten gibt es 1 Gast" : `Auf diesem Knoten gibt es ${count} Gäste`,
     guestsText:
       "Sie können sie behalten, wenn sie heruntergefahren sind und der Cluster ihre IDs nicht verwendet.",
-    renumber: "Diesen VMs freie IDs geben",
-    keepGuests: "VMs und Storages dieses Knotens behalten",
+    renumber: "Diesen Gästen freie IDs geben",
+    keepGuests: "Gäste und Storages dieses Knotens behalten",
     replaced:
       "Der Knoten übernimmt Benutzer, Storages und Einstellungen des Clusters und behält eine Kopie der eigenen. Sie bleiben angemeldet. Die Seite behält ihr Zertifikat, bis Sie das des Clusters übernehmen.",
     submit: (cluster) => (cluster ? `„${cluster}“ beitreten` : "Beitreten"),
@@ -124,7 +124,7 @@ export const deCluster: Shape<typeof enCluster> = {
     open: "Ohne sie weitermachen…",
     title: "Erwartete Stimmen",
     text: (missing) =>
-      `Tun Sie das nur, wenn diese Knoten aus sind und aus bleiben: ${missing}. Läuft einer davon und ist nur abgeschnitten, ändern beide Seiten die Konfiguration und starten womöglich dieselbe VM zweimal.`,
+      `Tun Sie das nur, wenn diese Knoten aus sind und aus bleiben: ${missing}. Läuft einer davon und ist nur abgeschnitten, ändern beide Seiten die Konfiguration und starten womöglich denselben Gast zweimal.`,
     field: "Erwartete Stimmen",
     hint: "Mit dieser Zahl rechnet Corosync, bis die fehlenden Knoten zurück sind.",
     sure: (missing) => `Ich habe geprüft, dass diese aus sind: ${missing}`,
@@ -139,8 +139,8 @@ export const deCluster: Shape<typeof enCluster> = {
     title: (node) => `${node} aus dem Cluster entfernen?`,
     text: (node) =>
       `Das entfernt ${node} mit seinem Ordner, seinen Jobs und seinen Rechten. Schalten Sie ihn wieder ein, bleibt er schreibgeschützt, bis Sie dort „pvecm leave“ aufrufen.`,
-    guests: (names) => `Diese VMs sind auf ihm: ${names}.`,
-    giveUp: "Auch die Konfiguration seiner VMs löschen",
+    guests: (names) => `Diese Gäste sind auf ihm: ${names}.`,
+    giveUp: "Auch die Konfiguration seiner Gäste löschen",
     submit: "Entfernen",
   },
   leave: {

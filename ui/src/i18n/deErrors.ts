@@ -5,7 +5,7 @@ import type { ErrorText } from "./errors";
 export const deErrors: ErrorText = {
   unlock: "Entsperren",
   unlockText:
-    "Entsperren Sie die VM nur, wenn kein Task mehr an ihr arbeitet. Ein unterbrochener Task kann seine Arbeit halb fertig hinterlassen haben.",
+    "Entsperren Sie den Gast nur, wenn kein Task mehr an ihm arbeitet. Ein unterbrochener Task kann seine Arbeit halb fertig hinterlassen haben.",
   enable: "Storage aktivieren",
   endMaintenance: "Wartung beenden",
   confirm: "Bestätigen",
@@ -44,10 +44,11 @@ export const deErrors: ErrorText = {
     "task-interrupted":
       "Der Task wurde unterbrochen, weil der Knoten oder sein Dienst pvedaemon neu gestartet ist.",
     "join-has-guests":
-      "Dieser Knoten hat VMs: {guests}. Wählen Sie „VMs und Storages dieses Knotens behalten“, um sie mitzunehmen.",
-    "join-guests-running": "VM {vmids} läuft. Fahren Sie vor dem Beitritt alle VMs dieses Knotens herunter.",
+      "Dieser Knoten hat Gäste: {guests}. Wählen Sie „Gäste und Storages dieses Knotens behalten“, um sie mitzunehmen.",
+    "join-guests-running":
+      "Gast {vmids} läuft. Fahren Sie vor dem Beitritt alle Gäste dieses Knotens herunter.",
     "join-ids-taken":
-      "Der Cluster verwendet schon IDs von VMs dieses Knotens. Wählen Sie „Diesen VMs freie IDs geben“.",
+      "Der Cluster verwendet schon IDs von Gästen dieses Knotens. Wählen Sie „Diesen Gästen freie IDs geben“.",
     "join-name-taken":
       "Im Cluster gibt es schon einen Knoten {node}. Benennen Sie diesen Knoten um, oder entfernen Sie den anderen aus dem Cluster.",
     "join-clocks-differ":
@@ -60,33 +61,33 @@ export const deErrors: ErrorText = {
       "{host} zeigt ein Zertifikat mit einem anderen Fingerabdruck: {fingerprint}. Prüfen Sie die Adresse, und kopieren Sie die Beitrittsinformationen dort erneut.",
     "join-token-invalid":
       "Das Token ist unbekannt, verbraucht oder abgelaufen. Erstellen Sie auf der Seite des Clusters ein neues.",
-    "guest-id-taken": "VM {vmid} gibt es schon auf {node}. Wählen Sie eine andere ID.",
-    "guest-moved": "VM {vmid} liegt jetzt auf Knoten {node}.",
-    "guest-missing": "Es gibt keine VM {vmid}.",
+    "guest-id-taken": "Gast {vmid} gibt es schon auf {node}. Wählen Sie eine andere ID.",
+    "guest-moved": "Gast {vmid} liegt jetzt auf Knoten {node}.",
+    "guest-missing": "Es gibt keinen Gast {vmid}.",
     "guest-locked":
-      "VM {vmid} ist gesperrt ({lock}). Warten Sie, bis dieser Task beendet ist. Läuft kein Task mehr, entsperren Sie die VM.",
+      "Gast {vmid} ist gesperrt ({lock}). Warten Sie, bis dieser Task beendet ist. Läuft kein Task mehr, entsperren Sie den Gast.",
     "guest-hibernated": "VM {vmid} ist im Ruhezustand. Setzen Sie sie zuerst fort.",
-    "guest-busy": "Ein anderer Task arbeitet gerade an VM {vmid}. Versuchen Sie es danach erneut.",
-    "guest-running": "VM {vmid} läuft. Fahren Sie sie zuerst herunter.",
-    "guest-already-running": "VM {vmid} läuft bereits.",
-    "guest-not-running": "VM {vmid} läuft nicht.",
+    "guest-busy": "Ein anderer Task arbeitet gerade an Gast {vmid}. Versuchen Sie es danach erneut.",
+    "guest-running": "Gast {vmid} läuft. Fahren Sie ihn zuerst herunter.",
+    "guest-already-running": "Gast {vmid} läuft bereits.",
+    "guest-not-running": "Gast {vmid} läuft nicht.",
     "guest-protected":
-      "VM {vmid} und ihre Festplatten sind vor dem Löschen geschützt. Schalten Sie das zuerst in den Optionen der VM aus.",
+      "Gast {vmid} und seine Festplatten sind vor dem Löschen geschützt. Schalten Sie das zuerst in den Optionen des Gasts aus.",
     "guest-has-snapshots":
       "Mit Snapshots kann VM {vmid} keine Vorlage werden. Löschen Sie zuerst: {snapshots}.",
     "guest-has-clones":
       "Die Festplatte {clone} eines verknüpften Klons braucht die Vorlage {vmid}. Entfernen Sie zuerst die Klone.",
     "shutdown-timed-out":
-      "VM {vmid} ist nicht innerhalb von {seconds} s heruntergefahren. Sehen Sie in ihrer Konsole nach, oder stoppen Sie sie sofort.",
+      "Gast {vmid} ist nicht innerhalb von {seconds} s heruntergefahren. Sehen Sie in seiner Konsole nach, oder stoppen Sie ihn sofort.",
     "start-failed": "QEMU konnte VM {vmid} nicht starten. Der Grund steht im Protokoll des Tasks.",
     "agent-not-configured":
       "VM {vmid} läuft ohne Gast-Agent. Schalten Sie ihn in den Optionen ein, fahren Sie die VM herunter, und starten Sie sie wieder.",
     "no-serial-port":
       "VM {vmid} hat keine serielle Schnittstelle. Fügen Sie eine hinzu, fahren Sie die VM herunter, und starten Sie sie wieder.",
     "bridge-missing":
-      "Auf dem Knoten gibt es keine Bridge {bridge}. Erstellen Sie sie, oder wählen Sie für die Netzwerkkarte der VM eine andere.",
+      "Auf dem Knoten gibt es keine Bridge {bridge}. Erstellen Sie sie, oder wählen Sie für die Netzwerkkarte des Gasts eine andere.",
     "drive-volume-missing":
-      "Die Festplatte {drive} von VM {vmid} fehlt: {volume}. Prüfen Sie den Storage, oder stellen Sie eine Sicherung wieder her.",
+      "Die Festplatte {drive} von Gast {vmid} fehlt: {volume}. Prüfen Sie den Storage, oder stellen Sie eine Sicherung wieder her.",
     "cd-missing":
       "Die CD {volume} im Laufwerk {drive} von VM {vmid} gibt es auf diesem Knoten nicht. Werfen Sie sie aus.",
     "snapshots-unsupported":
@@ -121,7 +122,7 @@ export const deErrors: ErrorText = {
       "Der freie Speicherplatz reicht nicht. Schaffen Sie Platz, oder wählen Sie einen anderen Storage.",
     "volume-missing": "{volume} ist nicht vorhanden.",
     "volume-needed":
-      "{volume} kann nicht gelöscht werden, weil eine VM, ein Replikat oder ein Task es noch braucht.",
+      "{volume} kann nicht gelöscht werden, weil ein Gast, ein Replikat oder ein Task es noch braucht.",
     "volume-protected": "Die Sicherung {volume} ist geschützt. Heben Sie zuerst den Schutz auf.",
     "file-exists":
       "{name} gibt es schon. Löschen Sie zuerst diese Datei, oder wählen Sie einen anderen Namen.",

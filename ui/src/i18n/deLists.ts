@@ -61,7 +61,7 @@ export const deLists: Shape<typeof enLists> = {
     leftOut: "Ausgelassen",
     reachesNone: "Typ oder Zustand der ausgewählten Gäste oder Ihre Rechte lassen das nicht zu.",
     shutdownText:
-      "Jeder Gast wird gebeten herunterzufahren. Tut sie das nicht in drei Minuten, läuft sie weiter, außer unter HA.",
+      "Jeder Gast wird gebeten herunterzufahren. Tut er das nicht in drei Minuten, läuft er weiter, außer unter HA.",
     migrateText:
       "Laufende VMs laufen weiter, und lokale Festplatten werden kopiert. Das Protokoll nennt jede VM, die nicht umziehen kann.",
     backupText: "Die VMs laufen weiter. Jeder Knoten startet einen eigenen Task.",

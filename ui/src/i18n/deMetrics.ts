@@ -3,7 +3,7 @@
 import type { MetricsText } from "./metrics";
 
 export const deMetrics: MetricsText = {
-  text: "Alle 10 Sekunden sendet jeder Knoten seine Messwerte und die seiner VMs und Storages an diese Server. Prometheus braucht keinen Eintrag: Es liest /metrics auf jedem Knoten.",
+  text: "Alle 10 Sekunden sendet jeder Knoten seine Messwerte und die seiner Gäste und Storages an diese Server. Prometheus braucht keinen Eintrag: Es liest /metrics auf jedem Knoten.",
   empty: "Es ist kein Metrikserver eingerichtet.",
   addTitle: "Metrikserver hinzufügen",
   editTitle: (id) => `Metrikserver ${id} bearbeiten`,

@@ -50,9 +50,9 @@ export const deNetwork: Shape<typeof enNetwork> = {
     gateway6: "IPv6-Gateway",
     ports: "Ports",
     portsHint:
-      "Netzwerkkarten, Bonds oder VLANs, durch Leerzeichen getrennt. Leer für eine Bridge, die nur VMs verbindet.",
+      "Netzwerkkarten, Bonds oder VLANs, durch Leerzeichen getrennt. Leer für eine Bridge, die nur Gäste verbindet.",
     vlanAware: "VLANs unterstützen",
-    vlanAwareText: "VMs an dieser Bridge können VLANs per Tag verwenden.",
+    vlanAwareText: "Gäste an dieser Bridge können VLANs per Tag verwenden.",
     vids: "Erlaubte VLANs",
     vidsHint: "Etwa 2-4094 oder 2 4 100-200.",
     slaves: "Netzwerkkarten",
@@ -72,7 +72,7 @@ export const deNetwork: Shape<typeof enNetwork> = {
     revert: "Zurücknehmen",
     applyOf: (node) => `Netzwerkkonfiguration von ${node} anwenden?`,
     applyText:
-      "VMs an geänderten Bridges können kurz ihre Verbindung verlieren. Ist der Knoten danach nicht erreichbar, stellt er innerhalb einer Minute die alte Konfiguration wieder her.",
+      "Gäste an geänderten Bridges können kurz ihre Verbindung verlieren. Ist der Knoten danach nicht erreichbar, stellt er innerhalb einer Minute die alte Konfiguration wieder her.",
     applying: "Die Konfiguration wird angewendet. Der Knoten prüft, ob er erreichbar ist…",
     silent:
       "Der Knoten antwortet nicht mehr. Er sollte seine alte Konfiguration wiederhergestellt haben. Prüfen Sie das an seiner eigenen Konsole.",

@@ -19,7 +19,7 @@ export const deNode: Shape<typeof enNode> = {
       maintenance:
         "HA verschiebt seine laufenden VMs auf andere Knoten und lässt sie dort, bis Sie die Wartung beenden.",
       endMaintenance: "HA holt die VMs zurück, die es verschoben hat.",
-      reboot: "Nach dem Neustart startet der Knoten die VMs, die mit ihm starten sollen.",
+      reboot: "Nach dem Neustart startet der Knoten die Gäste, die mit ihm starten sollen.",
       shutdown: "Diese Seite kann den Knoten nicht wieder einschalten.",
     },
     begin: "Wartung beginnen",
@@ -27,12 +27,12 @@ export const deNode: Shape<typeof enNode> = {
     quorumStays: "Die anderen Knoten behalten das Quorum.",
     quorumEnds: (node) =>
       `Ohne ${node} verliert der Cluster das Quorum, und es sind keine Änderungen möglich.`,
-    othersRun: "Die VMs auf den anderen Knoten laufen weiter.",
-    shutDown: "VMs, die stoppen",
-    moves: "VMs, die umziehen",
-    stays: "VMs, die bleiben",
+    othersRun: "Die Gäste auf den anderen Knoten laufen weiter.",
+    shutDown: "Gäste, die stoppen",
+    moves: "Gäste, die umziehen",
+    stays: "Gäste, die bleiben",
     staysText:
-      "Die VMs, die bleiben, sind nicht unter HA. Um sie zu verschieben, wählen Sie sie in der Tabelle des Knotens aus und klicken auf „Migrieren“.",
+      "Die Gäste, die bleiben, sind nicht unter HA. Um VMs zu verschieben, wählen Sie sie in der Tabelle des Knotens aus und klicken auf „Migrieren“.",
   },
   graphs: {
     lastDay: "Letzter Tag",

@@ -20,7 +20,7 @@ export const deProblems: Shape<typeof enProblems> = {
     disable: "Storage deaktivieren",
     disableAsk: (storage) => `Storage ${storage} deaktivieren?`,
     disableText:
-      "Kein Knoten verwendet den Storage mehr, und VMs mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Storage aktivieren Sie ihn wieder.",
+      "Kein Knoten verwendet den Storage mehr, und Gäste mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Storage aktivieren Sie ihn wieder.",
     haOff: "Aktivieren Sie HA unter Rechenzentrum → HA.",
     disarmed: "HA ist deaktiviert (disarmed). Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     arm: "Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
@@ -33,7 +33,7 @@ export const deProblems: Shape<typeof enProblems> = {
   },
   problemTexts: {
     "read-only":
-      "Knoten {node} kann nichts ändern und keine VMs starten: {reason}.|„pvecm status“ auf {node} zeigt, welche Knoten fehlen.",
+      "Knoten {node} kann nichts ändern und keine Gäste starten: {reason}.|„pvecm status“ auf {node} zeigt, welche Knoten fehlen.",
     "store-down":
       "pve-cluster antwortet auf {node} nicht. Diese Liste kann veraltet sein.|Prüfen Sie „systemctl status pve-cluster“ auf {node}, und starten Sie den Dienst neu.",
     "files-set-aside":
@@ -41,7 +41,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "move-unconfirmed":
       "Die Gäste, die von {old} auf Knoten {node} umgezogen sind ({count}), sind noch gesperrt. Ihre Jobs und HA sind aus.|Stellen Sie sicher, dass der alte Server sie nicht mehr betreibt. Führen Sie dann auf {node} „pvenode move-in confirm“ aus.",
     "guest-cannot-start":
-      "VM {vmid} kann nicht starten: {reason}.|Stellen Sie das Fehlende bereit, oder ändern Sie die Einstellung der VM. Details: {remedy}.",
+      "Gast {vmid} kann nicht starten: {reason}.|Stellen Sie das Fehlende bereit, oder ändern Sie die Einstellung des Gasts. Details: {remedy}.",
     "mapping-unusable":
       "Das Mapping {mapping} funktioniert auf Knoten {node} nicht: {reason}.|Prüfen Sie das Gerät und den Eintrag unter Einstellungen → Mappings. Details: {remedy}.",
     "device-unavailable":
@@ -102,13 +102,13 @@ export const deProblems: Shape<typeof enProblems> = {
     "guest-without-kvm":
       "VM {vmid} wurde ohne KVM gestartet und läuft etwa zehnmal langsamer als möglich.|Starten Sie die VM neu.",
     "no-bridge":
-      "Knoten {node} hat keine Bridge. Seine VMs erreichen das Netzwerk nicht.|Erstellen Sie eine Bridge.",
+      "Knoten {node} hat keine Bridge. Seine Gäste erreichen das Netzwerk nicht.|Erstellen Sie eine Bridge.",
     "guest-bridge-missing":
-      "VM {vmid} verwendet die Bridge {bridge}, die es auf {node} nicht gibt.|Erstellen Sie die Bridge, oder geben Sie der VM eine andere.",
+      "Gast {vmid} verwendet die Bridge {bridge}, die es auf {node} nicht gibt.|Erstellen Sie die Bridge, oder geben Sie dem Gast eine andere.",
     "bridge-port-missing":
       "Die Bridge {bridge} auf {node} ist nicht mit ihrem Port {port} verbunden.|Prüfen Sie, ob „ip link“ {port} zeigt, und wenden Sie die Netzwerkkonfiguration erneut an.",
     "bridge-unplugged":
-      "Die Bridge {bridge} auf {node} hat keinen Link auf {ports}. Ihre VMs erreichen das Netzwerk nicht.|Prüfen Sie Kabel und Switch, oder geben Sie der Bridge einen anderen Port.",
+      "Die Bridge {bridge} auf {node} hat keinen Link auf {ports}. Ihre Gäste erreichen das Netzwerk nicht.|Prüfen Sie Kabel und Switch, oder geben Sie der Bridge einen anderen Port.",
     "network-package-missing":
       "Ohne das Paket {package} fehlt {iface} nach dem nächsten Start von {node}.|Führen Sie dort „apt install {package}“ aus.",
     "no-watchdog":
@@ -124,7 +124,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "clocks-differ":
       "Die Uhren von {node} und {peer} weichen um {seconds} s voneinander ab.|Führen Sie auf beiden „timedatectl set-ntp true“ aus.",
     "host-name-changed":
-      "Knoten {node} heißt jetzt „{name}“ und findet nach einem Neustart seine VMs nicht.|Führen Sie dort „hostnamectl set-hostname {node}“ aus. Zum Umbenennen dient „pvecm rename“.",
+      "Knoten {node} heißt jetzt „{name}“ und findet nach einem Neustart seine Gäste nicht.|Führen Sie dort „hostnamectl set-hostname {node}“ aus. Zum Umbenennen dient „pvecm rename“.",
     "host-name-unresolved":
       "Der Name {node} wird nicht aufgelöst. In Zertifikat und Mails fehlt die Domain.|Tragen Sie dort „ADRESSE {node}.DOMAIN {node}“ in /etc/hosts ein.",
     "host-name-ambiguous":
@@ -202,7 +202,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "qdevice-package-missing":
       "Knoten {node} fehlt die Stimme des QDevice.|Führen Sie dort „apt install {packages}“ aus.",
     "bridge-without-vlans":
-      "Die Bridge {bridge} auf {node} gibt keine VLANs an ihre Netzwerkkarte weiter. VMs mit VLAN-Tag erreichen das Netzwerk nicht.|Tragen Sie die erlaubten VLANs (bridge_vids) ein; das braucht das Paket ifupdown2. Oder stoppen Sie diese VMs, und schalten Sie „VLANs unterstützen“ aus.",
+      "Die Bridge {bridge} auf {node} gibt keine VLANs an ihre Netzwerkkarte weiter. Gäste mit VLAN-Tag erreichen das Netzwerk nicht.|Tragen Sie die erlaubten VLANs (bridge_vids) ein; das braucht das Paket ifupdown2. Oder stoppen Sie diese Gäste, und schalten Sie „VLANs unterstützen“ aus.",
     "fence-agent-missing":
       "Auf {node} fehlt der Fence-Agent {agent}. Der Knoten kann {fenced} nicht ausschalten.|Führen Sie auf {node} „apt install fence-agents“ aus.",
     "fence-secret-readable":
@@ -238,7 +238,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "report-too-long":
       "Knoten {node} hat mehr Probleme, als er melden kann. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme des Knotens. Danach erscheinen die übrigen.",
     "guest-storage-unusable":
-      "VM {vmid} kann keine Festplatten öffnen, weil die Storage-Konfiguration ungültig ist.|Wenden Sie sich an den Administrator des Clusters. Falls die VM läuft, stoppen Sie sie bis dahin nicht.",
+      "Gast {vmid} kann keine Festplatten öffnen, weil die Storage-Konfiguration ungültig ist.|Wenden Sie sich an den Administrator des Clusters. Falls der Gast läuft, stoppen Sie ihn bis dahin nicht.",
     "fence-agent-unusable":
       "Knoten {node} kann {fenced} mit dem Fence-Agent {agent} nicht ausschalten.|{reason}",
     "tpm-package-missing":
@@ -248,13 +248,13 @@ export const deProblems: Shape<typeof enProblems> = {
     "list-too-long":
       "Es gibt mehr Probleme, als diese Liste fasst. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme. „pvenode problems --node KNOTEN“ zeigt die eines einzelnen Knotens.",
     "guest-unchecked":
-      "VM {vmid} hat vielleicht Probleme, die ihr Knoten {node} nicht meldet.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator des Knotens.",
+      "Gast {vmid} hat vielleicht Probleme, die sein Knoten {node} nicht meldet.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator des Knotens.",
     "storage-unchecked":
       "Storage {storage} hat vielleicht Probleme, die einige Knoten nicht melden.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator dieser Knoten.",
     "guest-unreachable":
-      "VM {vmid} lässt sich nicht verwalten: Ihr Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
+      "Gast {vmid} lässt sich nicht verwalten: Sein Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
     "read-only/no-quorum":
-      "Knoten {node} hat kein Quorum. Er kann nichts ändern und keine VMs starten.|Starten Sie die fehlenden Knoten, oder prüfen Sie das Netzwerk zu ihnen.",
+      "Knoten {node} hat kein Quorum. Er kann nichts ändern und keine Gäste starten.|Starten Sie die fehlenden Knoten, oder prüfen Sie das Netzwerk zu ihnen.",
     "no-kvm/not-nested":
       "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Der Prozessor bietet keine Virtualisierung.|Der Knoten ist selbst eine VM. Aktivieren Sie auf seinem Host die verschachtelte Virtualisierung.",
     "no-kvm/firmware":
@@ -287,7 +287,7 @@ export const deProblems: Shape<typeof enProblems> = {
   outage: {
     title: (nodes, count) =>
       count === 1 ? `Knoten ${nodes} ist offline.` : `Die Knoten ${nodes} sind offline.`,
-    offline: (node) => `Der Knoten ${node} dieser VM ist offline.`,
+    offline: (node) => `Der Knoten ${node} dieses Gasts ist offline.`,
     down: (node) => `nicht verfügbar, bis ${node} zurück ist`,
     watched: "HA übernimmt, sobald der Knoten als ausgefallen gilt",
     waits: (reason) => `wartet auf ${reason}`,

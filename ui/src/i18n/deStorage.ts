@@ -83,7 +83,7 @@ export const deStorage: Shape<typeof enStorage> = {
     add: "Hinzufügen",
     addOf: (kind) => `Storage hinzufügen: ${kind}`,
     id: "ID",
-    idText: "VMs und Befehle verwenden diesen Namen für den Storage.",
+    idText: "Gäste und Befehle verwenden diesen Namen für den Storage.",
     none: "Es gibt keinen Storage, auf den Sie Zugriff haben.",
     foundOn: (nodes) => `Gefunden auf: ${nodes}`,
     noneFound:
@@ -107,6 +107,6 @@ export const deStorage: Shape<typeof enStorage> = {
     removeOf: (name) => `${name} entfernen`,
     removeAsk: (name) => `Storage ${name} entfernen?`,
     removeText:
-      "Der Eintrag und seine Berechtigungen werden entfernt, die Daten bleiben. VMs mit Festplatten darauf starten erst wieder, wenn Sie den Storage erneut hinzufügen.",
+      "Der Eintrag und seine Berechtigungen werden entfernt, die Daten bleiben. Gäste mit Festplatten darauf starten erst wieder, wenn Sie den Storage erneut hinzufügen.",
   },
 };

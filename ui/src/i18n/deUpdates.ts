@@ -7,7 +7,7 @@ export const deUpdates: Shape<typeof enUpdates> = {
   refresh: "Nach Updates suchen",
   install: "Installieren",
   installAsk: (node) => `Alle Updates auf ${node} installieren?`,
-  installText: "VMs laufen weiter, und von Ihnen geänderte Konfigurationsdateien bleiben erhalten.",
+  installText: "Gäste laufen weiter, und von Ihnen geänderte Konfigurationsdateien bleiben erhalten.",
   willRemove: (names) => `Diese Pakete werden entfernt: ${names}.`,
   willReboot: "Der Knoten braucht danach einen Neustart. Er startet nicht von selbst neu.",
   rootOnly: "Nur root@pam darf Updates installieren.",

@@ -285,7 +285,7 @@ export const en = {
     anyMayFail: (count: number) =>
       count === 1 ? "You can lose any one node." : `You can lose any ${count} nodes at once.`,
     noneMayFail: "One more failure stops all changes.",
-    keepRunning: "Running VMs keep running without quorum.",
+    keepRunning: "Running guests keep running without quorum.",
     resets: (nodes: string, count: number, vms: string) =>
       `Without quorum, HA's watchdog restarts ${nodes}${vms && `, and ${count === 1 ? "its" : "their"} VMs stop: ${vms}`}.`,
     someMayFail: (may: string, mayNot: string) =>

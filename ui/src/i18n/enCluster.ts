@@ -49,7 +49,7 @@ export const enCluster = {
     title: "Create Cluster",
     name: "Cluster Name",
     nameHint: "Up to 15 letters, digits and hyphens. You can't change it later.",
-    text: "This node keeps its VMs, storages and users, and becomes the first node of the cluster.",
+    text: "This node keeps its guests, storages and users, and becomes the first node of the cluster.",
     submit: "Create",
   },
   information: {
@@ -87,10 +87,10 @@ export const enCluster = {
     askFingerprint: "Show",
     compare: "Compare it with the fingerprint that the other node shows before you continue.",
     guests: (count: number) =>
-      count === 1 ? "There is 1 VM on this node" : `There are ${count} VMs on this node`,
+      count === 1 ? "There is 1 guest on this node" : `There are ${count} guests on this node`,
     guestsText: "You can keep them if they are shut down and the cluster does not use their IDs.",
-    renumber: "Give these VMs free ids",
-    keepGuests: "Keep this node's VMs and storages",
+    renumber: "Give these guests free ids",
+    keepGuests: "Keep this node's guests and storages",
     replaced:
       "This node takes over the cluster's users, storages and settings, and keeps a copy of its own. You stay logged in. The page keeps its certificate until you take the cluster's.",
     submit: (cluster: string | undefined) => (cluster ? `Join “${cluster}”` : "Join"),
@@ -126,7 +126,7 @@ export const enCluster = {
     open: "Continue without them…",
     title: "Expected votes",
     text: (missing: string) =>
-      `Do this only if these nodes are off and stay off: ${missing}. If one of them runs and is only cut off, both sides change the configuration and may start the same VM twice.`,
+      `Do this only if these nodes are off and stay off: ${missing}. If one of them runs and is only cut off, both sides change the configuration and may start the same guest twice.`,
     field: "Expected votes",
     hint: "Corosync uses this number until the missing nodes are back.",
     sure: (missing: string) => `I have checked that these are off: ${missing}`,
@@ -141,8 +141,8 @@ export const enCluster = {
     title: (node: string) => `Remove ${node} from the cluster?`,
     text: (node: string) =>
       `This removes ${node} with its folder, its jobs and its rights. If you switch it on again, it stays read-only until you run “pvecm leave” there.`,
-    guests: (names: string) => `These VMs are on it: ${names}.`,
-    giveUp: "Delete the configuration of its VMs too",
+    guests: (names: string) => `These guests are on it: ${names}.`,
+    giveUp: "Delete the configuration of its guests too",
     submit: "Remove",
   },
   leave: {

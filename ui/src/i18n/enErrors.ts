@@ -2,7 +2,7 @@
 export const enErrors = {
   unlock: "Unlock",
   unlockText:
-    "Unlock the VM only if no task is working on it. An interrupted task may have left its work half done.",
+    "Unlock the guest only if no task is working on it. An interrupted task may have left its work half done.",
   enable: "Enable storage",
   endMaintenance: "End maintenance",
   confirm: "Confirm",
@@ -36,9 +36,10 @@ export const enErrors = {
     "package-missing": "The node lacks the Debian package {package}. Install it there.",
     "task-interrupted": "The task was interrupted, because the node or its service pvedaemon restarted.",
     "join-has-guests":
-      "This node has VMs: {guests}. Select “Keep this node's VMs and storages” to take them along.",
-    "join-guests-running": "VM {vmids} is running. Shut down all VMs of this node before it joins.",
-    "join-ids-taken": "The cluster already uses ids of this node's VMs. Select “Give these VMs free ids”.",
+      "This node has guests: {guests}. Select “Keep this node's guests and storages” to take them along.",
+    "join-guests-running": "Guest {vmids} is running. Shut down all guests of this node before it joins.",
+    "join-ids-taken":
+      "The cluster already uses ids of this node's guests. Select “Give these guests free ids”.",
     "join-name-taken":
       "The cluster already has a node {node}. Rename this node, or remove the other one from the cluster.",
     "join-clocks-differ":
@@ -49,31 +50,31 @@ export const enErrors = {
     "join-wrong-fingerprint":
       "{host} shows a certificate with another fingerprint: {fingerprint}. Check the address, and copy the join information from that node again.",
     "join-token-invalid": "The token is unknown, used or expired. Create a new one on the cluster's page.",
-    "guest-id-taken": "VM {vmid} already exists on {node}. Choose another id.",
-    "guest-moved": "VM {vmid} is now on node {node}.",
-    "guest-missing": "There is no VM {vmid}.",
+    "guest-id-taken": "Guest {vmid} already exists on {node}. Choose another id.",
+    "guest-moved": "Guest {vmid} is now on node {node}.",
+    "guest-missing": "There is no guest {vmid}.",
     "guest-locked":
-      "VM {vmid} is locked ({lock}). Wait until that task has ended. If no task is running, unlock the VM.",
+      "Guest {vmid} is locked ({lock}). Wait until that task has ended. If no task is running, unlock the guest.",
     "guest-hibernated": "VM {vmid} is hibernated. Resume it first.",
-    "guest-busy": "Another task is working on VM {vmid}. Try again when it has ended.",
-    "guest-running": "VM {vmid} is running. Shut it down first.",
-    "guest-already-running": "VM {vmid} is already running.",
-    "guest-not-running": "VM {vmid} is not running.",
+    "guest-busy": "Another task is working on guest {vmid}. Try again when it has ended.",
+    "guest-running": "Guest {vmid} is running. Shut it down first.",
+    "guest-already-running": "Guest {vmid} is already running.",
+    "guest-not-running": "Guest {vmid} is not running.",
     "guest-protected":
-      "VM {vmid} and its disks are protected from removal. Switch that off in the VM's options first.",
+      "Guest {vmid} and its disks are protected from removal. Switch that off in the guest's options first.",
     "guest-has-snapshots":
       "VM {vmid} can't become a template while it has snapshots. Delete them first: {snapshots}.",
     "guest-has-clones": "The disk {clone} of a linked clone needs template {vmid}. Remove the clones first.",
     "shutdown-timed-out":
-      "VM {vmid} did not shut down within {seconds} s. Look at its console, or stop it at once.",
+      "Guest {vmid} did not shut down within {seconds} s. Look at its console, or stop it at once.",
     "start-failed": "QEMU could not start VM {vmid}. The task's log has the reason.",
     "agent-not-configured":
       "VM {vmid} runs without the guest agent. Switch it on in the VM's options, then shut the VM down and start it.",
     "no-serial-port": "VM {vmid} has no serial port. Add one, then shut the VM down and start it.",
     "bridge-missing":
-      "The node has no bridge {bridge}. Create it, or choose another bridge for the VM's network card.",
+      "The node has no bridge {bridge}. Create it, or choose another bridge for the guest's network card.",
     "drive-volume-missing":
-      "The disk {drive} of VM {vmid} does not exist: {volume}. Check its storage, or restore a backup.",
+      "The disk {drive} of guest {vmid} does not exist: {volume}. Check its storage, or restore a backup.",
     "cd-missing": "The CD {volume} in the drive {drive} of VM {vmid} does not exist on this node. Eject it.",
     "snapshots-unsupported":
       "The disk {drive} of VM {vmid} can't have snapshots on storage {storage} in its format. Move it to qcow2, or to a storage with snapshots.",
@@ -98,7 +99,7 @@ export const enErrors = {
       "Storage {storage} does not allow the content “{content}”. Allow it in the storage's settings, or choose another storage.",
     "no-space": "There is not enough free space. Free some, or choose another storage.",
     "volume-missing": "{volume} does not exist.",
-    "volume-needed": "{volume} can't be removed, because a VM, a replica or a task still needs it.",
+    "volume-needed": "{volume} can't be removed, because a guest, a replica or a task still needs it.",
     "volume-protected": "The backup {volume} is protected. Remove its protection first.",
     "file-exists": "{name} already exists. Remove that file first, or choose another name.",
     "checksum-mismatch":

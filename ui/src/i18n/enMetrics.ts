@@ -1,7 +1,7 @@
 /** The English texts for metric servers. */
 
 export const enMetrics = {
-  text: "Every 10 seconds, each node sends its figures and those of its VMs and storages to these servers. Prometheus needs no entry: it reads /metrics on each node.",
+  text: "Every 10 seconds, each node sends its figures and those of its guests and storages to these servers. Prometheus needs no entry: it reads /metrics on each node.",
   empty: "No metric server is set up.",
   addTitle: "Add a metric server",
   editTitle: (id: string) => `Edit metric server ${id}`,

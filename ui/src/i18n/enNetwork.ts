@@ -46,9 +46,9 @@ export const enNetwork = {
     gateway6: "IPv6 gateway",
     ports: "Ports",
     portsHint:
-      "Network cards, bonds or VLANs, separated by spaces. Leave it empty for a bridge that only connects VMs.",
+      "Network cards, bonds or VLANs, separated by spaces. Leave it empty for a bridge that only connects guests.",
     vlanAware: "VLAN aware",
-    vlanAwareText: "VMs on this bridge can use VLANs by tag.",
+    vlanAwareText: "Guests on this bridge can use VLANs by tag.",
     vids: "Allowed VLANs",
     vidsHint: "Such as 2-4094 or 2 4 100-200.",
     slaves: "Network cards",
@@ -68,7 +68,7 @@ export const enNetwork = {
     revert: "Revert",
     applyOf: (node: string) => `Apply the network configuration of ${node}?`,
     applyText:
-      "VMs on changed bridges may lose their connection for a moment. If the node can't be reached afterwards, it restores the old configuration within a minute.",
+      "Guests on changed bridges may lose their connection for a moment. If the node can't be reached afterwards, it restores the old configuration within a minute.",
     applying: "The configuration is being applied. The node checks whether it can be reached…",
     silent:
       "The node no longer answers. It should have restored its old configuration. Check it on its own console.",

@@ -18,7 +18,7 @@ export const enProblems = {
     disable: "Disable storage",
     disableAsk: (storage: string) => `Disable storage ${storage}?`,
     disableText:
-      "No node uses the storage any more, and VMs with disks there can't start. Its data stays. You can enable it again under Storage.",
+      "No node uses the storage any more, and guests with disks there can't start. Its data stays. You can enable it again under Storage.",
     haOff: "Enable HA under Datacenter → HA.",
     disarmed: "HA is disarmed, so no VM is restarted when its node fails.",
     arm: "Arm HA when your work is done.",
@@ -37,7 +37,7 @@ export const enProblems = {
   outage: {
     title: (nodes: string, count: number) =>
       count === 1 ? `Node ${nodes} is offline.` : `The nodes ${nodes} are offline.`,
-    offline: (node: string) => `The VM's node ${node} is offline.`,
+    offline: (node: string) => `The guest's node ${node} is offline.`,
     down: (node: string) => `unavailable until ${node} is back`,
     watched: "under HA, which takes over once the node counts as lost",
     waits: (reason: string) => `waits for ${reason}`,

@@ -78,7 +78,7 @@ export const enStorage = {
     add: "Add",
     addOf: (kind: string) => `Add storage: ${kind}`,
     id: "ID",
-    idText: "VMs and commands use this name for the storage.",
+    idText: "Guests and commands use this name for the storage.",
     none: "There is no storage that you have access to.",
     foundOn: (nodes: string) => `Found on: ${nodes}`,
     noneFound: "No online node reports one. Create it first, under Disks of a node.",
@@ -102,6 +102,6 @@ export const enStorage = {
     removeOf: (name: string) => `Remove ${name}`,
     removeAsk: (name: string) => `Remove storage ${name}?`,
     removeText:
-      "The entry and its permissions are removed, and the data stays. VMs with disks there can't start until you add the storage again.",
+      "The entry and its permissions are removed, and the data stays. Guests with disks there can't start until you add the storage again.",
   },
 };

@@ -4,7 +4,7 @@ export const enUpdates = {
   refresh: "Refresh",
   install: "Install",
   installAsk: (node: string) => `Install all updates on ${node}?`,
-  installText: "VMs keep running, and configuration files that you have changed stay as they are.",
+  installText: "Guests keep running, and configuration files that you have changed stay as they are.",
   willRemove: (names: string) => `These packages will be removed: ${names}.`,
   willReboot: "The node will need a reboot afterwards. It does not reboot by itself.",
   rootOnly: "Only root@pam may install updates.",
