@@ -219,6 +219,12 @@ def test_keep_guests_brings_guests_and_their_storage_in_one_step(four: Cluster) 
         output = refused(four, "n3", PEER, "--token", secret, "--keep-guests", "1", *link_options)
         assert "VM 104 (exists on node n4)" in output and "105" not in output
     four.run_ok("n3", "qm", "destroy", "104")
+    container = "/etc/pve/nodes/n3/lxc/104.conf"
+    four.run_ok("n3", "sh", "-c", f"mkdir -p $(dirname {container}); echo 'rootfs: /srv' >{container}")
+    with unchanged(four, "n1", "n2", "n3"):
+        output = refused(four, "n3", PEER, "--token", secret, "--force", "1", *link_options)
+        assert "CT 104 (exists on node n4)" in output
+    four.run_ok("n3", "rm", container)
     four.run_ok("n3", "pvecm", "add", PEER, "--token", secret, "--keep-guests", "1", *link_options)
     four.settled(("n1", "n2", "n3", "n4"))
     assert four.owner(105) == ["n3"]

@@ -56,7 +56,7 @@ class NewVolumes:
                 errors[key], causes[key] = str(error), error.cause
         if errors:
             raise ParameterError(errors, causes=causes)
-        await check_luns(self._storages, self._vmid, self._disks)
+        await check_luns(self._storages, self._vmid, self._disks, GuestType.CONTAINER)
         await self._check_no_vm_waits()
 
     async def _check_no_vm_waits(self) -> None:

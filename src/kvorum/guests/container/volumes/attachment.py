@@ -427,7 +427,9 @@ class Attachment:
             raise GuestError(f"{start}: {error}") from error
         except KvorumError as error:
             if not (text := str(error)).startswith(f"CT {self.vmid}: {key}"):
-                error.args = (f"{start}: {text.removeprefix(f'CT {self.vmid}: ')}",)
+                for name in (f"CT {self.vmid}", f"VM {self.vmid}", key):  # QEMU's modules say "VM"
+                    text = text.removeprefix(f"{name}: ")
+                error.args = (f"{start}: {text}",)
             raise
 
     def _note(self, key: str, **changes: Any) -> None:
