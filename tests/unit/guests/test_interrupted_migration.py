@@ -363,6 +363,7 @@ async def test_the_recovery_repeats_the_clean_up_until_the_guest_runs_unlocked(
             world.shared.set_membership(msgspec.structs.replace(membership, quorate=False))
         elif obstacle == "no answer":
             patch.setattr(guest, "responsive", asyncio.Event())
+            patch.setattr(guest.responsive, "set", lambda: None)  # the heartbeat still gets its answers
         else:
             patch.setattr(node.manager.registry, "edit", AsyncMock(side_effect=Conflict("changed")))
         await found.finisher.finish(None)

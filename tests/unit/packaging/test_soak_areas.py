@@ -19,6 +19,10 @@ def test_the_list_names_only_tests_that_exist() -> None:
         for name, samples in files.items():
             text = (ROOT / f"tests/lab/test_{name}.py").read_text()
             assert [sample for sample in samples if f"def test_{sample}(" not in text] == []
+    for path, names in soak_areas.COSTLY.items():
+        text = (ROOT / "tests" / path).read_text()
+        assert [name for name in names if f"def test_{name}(" not in text] == []
+    assert all((ROOT / path).exists() for path in soak_areas.FIRST_CASE)
     for name in soak_areas.EVERY_CASE:
         assert (ROOT / soak_areas.TOGETHER / f"test_{name}.py").exists()
 

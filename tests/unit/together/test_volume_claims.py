@@ -236,6 +236,8 @@ COMMANDS: dict[str, list[Command]] = {
 }
 """The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""
 ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py", "backup/vzdump/targets.py"}
+ONLY_CONTAINERS = {f"guests/container/{name}.py" for name in ("change", "creation", "methods/templates")}
+"""These remove containers' volumes and templates, by the same calls as a VM's change and restore."""
 ONLY_NEW = {"guests/migration/preparation.py"}
 """This module removes only a volume that it has just created."""
 ONLY_SHARED = {"replication/copies/promotion.py"}
@@ -577,7 +579,7 @@ def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> N
         if callee.endswith("volumes.remove")
         or (callee.endswith(".operation") and any(keyword.arg == "volumes" for keyword in node.keywords))
     }
-    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_NEW, *ONLY_SHARED}
+    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_CONTAINERS, *ONLY_NEW, *ONLY_SHARED}
 
 
 async def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:
