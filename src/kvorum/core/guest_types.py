@@ -38,7 +38,7 @@ class GuestType(Enum):
         return cls.CONTAINER if path.rpartition("/")[0].endswith(f"/{cls.CONTAINER.folder}") else cls.VM
 
     @classmethod
-    def of_id(cls, guests: Mapping[str, str], vmid: int) -> GuestType:
+    def of_id(cls, guests: Mapping[str, str], vmid: int | str | None) -> GuestType:
         """Returns a guest's type. ``guests`` is the result of ``Store.guests``. A free id is a VM's."""
         return cls.of_path(guests.get(str(vmid), ""))
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -24,12 +24,12 @@ from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.registry import MOUNTED, SUSPENDED, containers, owners
+from kvorum.guests.running import LogLine
 from kvorum.guests.volumes.origins import Maker, maker, why_kept
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Volume
 from kvorum.storage.names import is_generated, suffix
 
-LogLine = Callable[[str], None]
 _FORMER_REPLICA = re.compile(r"replica-\d+-[a-z]+\d*-[0-9a-f]{6}")
 """The name of a volume that a guest has got from a replica: a disk, or one that only its snapshots need."""
 _ORPHANS_HINT = "'qm disk cleanup --orphans 1' deletes all such volumes for good"

@@ -116,7 +116,7 @@ class ResourceRows:
                     for other_vmid, (name, _) in node_rows.items()
                 }
             name, tags = configured_labels(self._store, node, vmid)
-            name, type = names.get(vmid) or name, GuestType.of_path(paths.get(str(vmid), ""))
+            name, type = names.get(vmid) or name, GuestType.of_id(paths, vmid)
             rows[vmid] = _encoder.encode(
                 resources.silent_guest_row(
                     vmid, node, name or UNSET, notes.get(vmid, NO_NOTE), tags or UNSET, type

@@ -180,7 +180,7 @@ def _leaver(store: Store, node: str) -> Leaver:
     return Leaver(
         node, store.membership.is_online(node), guests, bool(own_fingerprint(store, node)),
         tuple((state.job, state.node) for state in newest), tuple(vmid for vmid in states if states[vmid]),
-        tuple(vmid for vmid in guests if GuestType.of_path(paths.get(vmid, "")) is GuestType.CONTAINER),
+        tuple(vmid for vmid in guests if GuestType.of_id(paths, vmid) is GuestType.CONTAINER),
     )  # fmt: skip
 
 

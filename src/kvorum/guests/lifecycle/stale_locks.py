@@ -29,6 +29,7 @@ from kvorum.guests.errors import DiskLocked, GuestError
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu.disks import writable_volumes
 from kvorum.guests.registry import Registry, fenced_folder
+from kvorum.guests.running import LogLine
 from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.storage.images import image_locks, lock_generations
 from kvorum.storage.roles.disks import GuestDisks
@@ -38,7 +39,6 @@ from kvorum.store import Delete, Store
 log = logging.getLogger(__name__)
 
 RETRY_S = 10.0
-LogLine = Callable[[str], None]
 
 
 def was_fenced(store: Store, vmid: int) -> bool:

@@ -150,7 +150,7 @@ async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     allowed, paths = storages.config().get(p.storage).content, ctx.store.guests()
 
     def labelled(volume: Volume) -> Volume:
-        is_containers = GuestType.of_path(paths.get(str(volume.vmid), "")) is GuestType.CONTAINER
+        is_containers = GuestType.of_id(paths, volume.vmid) is GuestType.CONTAINER
         is_rootdir = volume.content == "images" and (is_containers or "images" not in allowed)
         return msgspec.structs.replace(volume, content="rootdir") if is_rootdir else volume
 
