@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.core import sandbox_launcher
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import silence
 from kvorum.storage.images import inspection, operations
@@ -86,6 +87,28 @@ async def test_a_copy_follows_a_guests_image_only_to_a_template(tmp_path: Path, 
     else:
         with pytest.raises(StorageError, match="No such file"):
             await copying
+
+
+@pytest.mark.parametrize("step", ["", "_is_local", "detached", "attach"])
+async def test_a_disk_that_vanishes_while_its_sandbox_is_set_up_does_not_exist(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    disk = tmp_path / "disk.qcow2"
+    if step:
+        subprocess.run(["qemu-img", "create", "-qf", "qcow2", disk, "1M"], check=True)
+        launcher = Path(sandbox_launcher.__file__).read_text()
+        removing = f"""folder, original = os.open({str(tmp_path)!r}, os.O_PATH), {step}
+def {step}(*arguments, **options):
+    if {str(disk)!r} in arguments:
+        os.unlink("disk.qcow2", dir_fd=folder)
+    return original(*arguments, **options)
+if __name__ =="""
+        (tmp_path / "launcher.py").write_text(launcher.replace("if __name__ ==", removing))
+        monkeypatch.setattr(sandbox_launcher, "__file__", str(tmp_path / "launcher.py"))
+        if not sandbox_launcher.may_confine():
+            pytest.skip("only root can set up a sandbox")
+    with pytest.raises(StorageError, match=r"disk\.qcow2' does not exist"):
+        await inspection.inspect(disk, "qcow2")
 
 
 async def test_a_disk_that_is_too_large_gets_a_remedy(tmp_path: Path) -> None:

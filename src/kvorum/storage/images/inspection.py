@@ -24,7 +24,8 @@ INFO_TIMEOUT_S = 15.0
 
 FORMATS = ("raw", "qcow2", "vmdk", "vdi", "vhdx", "vpc")
 
-_MISSING = re.compile(rf"Could not open '([^']*)': {os.strerror(errno.ENOENT)}$")
+_MISSING = re.compile(rf"(?:Could not open|set up:) '([^']*)': {os.strerror(errno.ENOENT)}$")
+"""The error of qemu-img for a missing file, or that of its sandbox for one that has just vanished."""
 
 _DATA_EXTENT = re.compile(rb'"length": (?P<length>\d+),.*"data": true,.*"offset": (?P<offset>\d+)')
 """A line of ``qemu-img map`` for data that lies uncompressed at an offset of the file."""
@@ -110,13 +111,16 @@ def _storage_error(source: Path | Part, error: qemu_img.Failed) -> StorageError:
     """Returns ``NotADiskImage`` only if qemu-img has read the image and rejected its content."""
     if str(error).endswith(_READ_ERRORS):
         return UnreadableImage(f"'{source}' can't be read as a disk image: {error}")
+    missing = _MISSING.search(str(error))
+    if missing and missing[1] == str(source):
+        return NotADiskImage(f"'{source}' does not exist")
     is_out_of_memory = str(error).rpartition(": ")[2].startswith(("Could not allocate", "Failed to allocate"))
     if isinstance(error, qemu_img.Crashed) or is_out_of_memory:
         return StorageError(
             f"qemu-img could not examine '{source}': {error}; check the node's free memory and the package "
             "qemu-utils"
         )
-    if (missing := _MISSING.search(str(error))) and missing[1] != str(source):
+    if missing:
         return _needs_file(source, missing[1])
     return NotADiskImage(f"'{source}' can't be read as a disk image: {error}")
 
