@@ -560,9 +560,5 @@ async def walk(guest: Guest, way: Way) -> None:
         await until(guest.is_idle)
         assert cluster.config(100).lock in (None, "suspended")
     cluster.runs_on(100)  # fails if the guest runs twice
-    for _ in range(300):  # a migration's target releases its former replica after the task has ended
-        leftovers = await guest.call("GET", f"{OWN}/leftovers")
-        if all(row["kind"] != "replica" for row in leftovers):
-            break
-        await asyncio.sleep(0.1)
+    leftovers = await guest.call("GET", f"{OWN}/leftovers")
     assert not [row for row in leftovers if row["kind"] != "last-state"]

@@ -6,7 +6,7 @@ import asyncio
 
 from kvorum.guests import owners
 from kvorum.guests.leftovers import Keeper, Leftover, about_copies
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas
@@ -27,6 +27,8 @@ class JoblessReplicas(Keeper):
         ]
 
     def _is_left_over(self, replica: Replica) -> bool:
+        if primary.promoted_volumes(self._store, replica):
+            return False  # its record goes when the promotion is complete
         job = jobs(self._store).get(replica.job)
         if job is not None and job.target == self._store.node:
             return not job.removing and replica.vmid not in owners(self._store.guests())
