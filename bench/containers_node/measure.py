@@ -14,6 +14,8 @@ from pathlib import Path
 from kvorum.cli.client import Client
 from kvorum.cli.follow import follow
 from kvorum.core.paths import node_paths
+from kvorum.guests.container.config import DEFAULT_ID_MAP
+from kvorum.guests.container.lxc import host
 from kvorum.lab.templates import BUSYBOX, DEBIAN
 
 FIRST = 9600
@@ -113,12 +115,14 @@ def daemons_percent(seconds: float) -> float:
 
 
 def main(storage: str, rounds: int, idle: int, seconds: float) -> None:
+    host.reserve_ids(DEFAULT_ID_MAP)  # the baseline starts before our first container
     with contextlib.ExitStack() as stack:
         if not storage:
             storage = "bench-containers"
             run("pvesm", "add", "btrfs", storage, "--path", f"/mnt/btrfs/{storage}", "--content", "rootdir")
             stack.callback(run, "pvesm", "remove", storage)
         folder = stack.enter_context(tempfile.TemporaryDirectory(dir="/var/lib/vz"))
+        Path(folder).chmod(0o755)
         run("pvesm", "add", "dir", SERVED, "--path", folder, "--content", "rootdir", "--format", "raw")
         stack.callback(run, "pvesm", "remove", SERVED)
         for vmid in range(FIRST, FIRST + max(idle, 1)):
