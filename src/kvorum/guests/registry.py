@@ -42,9 +42,9 @@ def config_path(node: str, vmid: int) -> str:
     return GuestType.VM.config_path(node, vmid)
 
 
-def config_folder(node: str) -> str:
-    """Returns the folder with the configurations of a node's VMs."""
-    return GuestType.VM.config_folder(node)
+def path_on(store: Store, node: str, vmid: int) -> str:
+    """Returns the path that a guest's configuration has on a node, or would get there."""
+    return Registry(store).type_of(vmid).config_path(node, vmid)
 
 
 def config_file(store: Store, node: str, vmid: int) -> File | None:
@@ -70,8 +70,13 @@ def missing_folders(store: Store, *nodes: str) -> list[MakeDirectory]:
 
     A move fails if the node has no folder for guests. pve-cluster creates the folder only when it starts.
     """
-    missing = sorted({node for node in nodes if "qemu-server" not in store.names(f"nodes/{node}")})
-    return [MakeDirectory(config_folder(node)) for node in missing]
+    types = tuple(GuestType) if containers(store.guests()) else (GuestType.VM,)
+    return [
+        MakeDirectory(type.config_folder(node))
+        for node in sorted({*nodes})
+        for type in types
+        if type.folder not in store.names(f"nodes/{node}")
+    ]
 
 
 def lock_of(text: str) -> str:

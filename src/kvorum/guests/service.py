@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.fit import offers
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -15,7 +16,6 @@ from kvorum.guests.lifecycle.recalls import Recalls
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.qemu.host_resources import SystemHostResources
 from kvorum.guests.qemu.process import end, left_over
-from kvorum.guests.registry import config_folder
 from kvorum.guests.vm.attach import attach_all
 from kvorum.guests.vm.ballooning import Ballooning
 from kvorum.guests.vm.found_running import FoundRunning
@@ -48,7 +48,7 @@ async def attached(
 async def running(manager: GuestManager, host: HostGuests) -> AsyncIterator[None]:
     """Publish the guests' status while the context is open. The daemon must be ``attached``."""
     store, storages = manager.store, manager.storages
-    host_devices, configs = manager.starter.host_devices, f"{config_folder(store.node)}/"
+    host_devices, configs = manager.starter.host_devices, f"{GuestType.VM.config_folder(store.node)}/"
     tasks = [
         keep_running("locks of fenced nodes", manager.stale_locks.run),
         keep_running("recall of NFS delegations", Recalls(store, storages).run),

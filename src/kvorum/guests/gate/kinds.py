@@ -69,7 +69,7 @@ class Rules:
     """Whether the kind may use disks on a node that has the guest's configuration, but not its primary."""
     stays_in_sync: bool = False
     """Whether the kind may use disks beside a synchronous replica. Otherwise the guest leaves sync first."""
-    types: tuple[GuestType, ...] = (GuestType.VM,)
+    types: tuple[GuestType, ...] = tuple(GuestType)
     """The types of guests that have the operation."""
 
     @property
@@ -79,67 +79,52 @@ class Rules:
 
 
 _USERS = (Origin.USER, Origin.BULK)
-_ALL = tuple(GuestType)
+_VM = (GuestType.VM,)
 _DAEMON = (Origin.RECOVERY,)
 
 
 class Kind(Enum):
     """The kinds of operations."""
 
-    START = Rules("start", tuple(Origin), Disks.USE_AT_ONCE, passes_lock=_hibernated, queues=True, types=_ALL)
+    START = Rules("start", tuple(Origin), Disks.USE_AT_ONCE, passes_lock=_hibernated, queues=True)
     STOP = Rules(
-        "stop",
-        (Origin.USER, Origin.HA, Origin.BACKUP, Origin.REPLICATION),
-        Disks.NOTHING,
-        queues=True,
-        types=_ALL,
+        "stop", (Origin.USER, Origin.HA, Origin.BACKUP, Origin.REPLICATION), Disks.NOTHING, queues=True
     )
-    SHUTDOWN = Rules(
-        "shutdown", (*_USERS, Origin.HA, Origin.HOST, Origin.BACKUP), Disks.NOTHING, queues=True, types=_ALL
-    )
-    REBOOT = Rules("shutdown", disks=Disks.NOTHING, queues=True, types=_ALL)
+    SHUTDOWN = Rules("shutdown", (*_USERS, Origin.HA, Origin.HOST, Origin.BACKUP), Disks.NOTHING, queues=True)
+    REBOOT = Rules("shutdown", disks=Disks.NOTHING, queues=True)
     """The first half of a reboot. A ``START`` follows."""
-    RESET = Rules("reset", disks=Disks.NOTHING, needs_quorum=False, queues=True)
-    SUSPEND = Rules("suspend", _USERS, Disks.NOTHING, needs_quorum=False, queues=True, types=_ALL)
-    RESUME = Rules(
-        "resume", (*_USERS, Origin.BACKUP), Disks.NOTHING, needs_quorum=False, queues=True, types=_ALL
-    )
-    HIBERNATE = Rules("suspend to disk", _USERS)
+    RESET = Rules("reset", disks=Disks.NOTHING, needs_quorum=False, queues=True, types=_VM)
+    SUSPEND = Rules("suspend", _USERS, Disks.NOTHING, needs_quorum=False, queues=True)
+    RESUME = Rules("resume", (*_USERS, Origin.BACKUP), Disks.NOTHING, needs_quorum=False, queues=True)
+    HIBERNATE = Rules("suspend to disk", _USERS, types=_VM)
     MIGRATE = Rules("migrate", (*_USERS, Origin.HA))
 
-    CREATE = Rules(
-        "create", (Origin.USER, Origin.REPLICATION), passes_lock=_any_lock, anywhere=True, types=_ALL
-    )
+    CREATE = Rules("create", (Origin.USER, Origin.REPLICATION), passes_lock=_any_lock, anywhere=True)
     """Holds the id of a new guest, which may be a clone."""
     CLONE = Rules("clone")
     """Holds the original of a clone."""
-    RESTORE = Rules(
-        "restore", (Origin.USER, Origin.BACKUP), passes_lock=_hibernated, anywhere=True, types=_ALL
-    )
-    TEMPLATE = Rules("make it a template", types=_ALL)
+    RESTORE = Rules("restore", (Origin.USER, Origin.BACKUP), passes_lock=_hibernated, anywhere=True)
+    TEMPLATE = Rules("make it a template")
     DESTROY = Rules(
         "destroy",
         (Origin.USER, Origin.BACKUP, Origin.REPLICATION),
         passes_lock=_hibernated,
         anywhere=True,
-        types=_ALL,
     )
 
-    CONFIGURE = Rules("config", queues=True, anywhere=True, types=_ALL)
+    CONFIGURE = Rules("config", queues=True, anywhere=True)
     """Changes settings. It needs the primary only for new local drives."""
-    CLOUDINIT = Rules("cloudinit", stays_in_sync=True)
-    UNLOCK = Rules("unlock", disks=Disks.NOTHING, passes_lock=_any_lock, types=_ALL)
-    BREAK_DISK_LOCKS = Rules(
-        "start", disks=Disks.USE_AT_ONCE, passes_lock=_any_lock, anywhere=True, types=_ALL
-    )
-    RESIZE = Rules("resize", queues=True, types=_ALL)
+    CLOUDINIT = Rules("cloudinit", stays_in_sync=True, types=_VM)
+    UNLOCK = Rules("unlock", disks=Disks.NOTHING, passes_lock=_any_lock)
+    BREAK_DISK_LOCKS = Rules("start", disks=Disks.USE_AT_ONCE, passes_lock=_any_lock, anywhere=True)
+    RESIZE = Rules("resize", queues=True)
     MOVE_DISK = Rules("move disk")
     REASSIGN_DISK = Rules("reassign disk")
-    IMPORT_DISK = Rules("import disk")
+    IMPORT_DISK = Rules("import disk", types=_VM)
     FILE_SYSTEMS = Rules("work on its file systems", types=(GuestType.CONTAINER,))
     """Mounts, checks, trims, measures or converts a container's volumes."""
-    RESCAN = Rules("rescan", types=_ALL)
-    TRIM = Rules("trim", (Origin.USER, Origin.REPLICATION))
+    RESCAN = Rules("rescan")
+    TRIM = Rules("trim", (Origin.USER, Origin.REPLICATION), types=_VM)
     """Has the guest agent trim the file systems of a guest with a synchronous replica."""
 
     SNAPSHOT = Rules("snapshot")
@@ -165,16 +150,15 @@ class Kind(Enum):
         needs_quorum=False,
         passes_lock=_any_lock,
         anywhere=True,
-        types=_ALL,
     )
     """Finishes or undoes what another operation has left."""
-    UNFREEZE = Rules("resume", _DAEMON, Disks.NOTHING, needs_quorum=False, passes_lock=_any_lock, types=_ALL)
+    UNFREEZE = Rules("resume", _DAEMON, Disks.NOTHING, needs_quorum=False, passes_lock=_any_lock)
     """Resumes or thaws a guest that another operation could not."""
     REPLUG = Rules(
-        "replug of a USB device", _DAEMON, Disks.NOTHING, needs_quorum=False, passes_lock=_any_lock
+        "replug of a USB device", _DAEMON, Disks.NOTHING, needs_quorum=False, passes_lock=_any_lock, types=_VM
     )
     """Follows a USB device of the node that has come or gone."""
-    DEPART = Rules("migrate", _DAEMON, needs_quorum=False, passes_lock=_any_lock, anywhere=True)
+    DEPART = Rules("migrate", _DAEMON, needs_quorum=False, passes_lock=_any_lock, anywhere=True, types=_VM)
     """Ends the old QEMU of a guest that has migrated away."""
 
     @property
