@@ -16,18 +16,8 @@ _VOLUMES = (
     "Kvorum does not copy single volumes to a stream. Use 'vzdump' and 'qmrestore', or copy the file that "
     "'pvesm path VOLUME' names."
 )
-_NOT_YET = {
-    "clones": ("clone",),
-    "migration": ("migrate", "remote-migrate"),
-    "moves of volumes": ("move-volume", "move_volume"),
-    "snapshots": ("delsnapshot", "listsnapshot", "rollback", "snapshot"),
-}
 MESSAGES: Mapping[str, str] = {
-    **{
-        f"pct {command}": f"Containers don't have {what} yet; only VMs do."
-        for what, commands in _NOT_YET.items()
-        for command in commands
-    },
+    "pct remote-migrate": "Kvorum can't migrate to another cluster. Use 'vzdump' and 'pct restore'.",
     "pvecm addnode": "Run 'pvecm add ADDRESS' on the new node, with the address of a node of the cluster.",
     "pvecm keygen": "'pvecm create' makes the key of the cluster, and 'pvecm keys renew-corosync' a new one.",
     "pvecm mtunnel": _INTERNAL_COMMAND,

@@ -42,6 +42,11 @@ class GuestType(Enum):
         """Returns a guest's type. ``guests`` is the result of ``Store.guests``. A free id is a VM's."""
         return cls.of_path(guests.get(str(vmid), ""))
 
+    @property
+    def content(self) -> Literal["images", "rootdir"]:
+        """The content that a storage must allow for a guest's volumes."""
+        return "images" if self is GuestType.VM else "rootdir"
+
     def label(self, vmid: int) -> str:
         """Returns a guest's name in messages, such as ``CT 100``."""
         return f"{self.noun} {vmid}"

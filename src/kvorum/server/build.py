@@ -35,6 +35,7 @@ from kvorum.access import (
 )
 from kvorum.backup import service as backup_service
 from kvorum.backup.jobs import watch as backup_watch
+from kvorum.backup.restore.containers import StoredBlocks
 from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore_test.runner import RestoreTests
@@ -70,10 +71,12 @@ from kvorum.guests import start_problems
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
+from kvorum.guests.container.restore import BlockBackups
 from kvorum.guests.container.runner import ContainerRunner
 from kvorum.guests.container.templates.catalogue import Catalogue
 from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.container.volumes import problems as volume_problems
+from kvorum.guests.container.volumes.views import Views
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.gate import Participant
@@ -84,6 +87,7 @@ from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.migrations import Migrations
 from kvorum.guests.migration.recovery import stopped_finisher
+from kvorum.guests.migration.restarts import Restarts
 from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
 from kvorum.guests.migration.target import Arrivals, Incoming
@@ -342,7 +346,8 @@ def build(
     cluster = _cluster(base, authentication, device)
     job_caller = Caller(store, services, authority, tasks, NoAudit())  # the audit log is for users' calls
     node = _node(base, machine, manager, router, job_caller)
-    finishers = [*guests.finishers, *backup.finishers, *replication.finishers]
+    restarts = Restarts(manager, peers, paths.run / "restarts")
+    finishers = [*guests.finishers, *backup.finishers, *replication.finishers, restarts.finisher]
     recovery = services.add(Recovery, Recovery(store, [*finishers, *cluster.finishers, *node.finishers]))
     services.add(Leftovers, Leftovers(manager, storages, recovery, replication.keepers))
     settle = partial(recovery.catch_up, Urgency.BEFORE_GUESTS)
@@ -352,7 +357,7 @@ def build(
     host = HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, around, may_start)
     services.add(HostGuests, host)
     migrations = Migrations(
-        MigrationServices(manager, storages, peers, guests.unfinished, replication.copies)
+        MigrationServices(manager, storages, peers, guests.unfinished, replication.copies, restarts)
     )
     services.add(Migrations, migrations)
     node_guests: NodeGuests = NodeGuests(manager, migrations, host, shutdown, replication.failovers)
@@ -484,7 +489,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     runners: Mapping[GuestType, GuestRunner[Any, Any]] = {GuestType.VM: vms, GuestType.CONTAINER: containers}
     add(EfiDisks, EfiDisks(manager, storages, unfinished))
     add(TpmStates, TpmStates(manager.registry, storages, unfinished))
-    add(Clones, Clones(manager, storages, unfinished))
+    add(Clones, Clones(manager, storages, unfinished, points))
     copies = add(PartialCopies, PartialCopies(storages, state / "imports"))
     add(Imports, Imports(manager, storages, unfinished, copies))
     add(SerialPorts, SerialPorts(manager))
@@ -504,6 +509,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     finishers = [
         found.finisher,  # first, because QEMU must let go of the volumes that the others remove
         container_volumes.finisher,  # for the same reason
+        *points.finishers,
         renames.finisher,  # before the finishers whose records may have a volume's old name
         incomplete.finisher,
         unfinished.finisher,
@@ -647,16 +653,18 @@ def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Pac
     manager, unfinished = guests.manager, guests.unfinished
     restores = add(Restores, Restores(manager, storages, unfinished, state / "scratch"))
     add(Restoring, RestoreWork(restores))
+    views = Views(base.paths.run / "views", state / "scratch" / "views")
+    add(BlockBackups, StoredBlocks(storages, views))
     removal = Removal(manager, storages, unfinished)
     tests = add(RestoreTests, RestoreTests(manager, storages, restores, removal, state / "restore-tests"))
     holds = add(Holds, Holds(manager, storages, state / "backups"))
     reporter = BackupReporter(store, notifications.notifier, add(DefaultsFile, DefaultsFile()))
-    backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds))
+    backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds, views))
     jobs = add(BackupJobs, BackupJobs(manager, backups, reporter, state / "backup-runs"))
     backup_watch.register(notifications.conditions, store)
     base.services.checks.add("backups", lambda: backup_watch.find_problems(store))
     part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter, base.warn)
-    return _Package([holds.finisher, tests.finisher, jobs.finisher], part)
+    return _Package([views.finisher, holds.finisher, tests.finisher, jobs.finisher], part)
 
 
 def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -> _Package:

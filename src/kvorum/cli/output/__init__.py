@@ -20,6 +20,7 @@ _PRINTERS = {
     "qm guest exec": "guests:agent",
     "qm guest exec-status": "guests:agent",
     "qm showcmd": "guests:command_line",
+    "pct listsnapshot": "guests:snapshots",
     "qm listsnapshot": "guests:snapshots",
     "qm disk leftovers": "guests:leftovers",
     "pct df": "storages:container_space",

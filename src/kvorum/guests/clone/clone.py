@@ -18,19 +18,25 @@ from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, unknown_node
 from kvorum.core.features import INSTANCE_IDS
-from kvorum.guests.clone import plan
+from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
+from kvorum.guests.clone import container, plan
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.clone.running import copy_running
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.runner import volumes_of
+from kvorum.guests.container.volumes.model import check_is_disk, new_format
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.fit import warnings_at_source
+from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu import block_nodes, seeding
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.registry import config_path, missing_folders
+from kvorum.guests.registry import missing_folders
 from kvorum.guests.vm import windows_passwords
 from kvorum.guests.vm.cloudinit import allocate_drive, instance
 from kvorum.guests.vm.config import VmConfig
@@ -67,26 +73,30 @@ class _DriveCopy:
 class Clones:
     """Clones this node's guests. The caller has checked the permissions."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
+    def __init__(
+        self, manager: GuestManager, storages: Storages, unfinished: Unfinished, points: PointsInTime
+    ) -> None:
+        self._points = points
         self._manager = manager
         self._registry = manager.registry
         self._store = manager.store
         self._storages = storages
         self._unfinished = unfinished
 
-    def check(self, options: CloneOptions) -> tuple[VmConfig, list[_DriveCopy]]:
+    def check(self, options: CloneOptions) -> tuple[GuestConfig, list[_DriveCopy]]:
         """Check a clone request, and return the original's configuration and the plan for each drive.
 
         Raises ``KvorumError`` if the guest can't be cloned with these options. Changes nothing.
         """
         self._manager.gate.check(Operation(Kind.CLONE, options.vmid, Origin.USER))
-        config = self._registry.vm_config(options.vmid)
-        if self._manager.qemu(options.vmid) is None:
+        config = self._registry.config(options.vmid)
+        if self._manager.running(options.vmid) is None:
             config = config.applied()  # the clone also gets the pending changes
         options.check(config)
         if owner := self._registry.owner(options.newid):
             raise Conflict(
-                f"unable to create VM {options.newid}: {self._registry.label(options.newid)} already exists "
+                f"unable to create {config.type.label(options.newid)}: {self._registry.label(options.newid)} "
+                "already exists "
                 f"on node '{owner}'"
             ).because(ErrorCode.GUEST_ID_TAKEN, vmid=options.newid, node=owner)
         self._manager.check_unused(options.newid)
@@ -95,7 +105,7 @@ class Clones:
             for key, disk in plan.drives(config, options.snapshot).items()
         ]
         if (
-            self._manager.qemu(options.vmid) is not None
+            self._manager.vm(options.vmid) is not None
             and not options.snapshot
             and "tpmstate0" in {c.key for c in copies}
         ):
@@ -114,11 +124,13 @@ class Clones:
                 Operation(Kind.CREATE, options.newid, Origin.USER, f"clone of {options.vmid}")
             ),
             self._hold_original(options),
-            self._unfinished.operation(options.newid, "clone", creates_guest=True, log=log) as operation,
+            self._unfinished.operation(
+                options.newid, "clone", creates_guest=True, type=self._registry.type_of(options.vmid), log=log
+            ) as operation,
         ):
             config, copies = self.check(options)
-            clone = plan.clone_of(config, options, self._registry.path(options.newid))
-            if plan.cloudinit_drives(config, options.snapshot):
+            clone = plan.clone_of(config, options, config.type.config_path(self._store.node, options.newid))
+            if isinstance(clone, VmConfig) and plan.cloudinit_drives(config, options.snapshot):
                 if node_versions(self._store).all_have(INSTANCE_IDS):
                     clone = instance.with_new_id(clone)
                 elif text := instance.shared_id_warning(clone, plan.original(config, options.snapshot)):
@@ -131,6 +143,9 @@ class Clones:
             else:
                 disks = await self._copy_all(options, copies, operation, log)
             disks |= await self._create_cloudinit_drives(options, config, operation)
+            if isinstance(clone, ContainerConfig):
+                complete = clone.edit({key: str(disk) for key, disk in disks.items()})
+                await container.make_unique(volumes_of(self._manager), complete, log)
             await self._finish(options, clone, disks, who)
         if options.pool:
             await put_in_pool(self._store, options.pool, options.newid, who=who)
@@ -139,7 +154,7 @@ class Clones:
             for warning in warnings_at_source(self._manager, self._storages, moved, options.node, {}):
                 log.line(f"note for the first start: {warning}")
         where = f" on node '{options.node}'" if options.node else ""
-        log.line(f"VM {options.newid} is a clone of VM {options.vmid}{where}")
+        log.line(f"{clone.label} is a clone of {config.label}{where}")
 
     @contextlib.asynccontextmanager
     async def _hold_original(self, options: CloneOptions) -> AsyncIterator[None]:
@@ -147,7 +162,7 @@ class Clones:
 
         A full clone of a template does not take the mutex, so several such clones can run at the same time.
         """
-        config = self._registry.vm_config(options.vmid)
+        config = self._registry.config(options.vmid)
         if config.template and not options.linked(config):
             yield
             return
@@ -155,10 +170,12 @@ class Clones:
         async with self._manager.gate.hold(operation):
             yield
 
-    def _plan_copy(self, options: CloneOptions, config: VmConfig, key: str, disk: Disk) -> _DriveCopy:
+    def _plan_copy(self, options: CloneOptions, config: GuestConfig, key: str, disk: Disk) -> _DriveCopy:
         volume = disk.volume
         assert volume is not None, "plan.drives gives volumes"
         source = self._storages.of(volume)
+        if is_container := config.type is GuestType.CONTAINER:
+            check_is_disk(config.vmid, key, volume)
         format = source.format(volume)
         if options.linked(config):
             capabilities = source.capabilities
@@ -181,16 +198,18 @@ class Clones:
             raise GuestError(f"storage '{target.id}' can't store VM disks; choose another storage").because(
                 ErrorCode.CONTENT_NOT_ALLOWED, storage=target.id, content="images"
             )
-        new_format = options.format or (format if format in target.capabilities.formats else "")
-        new_format = "raw" if key == "tpmstate0" else new_format
-        if new_format and new_format not in target.capabilities.formats:
-            allowed = ", ".join(target.capabilities.formats)
-            raise GuestError(
-                f"storage '{target.id}' does not support format '{new_format}'; allowed: {allowed}"
+        if is_container:
+            return _DriveCopy(
+                key, disk, source, target, new_format(target, format if target.id == source.id else None)
             )
-        return _DriveCopy(key, disk, source, target, new_format or target.capabilities.formats[0])
+        wanted = options.format or (format if format in target.capabilities.formats else "")
+        wanted = "raw" if key == "tpmstate0" else wanted
+        if wanted and wanted not in target.capabilities.formats:
+            allowed = ", ".join(target.capabilities.formats)
+            raise GuestError(f"storage '{target.id}' does not support format '{wanted}'; allowed: {allowed}")
+        return _DriveCopy(key, disk, source, target, wanted or target.capabilities.formats[0])
 
-    def _check_node(self, options: CloneOptions, config: VmConfig, copies: list[_DriveCopy]) -> None:
+    def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_DriveCopy]) -> None:
         """For a clone on another node, check that the clone's storages are shared and available there."""
         if not options.node or options.node == self._store.node:
             return
@@ -205,8 +224,8 @@ class Clones:
             if not (entry.shared and entry.available_on(options.node)):
                 reason = "is not available on that node" if entry.shared else "is not shared"
                 raise GuestError(
-                    f"can't clone VM {options.vmid} to node '{options.node}': storage '{name}' {reason}; "
-                    "clone the VM on this node, then migrate the clone"
+                    f"can't clone {config.label} to node '{options.node}': storage '{name}' {reason}; "
+                    f"clone the {config.type.noun} on this node, then migrate the clone"
                 )
 
     async def _create_linked(
@@ -228,7 +247,7 @@ class Clones:
         return disks
 
     async def _create_cloudinit_drives(
-        self, options: CloneOptions, config: VmConfig, operation: VolumeOperation
+        self, options: CloneOptions, config: GuestConfig, operation: VolumeOperation
     ) -> dict[str, Disk]:
         """Create empty cloud-init drives for the clone. They are filled when the clone first starts."""
         disks = {}
@@ -243,7 +262,8 @@ class Clones:
         self, options: CloneOptions, copies: list[_DriveCopy], operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Copy the drives to new volumes, if these fit. Returns the clone's drives."""
-        guest = None if options.snapshot else self._manager.qemu(options.vmid)
+        guest = None if options.snapshot else self._manager.vm(options.vmid)
+        type = self._registry.type_of(options.vmid)
         volumes, sizes, needs = self._storages.volumes, {}, []
         for copy in copies:
             volume, target = copy.disk.volume, copy.target
@@ -264,10 +284,16 @@ class Clones:
             for copy in copies:
                 size = sizes[copy.key]
                 volume = await Allocation.of(copy.target).allocate(
-                    options.newid, size, copy.format, on_reserve=operation.record_volume
+                    options.newid, size, copy.format, None, operation.record_volume, type.content
                 )
                 new[copy.key] = copy.disk.with_volume(volume, size), size
-            if guest is None:
+            if guest is None and not options.snapshot and self._manager.running(options.vmid) is not None:
+                targets = {key: (VolumeId.parse(disk.file), size) for key, (disk, size) in new.items()}
+                async with self._points.take_held(options.vmid, "clone", log) as point:
+                    await room.guard(
+                        container.copy_point(self._storages, point, targets, options.rate_kib_s, log)
+                    )
+            elif guest is None:
                 await room.guard(self._copy_offline(options, copies, new, log))
             else:
                 await self._copy_running(options, copies, new, room, log)
@@ -344,7 +370,7 @@ class Clones:
                 await asyncio.to_thread(resources.chown_to_guest, options.newid, path)
 
     async def _finish(
-        self, options: CloneOptions, clone: VmConfig, disks: Mapping[str, Disk], who: str
+        self, options: CloneOptions, clone: GuestConfig, disks: Mapping[str, Disk], who: str
     ) -> None:
         """Commit the clone: set its drives, unlock it, and move it to the target node, all in one write."""
         final = clone.edit({key: str(disk) for key, disk in disks.items()}, frozenset({"lock"}))
@@ -352,8 +378,8 @@ class Clones:
             await self._registry.replace(clone, final, who=who)
             return
         source_path, target_path = (
-            config_path(self._store.node, options.newid),
-            config_path(options.node, options.newid),
+            clone.type.config_path(self._store.node, options.newid),
+            clone.type.config_path(options.node, options.newid),
         )
         operations: list[StoreOperation] = [*missing_folders(self._store, options.node)]
         operations += [Rename(source_path, target_path), Write.of(target_path, final.document.render())]

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
+from kvorum.guests.container.config import Card
 from kvorum.guests.errors import GuestError
 from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.cloud import INSTANCE_KEY
-from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
+from kvorum.guests.volumes.creation import MAC_PREFIX, random_mac, with_generated_values
 
 LOCK = "clone"
 _NOT_CLONED = frozenset({
@@ -48,11 +48,11 @@ class CloneOptions:
     mac_prefix: str = MAC_PREFIX
     """The prefix of the new MAC addresses for the clone's network cards."""
 
-    def linked(self, config: VmConfig) -> bool:
+    def linked(self, config: GuestConfig) -> bool:
         """Returns whether the clone's disks are linked to those of the original."""
         return config.template if self.full is None else not self.full
 
-    def check(self, config: VmConfig) -> None:
+    def check(self, config: GuestConfig) -> None:
         """Raise ``GuestError`` if the options contradict each other or do not fit the guest."""
         if self.linked(config) and (self.storage or self.format):
             option = "storage" if self.storage else "format"
@@ -62,13 +62,14 @@ class CloneOptions:
             )
         if self.linked(config) and not (config.template or self.snapshot):
             raise GuestError(
-                f"VM {self.vmid} is not a template; a linked clone needs a template, or a snapshot on a "
-                "storage that can clone snapshots. Make a full clone, or convert the VM to a template "
+                f"{config.label} is not a template; a linked clone needs a template, or a snapshot on a "
+                f"storage that can clone snapshots. Make a full clone, or convert the {config.type.noun} to "
+                "a template "
                 "first"
             )
         if self.snapshot and tree.snapshot(config, self.snapshot).step is not None:
             raise GuestError(
-                f"snapshot '{self.snapshot}' of VM {self.vmid} is incomplete; choose another one"
+                f"snapshot '{self.snapshot}' of {config.label} is incomplete; choose another one"
             )
 
 
@@ -104,12 +105,12 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
     return disks
 
 
-def cloudinit_drives(config: VmConfig, snapshot: str) -> dict[str, Disk]:
+def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
     """Returns the original's cloud-init drives by key. The clone gets empty drives in their place."""
     return {key: disk for key, disk in parse_drives(original(config, snapshot)).items() if is_cloudinit(disk)}
 
 
-def clone_of(config: VmConfig, options: CloneOptions, file: str) -> VmConfig:
+def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
     """Returns the clone's initial configuration.
 
     The clone gets new MAC addresses. An existing SMBIOS UUID or ``vmgenid`` is replaced too.
@@ -120,15 +121,29 @@ def clone_of(config: VmConfig, options: CloneOptions, file: str) -> VmConfig:
         if key not in _NOT_CLONED and not re.fullmatch(r"unused\d+", key)
     }
     cards = {key: value for key, value in settings.items() if re.fullmatch(r"net\d+", key)}
+    if config.type is GuestType.CONTAINER:
+        for key, text in cards.items():
+            settings[key] = str(Card.parse(text).with_mac(random_mac(options.mac_prefix)))
+        settings |= {"hostname": options.name} if options.name else {}
+    else:
+        settings |= _new_machine(settings, cards, options)
+    settings["lock"] = LOCK  # the clone still refers to the original's disks
+    if notes := options.description or config.document.description:
+        settings["description"] = notes
+    drives(config, options.snapshot)
+    clone = type(config).parse(options.newid, "", file).edit(settings)
+    return tree.with_raw_lines(clone, tree.raw_lines(config, options.snapshot))
+
+
+def _new_machine(
+    original: Mapping[str, str], cards: Mapping[str, str], options: CloneOptions
+) -> dict[str, str]:
+    settings = dict(original)
     without_macs = {key: str(Nic.parse(cards[key]).with_mac("")) for key in cards}
     settings |= with_generated_values(options.newid, without_macs, options.mac_prefix)
     if "smbios1" in settings:
         settings["smbios1"] = re.sub(r"(?<=uuid=)[0-9a-fA-F-]{36}", str(uuid.uuid4()), settings["smbios1"])
     if len(settings.get("vmgenid", "")) > 1:
         settings["vmgenid"] = str(uuid.uuid4())
-    settings["name"] = options.name or f"Copy-of-VM-{settings.get('name', config.vmid)}"
-    settings["lock"] = LOCK  # the clone still refers to the original's disks
-    if notes := options.description or config.document.description:
-        settings["description"] = notes
-    drives(config, options.snapshot)
-    return VmConfig.parse(options.newid, "", file).edit(settings)
+    settings["name"] = options.name or f"Copy-of-VM-{settings.get('name', options.vmid)}"
+    return settings

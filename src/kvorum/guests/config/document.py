@@ -172,6 +172,18 @@ class Document:
             self._insert(lines, position, self.lines[index].rstrip("\r\n"))
         return replace(self, lines=tuple(lines))
 
+    def with_raw_lines(self, raw: Sequence[RawLine], section: str = "") -> Document:
+        """Replace the ``lxc.*`` lines of the main part, or of an existing section."""
+        present = self.raw_lines(section)
+        if [(each.key, each.value) for each in present] == [(each.key, each.value) for each in raw]:
+            return self
+        old = {each.line - 1 for each in present}
+        rest = replace(self, lines=tuple(line for index, line in enumerate(self.lines) if index not in old))
+        part, lines = rest._parts_named(section)[-1], list(rest.lines)
+        for position, each in enumerate(raw, start=part.first_line + _last_text(part.lines)):
+            self._insert(lines, position, f"{each.key}: {each.value}".rstrip())
+        return replace(self, lines=tuple(lines))
+
     @property
     def sections(self) -> tuple[str, ...]:
         """The names of the sections, in the file's order, each once."""

@@ -22,10 +22,12 @@ from kvorum.guests.container.lxc.files import Files
 from kvorum.guests.container.lxc.unit import Unit
 from kvorum.guests.container.running import RunningContainer
 from kvorum.guests.container.volumes import ContainerVolumes, Mounted
+from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle import next_start
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.start_turns import turn
+from kvorum.guests.qemu.disk_host import DiskHost
 from kvorum.guests.registry import wrong_type
 from kvorum.guests.running import LogLine, Runner
 from kvorum.guests.status.statistics import GuestRecord
@@ -49,6 +51,11 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         self._report = report
         self._node_cpus = os.cpu_count() or 1
         self._debugged: set[int] = set()
+
+    @property
+    def volumes(self) -> ContainerVolumes:
+        """The volumes of this node's containers."""
+        return self._volumes
 
     def require(self, vmid: int) -> RunningContainer:
         """Returns a running container. Raises ``GuestError`` if it is not running, or is a VM."""
@@ -193,3 +200,19 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
             uptime=max(0, int(time.time() - guest.running_since)),
             pid=guest.pid,
         )
+
+
+def volumes_of(manager: GuestManager) -> ContainerVolumes:
+    """Returns the volumes of a node's containers."""
+    return cast("ContainerRunner", manager.runner(GuestType.CONTAINER)).volumes
+
+
+def attachment_of(manager: GuestManager, vmid: int) -> Attachment | None:
+    """Returns the volumes with which a container runs; ``None`` for a stopped one, and for a VM."""
+    return volumes_of(manager).in_use(vmid) if manager.type_of(vmid) is GuestType.CONTAINER else None
+
+
+async def disk_host(manager: GuestManager, vmid: int) -> DiskHost | None:
+    """Returns the QEMU that has a running guest's disks open, if there is one. Raises ``GuestError``."""
+    attachment = attachment_of(manager, vmid)
+    return manager.vm(vmid) if attachment is None else await attachment.host()

@@ -20,10 +20,12 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
 from kvorum.guests.config.references import check_own
+from kvorum.guests.container.volumes.model import check_is_disk, new_format
 from kvorum.guests.disk_move import mirror, switch
 from kvorum.guests.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
 from kvorum.guests.errors import GuestError
@@ -55,7 +57,7 @@ class Mover:
         self._storages = storages
         self._unfinished = unfinished
 
-    def check(self, options: DiskMoveOptions) -> VmConfig:
+    def check(self, options: DiskMoveOptions) -> GuestConfig:
         """Check that a disk can be moved, and return the guest's configuration.
 
         Changes nothing. Raises ``GuestError`` or ``StorageError`` if the check fails.
@@ -63,14 +65,22 @@ class Mover:
         self._manager.gate.check(Operation(Kind.MOVE_DISK, options.vmid, Origin.USER))
         registry = self._manager.registry
         registry.check_digest(options.vmid, options.digest or None)
-        config = registry.vm_config(options.vmid)
+        config = registry.config(options.vmid)
         check_own(
             config,
             f"can't move {options.key}",
             lambda each: not each.section and each.key == options.key and not is_lun(each.volume),
         )
         old = self._storages.of(volume := volume_of(config, options.key))
+        if config.type is GuestType.CONTAINER:
+            check_is_disk(options.vmid, options.key, volume)
         check(config, options, old.format(volume), self._format(options, old.format(volume)))
+        if not isinstance(config, VmConfig):
+            if options.key in config.disks and self._manager.running(options.vmid) is not None:
+                raise GuestError(
+                    f"can't move {options.key} while {config.label} is running; shut it down first"
+                ).because(ErrorCode.GUEST_RUNNING, vmid=options.vmid)
+            return config
         if options.key == "tpmstate0" and self._manager.qemu(options.vmid) is not None:
             raise GuestError(
                 f"can't move the state of the TPM while VM {options.vmid} is running: swtpm keeps "
@@ -107,21 +117,22 @@ class Mover:
                 self._unfinished.operation(vmid, "move disk", volumes=to_remove, log=log) as operation,
             ):
                 new = await Allocation.of(target).allocate(
-                    vmid, size, format, on_reserve=operation.record_volume
+                    vmid, size, format, None, operation.record_volume, config.type.content
                 )
                 log.line(f"moving {key} from '{old}' to '{new}'")
                 after = moved(config, options, new, await target.size(new))
                 if guest:
+                    assert isinstance(config, VmConfig) and isinstance(after, VmConfig)
                     await self._mirror(guest, config, after, options, room, log)
                 else:
                     await room.guard(self._copy(old, new, options, log))
                     await self._commit(config, after, options)
-        if not key.startswith("unused"):
+        if guest:
             await self._manager.trim(vmid, log.line)
         rest = "" if options.delete else f"; '{old}' is now unused"
         log.line(f"{key} is now '{new}'" + (f"; the LUN '{old}' keeps its data" if is_lun(old) else rest))
 
-    async def _warn_of_lost_snapshots(self, config: VmConfig, old: VolumeId, log: TaskLog) -> None:
+    async def _warn_of_lost_snapshots(self, config: GuestConfig, old: VolumeId, log: TaskLog) -> None:
         try:
             if lost := await unlisted_snapshots(self._storages, config, old):
                 log.warn(f"'{old}' has snapshots that the VM does not list, and they are not moved: {lost}")
@@ -139,6 +150,8 @@ class Mover:
             raise GuestError(
                 f"storage '{options.storage}' can't store VM disks; choose another storage"
             ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=options.storage, content="images")
+        if self._manager.type_of(options.vmid) is GuestType.CONTAINER:
+            return new_format(self._storages.get(options.storage))
         current = "raw" if options.key == "tpmstate0" else current
         return options.format or (current if current in formats else formats[0])
 
@@ -178,7 +191,7 @@ class Mover:
         await room.guard(mirror_to(starter, guest, options.key, disk, log, options.rate_kib_s))
         await run_to_completion(switch.commit_and_switch(starter, guest, [options.key], after, commit, log))
 
-    async def _commit(self, config: VmConfig, after: VmConfig, options: DiskMoveOptions) -> None:
+    async def _commit(self, config: GuestConfig, after: GuestConfig, options: DiskMoveOptions) -> None:
         names = {disk_of(config, options.key).file: disk_of(after, options.key).file}
         await self._manager.registry.replace(config, after, who=options.who, moved=names)
 

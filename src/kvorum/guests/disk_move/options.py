@@ -33,7 +33,7 @@ def disk_of(config: GuestConfig, key: str) -> Disk:
     disk = {**config.disks, **config.unused}.get(key)
     if disk is None:
         keys = ", ".join([*config.disks, *config.unused]) or "none"
-        raise GuestError(f"disk '{key}' does not exist; VM {config.vmid} has {keys}")
+        raise GuestError(f"disk '{key}' does not exist; {config.label} has {keys}")
     return disk
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import disk_ids
 from kvorum.guests.claims import guests_naming
@@ -62,36 +63,43 @@ def check(source: GuestConfig, target: GuestConfig, move: Reassignment, running:
     The volume passes from the guest ``source`` to the guest ``target``. ``running`` contains the ids of
     running guests.
     """
-    volume = volume_of(source, move.key)
+    volume, option = (
+        volume_of(source, move.key),
+        "--target-disk" if source.type is GuestType.VM else "--target-volume",
+    )
     if move.vmid == move.target_vmid:
-        raise GuestError(f"VM {move.vmid} already has {move.key}; choose another VM as the target")
+        raise GuestError(
+            f"{source.label} already has {move.key}; choose another {source.type.noun} as the target"
+        )
     if owned(source.vmid, disk_of(source, move.key)) is None:
-        raise GuestError(f"{move.key}: '{volume}' does not belong to VM {source.vmid}")
+        raise GuestError(f"{move.key}: '{volume}' does not belong to {source.label}")
     is_pending = any(ref.pending and ref.volume == volume for ref in volume_references(source))
     if is_pending or move.key in source.pending.delete:
         raise GuestError(
-            f"{move.key}: '{volume}' has a pending change, which takes effect at the next start of VM "
-            f"{source.vmid}; revert it (qm set {source.vmid} --revert {move.key}), or start the VM first"
+            f"{move.key}: '{volume}' has a pending change, which takes effect at the next start of "
+            f"{source.label}; revert it ({source.type.command} set {source.vmid} --revert {move.key}), or "
+            f"start the {source.type.noun} first"
         )
     if snapshots := snapshots_with(source, volume):
         raise GuestError(
             f"{move.key}: snapshot '{snapshots[0]}' needs '{volume}'; delete its snapshots first"
         ).because(ErrorCode.SNAPSHOT_NEEDS_DISK, vmid=source.vmid, drive=move.key, snapshot=snapshots[0])
     if move.target_key in {*target.settings, *target.ignored, *target.pending.changes}:
-        raise GuestError(f"VM {target.vmid} already has '{move.target_key}'; choose another --target-disk")
+        raise GuestError(f"{target.label} already has '{move.target_key}'; choose another {option}")
     if source.vmid in running and not move.key.startswith("unused"):
+        if source.type is not GuestType.VM:
+            raise GuestError(f"{source.label} is running and uses {move.key}; shut it down first")
         raise GuestError(
-            f"VM {source.vmid} is running and uses {move.key}; detach the disk first (qm disk unlink "
+            f"{source.label} is running and uses {move.key}; detach the disk first (qm disk unlink "
             f"{source.vmid} --idlist {move.key}), then reassign it as an unused disk"
         )
     if target.vmid in running and not move.target_key.startswith("unused"):
         raise GuestError(
-            f"VM {target.vmid} is running; stop it, or use --target-disk unused0 and attach the disk "
-            "afterwards"
+            f"{target.label} is running; stop it, or use {option} unused0 and attach the disk afterwards"
         )
     for config in (source, target):
         if config.template:
-            raise GuestError(f"VM {config.vmid} is a template; its disks can't be reassigned")
+            raise GuestError(f"{config.label} is a template; its disks can't be reassigned")
     return volume
 
 
@@ -113,6 +121,8 @@ class Reassigner:
             manager.gate.check(Operation(Kind.REASSIGN_DISK, vmid, Origin.USER))
         if (owner := registry.owner(move.target_vmid)) not in (None, manager.store.node):
             raise GuestError(f"VM {move.target_vmid} is on node '{owner}'; migrate one of the two VMs first")
+        # The node's kernel mounts a container's volume, so it must never get what a VM has written.
+        registry.check_type(move.target_vmid, registry.type_of(move.vmid))
         registry.check_digest(move.vmid, move.digest or None)
         registry.check_digest(move.target_vmid, move.target_digest or None)
         source, target = registry.config(move.vmid), registry.config(move.target_vmid)
@@ -136,7 +146,8 @@ class Reassigner:
                 move.target_vmid, "reassign disk", reassigned=[(volume, new)], log=log
             ):
                 await self._write(move, new)
-        log.line(f"{move.key} of VM {move.vmid} is now {move.target_key} of VM {move.target_vmid}: '{new}'")
+        source, target = map(self._manager.label, (move.vmid, move.target_vmid))
+        log.line(f"{move.key} of {source} is now {move.target_key} of {target}: '{new}'")
 
     async def _check_renamed(self, move: Reassignment, volume: VolumeId) -> None:
         """Raise ``GuestError`` if the volume is still waiting to be renamed after an earlier reassignment."""
@@ -154,7 +165,9 @@ class Reassigner:
         store, writes = self._manager.store, []
         for vmid, text in zip((move.vmid, move.target_vmid), texts, strict=True):
             writes.append(Write.of(registry.path(vmid), text))
-            writes += disk_ids.following(store, registry.config(vmid), parse_config(vmid, text))
+            writes += disk_ids.following(
+                store, registry.config(vmid), parse_config(vmid, text, registry.path(vmid))
+            )
         await store.transact(
             writes,
             [Expect(file.path, file.version) for file in (source, target)],

@@ -13,7 +13,6 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.references import replaced
 from kvorum.guests.disk_move import mirror, switch
@@ -49,7 +48,7 @@ class DiskReconciler:
         The caller must hold ``GuestManager.exclusive`` for the guest. ``recorded`` lists the volumes of the
         interrupted move. If this method raises ``KvorumError``, the caller must not remove these volumes yet.
         """
-        guest = self._manager.qemu(vmid) if self._manager.type_of(vmid) is GuestType.VM else None
+        guest = self._manager.vm(vmid)
         if guest is None or guest.record.incoming:
             return
         try:

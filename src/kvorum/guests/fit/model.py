@@ -22,7 +22,7 @@ class Way(Enum):
     """How the guest gets to the node."""
 
     LIVE = auto()
-    """The running guest migrates with its memory."""
+    """The running guest migrates: a VM with its memory, and a container by a restart."""
     OFFLINE = auto()
     """The stopped guest migrates."""
     FAILOVER = auto()
@@ -68,7 +68,7 @@ class Code(StrEnum):
     """A disk or a storage that can't tell whether it has either of these."""
 
 
-ON_EVERY_NODE = frozenset({Code.DEVICE, Code.FOREIGN})
+ON_EVERY_NODE = frozenset({Code.DEVICE, Code.FOREIGN, Code.PATH})
 """The obstacles to a migration that no choice of the target avoids."""
 
 
@@ -218,6 +218,9 @@ class Needs(ABC):
     Each type of guest has a subclass with the rules that only this type has.
     """
 
+    moves_by_restart = False
+    """Whether a running guest boots again on a migration's target."""
+
     def __init__(self, config: GuestConfig, devices: Mapping[str, DeviceNeeds]) -> None:
         """Reads the needs from the current settings. Pending changes are not applied."""
         script = config.text("hookscript")
@@ -236,6 +239,9 @@ class Needs(ABC):
     def check_device(self, found: Findings, key: str, failures: list[Finding]) -> None:
         """Check one of ``devices``. Adds to ``failures`` what would make a start fail."""
         found.not_known(Code.DEVICE, "has this device", "connect one there, or remove the setting", key)
+
+    def check_leaving(self, found: Findings, source: str, way: Way) -> None:  # noqa: B027  # optional to override
+        """Check what ties the guest to the node ``source``, however it leaves."""
 
     @abstractmethod
     def check_boot(self, found: Findings, failures: list[Finding]) -> None:

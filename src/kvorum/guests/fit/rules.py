@@ -31,6 +31,9 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
     case = _Case(guest, node)
     config = guest.config
     case.check_version()
+    if node.name != guest.node:
+        for needs in (guest.now, guest.at_boot):
+            needs.check_leaving(case, guest.node, way)
     if way is Way.FAILOVER:
         config = case.without_lost_node()
         case.check_boot(case.obstacles)
@@ -43,7 +46,7 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
         case.check_cloudinit_snippets()
         if way is Way.LIVE:
             guest.now.check_live(case, guest.node, guest.run or Run(""))
-        case.check_boot(case.warnings)
+        case.check_boot(case.obstacles if way is Way.LIVE and guest.now.moves_by_restart else case.warnings)
     obstacles = tuple(dict.fromkeys(case.obstacles))
     settled = {(finding.code, finding.key, finding.value) for finding in obstacles}
 
@@ -227,7 +230,11 @@ class _Case(Findings):
         code = Code.PENDING if ref.pending else Code.UNUSED
         if not ref.pending and not key.startswith("unused"):
             code = Code.REPLICA if ref.disk.flag("replicate", True) else Code.EXCLUDED
-            remedy = "replicate the VM there" if code is Code.REPLICA else "remove replicate=0 from the disk"
+            remedy = (
+                f"replicate the {self._guest.config.type.noun} there"
+                if code is Code.REPLICA
+                else "remove replicate=0 from the disk"
+            )
             if ref.is_foreign:
                 code, remedy = Code.FOREIGN, f"{ref.remedy}, because replication copies only a VM's own disks"
             if self.node.replica:
@@ -282,7 +289,7 @@ class _Case(Findings):
             self._check_snippet(key, volume, failures)
         for key in needs.devices:
             needs.check_device(self, key, failures)
-        for key, path in needs.paths.items():
+        for key, path in () if needs.moves_by_restart else needs.paths.items():  # see ``check_leaving``
             self.not_known(Code.PATH, f"has '{path}'", "move the data to a storage", key, path)
         needs.check_boot(self, failures)
 

@@ -343,6 +343,11 @@ class GuestManager:
             raise wrong_type(vmid, guest.config.type)
         return cast("RunningGuest | None", guest)
 
+    def vm(self, vmid: int) -> RunningGuest | None:
+        """Like ``qemu``, but returns ``None`` for a container."""
+        guest = self._running.get(vmid)
+        return self.qemu(vmid) if guest is not None and guest.config.type is GuestType.VM else None
+
     def all_qemus(self) -> list[RunningGuest]:
         """Like ``all_running``, for the VMs."""
         return cast("list[RunningGuest]", self.all_running(GuestType.VM))

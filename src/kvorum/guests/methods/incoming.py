@@ -10,8 +10,11 @@ from typing import TYPE_CHECKING
 import msgspec
 from pydantic import Field
 
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests.errors import GuestError
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.request import Change, Request
+from kvorum.guests.migration.restarts import start_here
 from kvorum.guests.parameters import GuestPath
 from kvorum.interface import Context, NodeOnly, Where, method
 
@@ -87,6 +90,12 @@ async def incoming_resume(ctx: Context, p: TokenParameters) -> None:
 async def incoming_abort(ctx: Context, p: TokenParameters) -> None:
     """Cancel an incoming migration, and remove what was created for it."""
     await _incoming(ctx).abort(p.vmid, p.token)
+
+
+@method("POST", f"{_INCOMING}/start", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def incoming_start(ctx: Context, p: GuestPath) -> None:
+    """Start a container that was shut down for its migration to this node."""
+    await start_here(ctx.service(GuestManager), p.vmid, DaemonLog())
 
 
 def _request(p: RequestParameters) -> Request:

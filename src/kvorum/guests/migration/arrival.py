@@ -21,7 +21,7 @@ from kvorum.core.errors import DeadlineExceeded
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.stale_locks import was_fenced
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.registry import config_path, lock_of
+from kvorum.guests.registry import lock_of, path_on
 from kvorum.store import Change, Store
 
 ARRIVE_S = 10.0
@@ -71,7 +71,7 @@ def ending_of(store: Store, vmid: int) -> Ending | None:
 
     The ending is ``MOVED`` if the configuration still has the lock ``migrate``, and ``UNLOCKED`` otherwise.
     """
-    file = store.read(config_path(store.node, vmid))
+    file = store.read(path_on(store, store.node, vmid))
     if file is None:
         return None
     return Ending.MOVED if lock_of(file.text) == LOCK else Ending.UNLOCKED
@@ -85,8 +85,8 @@ async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool)
     therefore reports a cancellation only after it has seen the lock appear and disappear. Set ``locked`` if
     the lock is known to have appeared already.
     """
-    source_path, changed = config_path(source, vmid), asyncio.Event()
-    detector = _CommitDetector(source_path, config_path(store.node, vmid))
+    source_path, changed = path_on(store, source, vmid), asyncio.Event()
+    detector = _CommitDetector(source_path, path_on(store, store.node, vmid))
     streams = (_recorded(store.watch("nodes"), detector), store.watch_membership())
     watchers = [asyncio.create_task(_signal_changes(changes, changed)) for changes in streams]
     try:
@@ -123,8 +123,8 @@ async def taken_at(store: Store, vmid: int, source: str) -> int:
     path = store.guests().get(str(vmid), "")
     if not path or (file := store.read(path)) is None or lock_of(file.text) == LOCK:
         return 0
-    if path != (own := config_path(store.node, vmid)):
-        left = {change.version for change in await store.history(config_path(source, vmid), 1)}
+    if path != (own := path_on(store, store.node, vmid)):
+        left = {change.version for change in await store.history(path_on(store, source, vmid), 1)}
         if any(change.version in left and change.node == source for change in await store.history(own)):
             return 0  # the source has committed, and the guest has moved on from this node
     changes = await store.history(path)

@@ -10,12 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.errors import GuestError
 from kvorum.guests.migration.request import Request, Seeds
 from kvorum.guests.snapshots.tree import Snapshot
 from kvorum.guests.synchronous.nodes import Endpoint
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unfinished import Departure
 from kvorum.interface import TaskLog
 from kvorum.store import Edit, File
@@ -81,7 +81,9 @@ class Turn(ABC):
     """The replica, which needs nothing."""
 
     @abstractmethod
-    async def serve(self, config: VmConfig, sizes: Mapping[str, int], key: str) -> tuple[Endpoint, list[str]]:
+    async def serve(
+        self, config: GuestConfig, sizes: Mapping[str, int], key: str
+    ) -> tuple[Endpoint, list[str]]:
         """Serve the new replica of the disks in ``sizes`` with the TLS key ``key``. It takes no write yet.
 
         Also returns the disks that can't have restore points. Their exports are new, empty volumes, which the
@@ -97,7 +99,7 @@ class Turn(ABC):
         """Let the new volumes, which are complete, take no more writes."""
 
     @abstractmethod
-    def promote(self, edit: Edit, file: File, moved: VmConfig, ids: Ids | None, epoch: int | None) -> None:
+    def promote(self, edit: Edit, file: File, moved: GuestConfig, ids: Ids | None, epoch: int | None) -> None:
         """Like ``Copies.promote``. The commit also records that the new replica is in sync."""
 
     @abstractmethod
@@ -149,11 +151,13 @@ class Copies(ABC):
         """
 
     @abstractmethod
-    async def with_snapshots(self, config: VmConfig, copy: Copy) -> dict[str, str]:
+    async def with_snapshots(self, config: GuestConfig, copy: Copy) -> dict[str, str]:
         """Maps each volume whose snapshots are all on the target to its copy. Raises ``KvorumError``."""
 
     @abstractmethod
-    async def name(self, config: VmConfig, copy: Copy, keys: Collection[str], log: TaskLog) -> dict[str, str]:
+    async def name(
+        self, config: GuestConfig, copy: Copy, keys: Collection[str], log: TaskLog
+    ) -> dict[str, str]:
         """Give the copies of the disks ``keys`` the names of these disks, and return their volumes by key.
 
         The guest must have the lock ``migrate``. If the migration fails, the target takes the names back.
@@ -169,7 +173,7 @@ class Copies(ABC):
 
     @abstractmethod
     def promote(
-        self, edit: Edit, file: File, moved: VmConfig, target: str, ids: Ids | None, epoch: int | None
+        self, edit: Edit, file: File, moved: GuestConfig, target: str, ids: Ids | None, epoch: int | None
     ) -> None:
         """Add a migration's commit to ``edit``. Raises ``KvorumError`` if the guest must stay.
 
@@ -179,7 +183,7 @@ class Copies(ABC):
 
     @abstractmethod
     async def protection(
-        self, config: VmConfig, request: Request, target: str, log: TaskLog
+        self, config: GuestConfig, request: Request, target: str, log: TaskLog
     ) -> Protection | None:
         """Plan how a migration keeps the guest protected, and log which restore points it can't keep.
 

@@ -31,7 +31,7 @@ async def until_gone(manager: GuestManager, vmid: int) -> None:
 
     The guest can't migrate back while its old QEMU exists. Raises ``GuestError`` if QEMU does not exit.
     """
-    guest = manager.qemu(vmid)
+    guest = manager.vm(vmid)
     if guest is not None and guest.end_reason:
         async with manager.gate.hold(_departure(vmid, manager.store.node)):
             await manager.end(vmid, guest.end_reason)

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Finding, Guest, Node, Offer, Run, Verdict, Way, judge, offers
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import processors
 from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.cpu import model_of
 from kvorum.storage import Storages
 from kvorum.store.node_versions import node_versions
@@ -31,7 +31,7 @@ async def needed_processor(manager: GuestManager, guest: RunningGuest) -> Proces
 
 
 def verdict_at_source(
-    manager: GuestManager, storages: Storages, config: VmConfig, target: str, mapping: Mapping[str, str]
+    manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
 ) -> Verdict:
     """Judges a migration by what its source knows for certain. The target then adds its own, fresh facts.
 
@@ -41,12 +41,13 @@ def verdict_at_source(
     way = Way.LIVE if guest.run else Way.OFFLINE
     verdict = judge(guest, Node(target, storages=mapping), way)
     published = judge(guest, Node(target, offers.of_node(manager.store, target), storages=mapping), way)
-    too_old = (found for found in published.obstacles if found.code is Code.VERSION)
+    is_early = way is Way.LIVE and guest.now.moves_by_restart  # the target is asked only after the shutdown
+    too_old = (found for found in published.obstacles if is_early or found.code is Code.VERSION)
     return replace(verdict, obstacles=(*too_old, *verdict.obstacles))
 
 
 def warnings_at_source(
-    manager: GuestManager, storages: Storages, config: VmConfig, target: str, mapping: Mapping[str, str]
+    manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
 ) -> list[Finding]:
     """Returns what would trouble a later start on the target, by the facts that it has published.
 
@@ -60,10 +61,10 @@ def warnings_at_source(
 
 
 async def verdicts(
-    manager: GuestManager, storages: Storages, config: VmConfig, nodes: Sequence[str]
+    manager: GuestManager, storages: Storages, config: GuestConfig, nodes: Sequence[str]
 ) -> dict[str, Verdict]:
     """Judges a migration to each of the nodes, by the facts that they have published."""
-    running, needed = manager.qemu(config.vmid), None
+    running, needed = manager.vm(config.vmid), None
     if running is not None and running.responsive.is_set():
         with contextlib.suppress(KvorumError):
             needed = await needed_processor(manager, running)
@@ -77,9 +78,11 @@ async def verdicts(
     return {name: replace(verdict, obstacles=obstacles) for name, verdict in by_node.items()}
 
 
-def _guest(manager: GuestManager, storages: Storages, config: VmConfig, needed: Processor | None) -> Guest:
+def _guest(manager: GuestManager, storages: Storages, config: GuestConfig, needed: Processor | None) -> Guest:
     run = None
-    if (running := manager.qemu(config.vmid)) is not None:
+    if (running := manager.vm(config.vmid)) is not None:
         record = running.record
         run = Run(record.accelerator, record.cpu, needed, record.machine, record.version)
+    elif manager.running(config.vmid) is not None:
+        run = Run("")
     return Guest(config, manager.store.node, {entry.id: entry for entry in storages.config().entries}, run)

@@ -19,7 +19,7 @@ from kvorum.core.waiting import until_first
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.request import Answer, Change, Request
-from kvorum.guests.registry import config_path
+from kvorum.guests.registry import path_on
 from kvorum.interface import Peers
 from kvorum.storage import StorageStatus
 from kvorum.storage.space import Statuses, guarded, stopped
@@ -118,7 +118,7 @@ async def move_configuration(
     The transaction fails unless the configuration still has the version number ``version``. Raises
     ``OutcomeUnknown`` if the transaction may or may not have succeeded.
     """
-    path, is_sent = config_path(store.node, vmid), False
+    path, is_sent = path_on(store, store.node, vmid), False
 
     def change(edit: Edit) -> None:
         nonlocal is_sent
@@ -147,7 +147,7 @@ async def settle(manager: GuestManager, vmid: int, version: int, target: str) ->
     and ``OutcomeUnknown`` if the store can't tell yet.
     """
     store = manager.store
-    path = config_path(store.node, vmid)
+    path = path_on(store, store.node, vmid)
     memberships = store.watch_membership()
     async for membership in memberships:
         if membership.quorate:

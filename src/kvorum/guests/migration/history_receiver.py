@@ -6,6 +6,7 @@ This happens before the guest's QEMU starts here. A qemu-storage-daemon serves t
 from __future__ import annotations
 
 import socket
+from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.core import durable
@@ -38,16 +39,27 @@ async def change(storages: Storages, session: Session, wanted: Change, address: 
         await GuestDisks.of(kind).grow(volume, wanted.size)
     if not wanted.serve:
         return Answer(address=address)
-    opened = await stack.enter_async_context(storages.volumes.writing(volume, "a migration"))
+    return Answer(address=address, disk_port=await serve(storages, session, [wanted.key], address, run_dir))
+
+
+async def serve(
+    storages: Storages, session: Session, keys: Sequence[str], address: str, run_dir: Path
+) -> int:
+    """Let the source write to these new volumes, until ``session.serving`` is closed. Returns the port."""
+    request, stack, nodes = session.request, session.serving, {}
+    for key in keys:
+        opened = await stack.enter_async_context(
+            storages.volumes.writing(session.volumes[key], "a migration")
+        )
+        nodes[node_name(key)] = storage_daemon.node(Source(opened.path, opened.format), read_only=False)
     stack.callback(secret.remove, folder := secret.helpers_folder(run_dir, request.vmid))
     await durable.in_thread(secret.write, folder, PlainHostResources(), 0, request.key)
     server = stack.enter_context(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET))
     server.bind((address, 0))
     server.listen(4)
-    answer = Answer(address=address, disk_port=server.getsockname()[1])
-    nodes = {node_name(wanted.key): storage_daemon.node(Source(opened.path, opened.format), read_only=False)}
+    port = int(server.getsockname()[1])
     serving = storage_daemon.serving(
         server, nodes, objects=[secret.option(folder, "server")], credentials="tls"
     )
     await stack.enter_async_context(serving)
-    return answer
+    return port

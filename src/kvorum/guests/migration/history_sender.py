@@ -19,7 +19,9 @@ from kvorum.core import durable
 from kvorum.core.errors import Failure
 from kvorum.core.ids import VolumeId
 from kvorum.guests import storage_daemon
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices.disk import TPM_BYTES
+from kvorum.guests.configs import parse_config
 from kvorum.guests.errors import GuestError, QmpError, QmpRefused
 from kvorum.guests.migration import differences, history
 from kvorum.guests.migration.differences import Export, Progress
@@ -36,7 +38,6 @@ from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.qemu.seeding import exported
 from kvorum.guests.rate import RateLimiter
 from kvorum.guests.snapshots.states import known_changes, open_state
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.firmware import guest_visible_bytes
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
@@ -61,11 +62,11 @@ class HistorySender:
 
     async def plan(self, request: Request) -> Request:
         """Plan the steps. Returns the request with the size at which each volume begins. Copies nothing."""
-        config = VmConfig.parse(request.vmid, request.config)
+        config = parse_config(request.vmid, request.config)
         disks = [await self._plan(config, disk) if disk.history else disk for disk in request.disks]
         return msgspec.structs.replace(request, disks=disks)
 
-    async def _plan(self, config: VmConfig, disk: DiskRequest) -> DiskRequest:
+    async def _plan(self, config: GuestConfig, disk: DiskRequest) -> DiskRequest:
         origins, volume = history.states(config, disk.volid), VolumeId.parse(disk.volid)
         sizes = {PRESENT: disk.size}
         if disk.format == "raw":  # a storage may have rounded the volume up, and so its snapshots

@@ -7,16 +7,16 @@ from collections.abc import Iterable
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.fit.model import Code, Finding
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.volumes.unlisted_snapshots import unlisted_snapshots
 from kvorum.storage import Storages
 
 DEADLINE_S = 5.0
 
 
-async def left_behind(storages: Storages, config: VmConfig, copied: Iterable[VolumeId]) -> list[Finding]:
+async def left_behind(storages: Storages, config: GuestConfig, copied: Iterable[VolumeId]) -> list[Finding]:
     """Returns the unlisted snapshots of the ``copied`` volumes, and the guest's unreferenced local volumes.
 
     What can't be examined in time is a finding too, with the code ``UNEXAMINED``.
@@ -30,7 +30,7 @@ async def left_behind(storages: Storages, config: VmConfig, copied: Iterable[Vol
     return [finding for findings in lists for finding in findings]
 
 
-async def _snapshots(storages: Storages, config: VmConfig, volume: VolumeId, key: str) -> list[Finding]:
+async def _snapshots(storages: Storages, config: GuestConfig, volume: VolumeId, key: str) -> list[Finding]:
     try:
         async with asyncio.timeout(DEADLINE_S):
             names = await unlisted_snapshots(storages, config, volume)

@@ -7,9 +7,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from kvorum.core.errors import check_node
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Origin
-from kvorum.guests.migration.options import MigrationOptions
+from kvorum.guests.migration.options import SHUTDOWN_S, MigrationOptions
 from kvorum.guests.migration.transport import transport
 from kvorum.guests.rate import copied_storages, limit_kib_s
 from kvorum.interface import TaskLog, Work
@@ -28,7 +29,7 @@ class MigrationRequest:
     origin: Origin
     who: str
     online: bool = True
-    """Whether a running guest may be migrated."""
+    """Whether a running guest may be migrated: a VM with its memory, and a container by a restart."""
     with_local_disks: bool = True
     storages: Mapping[str, str] = field(default_factory=dict)
     """See ``MigrationOptions.storages``."""
@@ -37,6 +38,7 @@ class MigrationRequest:
     rate_kib_s: int | None = None
     allowed: Callable[[str, str], bool] = lambda path, privilege: False
     """Returns whether the user has a privilege on a path. Some privileges lift the configured rate."""
+    timeout_s: int = SHUTDOWN_S
 
 
 class Migrations:
@@ -51,25 +53,32 @@ class Migrations:
         manager, vmid, target = self._manager, request.vmid, request.target
         manager.gate.check_quorum()
         options = self.options(request)
+        type = manager.type_of(vmid)
+        label, option = type.label(vmid), "--online" if type is GuestType.VM else "--restart"
         if target == manager.store.node:
-            raise GuestError(f"VM {vmid} is already on node '{target}'; choose another target")
+            raise GuestError(f"{label} is already on node '{target}'; choose another target")
         check_node(target, manager.store.membership.nodes, "target")
         check_peers(manager.store, "Migration")
-        if manager.qemu(vmid) is not None and not request.online:
-            raise GuestError(f"can't migrate running VM {vmid} without --online")
+        if manager.running(vmid) is not None and not request.online:
+            raise GuestError(f"can't migrate running {label} without {option}")
 
         async def run(log: TaskLog) -> None:
-            from kvorum.guests.migration.source import Migration  # lazy: pveproxy does not need it
+            from kvorum.guests.migration import by_restart, source  # lazy: pveproxy does not need them
 
-            log.line(f"starting migration of VM {vmid} to node '{target}'")
-            await Migration(self._services, options, log).run()
+            log.line(f"starting migration of {label} to node '{target}'")
+            if type is GuestType.CONTAINER and options.online and manager.running(vmid) is not None:
+                await by_restart.migrate(self._services, options, log)
+            else:
+                await source.Migration(self._services, options, log).run()
 
-        return manager.gate.submit(options.operation, Work("qmigrate", str(vmid), run))
+        return manager.gate.submit(
+            options.operation, Work("qmigrate" if type is GuestType.VM else "vzmigrate", str(vmid), run)
+        )
 
     def options(self, request: MigrationRequest) -> MigrationOptions:
         """Complete a request with the options of the cluster and of the storages. Raises ``KvorumError``."""
         store, storages = self._manager.store, self._services.storages.config()
-        copied = copied_storages(self._manager.registry.vm_config(request.vmid), storages, request.storages)
+        copied = copied_storages(self._manager.registry.config(request.vmid), storages, request.storages)
         return MigrationOptions(
             vmid=request.vmid,
             target=request.target,
@@ -80,4 +89,5 @@ class Migrations:
             **transport(store, request.type, request.network),
             who=request.who,
             origin=request.origin,
+            timeout_s=request.timeout_s,
         )

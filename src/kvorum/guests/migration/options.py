@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from kvorum.guests.fit.model import target_storage
 from kvorum.guests.gate import Kind, Operation, Origin
 
+SHUTDOWN_S = 180
+
 
 @dataclass(frozen=True, slots=True)
 class MigrationOptions:
@@ -29,6 +31,8 @@ class MigrationOptions:
     """The migration network (CIDR); empty to use the target's cluster address."""
     who: str = ""
     origin: Origin = Origin.USER
+    timeout_s: int = SHUTDOWN_S
+    """How long a running container may take to shut down."""
 
     @property
     def operation(self) -> Operation:

@@ -9,10 +9,13 @@ import msgspec
 from kvorum.core import plain_text
 from kvorum.core.errors import Failure
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
+from kvorum.guests.container.config import ROOT, ContainerConfig
+from kvorum.guests.container.volumes.model import check_is_disk
 from kvorum.guests.errors import GuestError
 from kvorum.guests.fit.model import ON_EVERY_NODE, Code
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -25,7 +28,6 @@ from kvorum.guests.qemu import block_nodes, secret
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.seeding import FROM_BYTES
 from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.firmware import guest_visible_bytes
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
@@ -49,8 +51,9 @@ class Outgoing:
         self._manager = manager
         self._storages = storages
         self._options = options
+        self._label = manager.label(options.vmid)
 
-    async def check(self, config: VmConfig, request: Request) -> None:
+    async def check(self, config: GuestConfig, request: Request) -> None:
         """Raise ``GuestError`` if a disk, snapshot or device ties the guest to this node. Changes nothing."""
         options = self._options
         verdict = verdict_at_source(
@@ -58,13 +61,13 @@ class Outgoing:
         )
         if verdict.obstacles:
             pinned = any(found.code in ON_EVERY_NODE for found in verdict.obstacles)
-            error = GuestError(f"can't migrate VM {options.vmid}: {verdict.obstacles[0]}")
+            error = GuestError(f"can't migrate {self._label}: {verdict.obstacles[0]}")
             error.with_cause(verdict.obstacles[0].migration_cause(options.vmid))
             raise error.meaning(Failure.NEVER if pinned else Failure.NOT_HERE)
         local = [d.volid for d in request.disks if not d.shared and not is_cloudinit(Disk.parse(d.volid))]
         if local and request.online and not options.with_local_disks:
             raise GuestError(
-                f"can't migrate VM {options.vmid} while it runs: it has local disks "
+                f"can't migrate {self._label} while it runs: it has local disks "
                 f"({', '.join(local)}); use --with-local-disks to copy them"
             ).meaning(Failure.NEVER)
         self._check_snapshots_fit(request)
@@ -75,7 +78,7 @@ class Outgoing:
     async def log_notes(self, request: Request, log: TaskLog) -> None:
         """Log what stays behind, and each thing that a later start would lack on the target."""
         options = self._options
-        config = self._manager.registry.vm_config(options.vmid)
+        config = self._manager.registry.config(options.vmid)
         found = warnings_at_source(
             self._manager, self._storages, config, options.target, options.storages or {}
         )
@@ -89,7 +92,7 @@ class Outgoing:
 
     def _check_snapshots_fit(self, request: Request) -> None:
         """Raise ``GuestError`` if a storage on the target can't hold a volume's snapshots."""
-        config = VmConfig.parse(request.vmid, request.config)
+        config = parse_config(request.vmid, request.config)
         memories = {str(each.memory): name for name, each in tree.snapshots(config).items()}
         for disk in (disk for disk in request.disks if disk.history):
             origins, target = (
@@ -106,7 +109,7 @@ class Outgoing:
                 reason = "can roll back only to the latest snapshot, and this one is on another branch"
             if reason:
                 raise GuestError(
-                    f"can't migrate VM {request.vmid} with snapshot '{name}' of '{disk.volid}': storage "
+                    f"can't migrate {self._label} with snapshot '{name}' of '{disk.volid}': storage "
                     f"'{disk.storage}' {reason}; delete the snapshot, or choose another storage"
                 ).meaning(Failure.NEVER)
 
@@ -116,7 +119,7 @@ class Outgoing:
         QEMU itself refuses only when it is told to send the memory, which is after the disks were copied.
         """
         vmid = self._options.vmid
-        if (guest := self._manager.qemu(vmid)) is None:
+        if (guest := self._manager.vm(vmid)) is None:
             return
         if reasons := ", ".join((await guest.monitor.execute("query-migrate")).get("blocked-reasons", ())):
             cause = "'clipboard=vnc' from 'vga' and restart the VM" if "vdagent" in reasons else "the cause"
@@ -134,7 +137,7 @@ class Outgoing:
             listed = ", ".join(f"'{clone}'" for clone in clones[:MAX_NAMED])
             more = f" and {len(clones) - MAX_NAMED} more" if len(clones) > MAX_NAMED else ""
             raise GuestError(
-                f"can't migrate template VM {self._options.vmid}: its disk '{volume}' is only on this "
+                f"can't migrate template {self._label}: its disk '{volume}' is only on this "
                 f"node, and these linked clones need it: {listed}{more}; move the disks of the clones to "
                 "another storage, or remove the clones first"
             ).meaning(Failure.NEVER)
@@ -146,18 +149,20 @@ class Outgoing:
         """
         options = self._options
         file = self._manager.registry.file(options.vmid)
-        config = VmConfig.parse(options.vmid, file.text, file.path)
+        config = parse_config(options.vmid, file.text, file.path)
         unreadable = [
             fault for fault in config.faults if is_disk_key(fault.key) and fault.key in config.ignored
         ]
         if unreadable:
             raise GuestError(
-                f"can't migrate VM {options.vmid}: its drive {unreadable[0].key} can't be read "
+                f"can't migrate {self._label}: its drive {unreadable[0].key} can't be read "
                 f"({unreadable[0]}); correct it first"
             )
+        if isinstance(config, ContainerConfig):
+            _check_root(config)
         target_config = with_pending_volumes(self._without_restore_points(config))
         if guest is not None and not options.online:
-            raise GuestError(f"can't migrate running VM {options.vmid} without --online")
+            raise GuestError(f"can't migrate running {self._label} without --online")
         if guest is not None and not guest.responsive.is_set():
             raise GuestError(f"can't migrate: {guest.unresponsive_message}")
         record = guest.record if guest is not None else None
@@ -171,7 +176,7 @@ class Outgoing:
             running=guest is not None and guest.status == "running",
             needs_thaw=record is not None and record.needs_thaw,
             disks=self._disks(target_config),
-            bridges={key: nic.bridge for key, nic in config.nics.items() if nic.bridge},
+            bridges=config.bridges,
             machine=record.machine if record else "",
             accelerator=record.accelerator if record else "",
             cpu=record.cpu if record else "",
@@ -183,14 +188,14 @@ class Outgoing:
             channels=min(4, config.cpus + 1) if is_large else 0,
         )
 
-    def _without_restore_points(self, config: VmConfig) -> VmConfig:
+    def _without_restore_points(self, config: GuestConfig) -> GuestConfig:
         """Returns the configuration without the restore points that are in disks which must be copied."""
         for name, point in sorted(tree.restore_points(config).items()):
             if any(disk.volume and self._needs_copy(disk.volume, disk) for disk in point.disks.values()):
                 config = tree.deleted(config, name)
         return config
 
-    def _disks(self, config: VmConfig) -> list[DiskRequest]:
+    def _disks(self, config: GuestConfig) -> list[DiskRequest]:
         references = volume_references(config)
         discs = [(ref.key, ref.disk) for ref in references if ref.pending and ref.is_cd]
         drives = [*config.disks.items(), *config.unused.items(), *discs]
@@ -248,7 +253,7 @@ class Outgoing:
 
     async def with_processor(self, request: Request) -> Request:
         """Returns the request with what the guest needs of the target's processor."""
-        guest = self._manager.qemu(self._options.vmid)
+        guest = self._manager.vm(self._options.vmid)
         needed = await needed_processor(self._manager, guest) if guest else None
         return msgspec.structs.replace(request, processor=needed)
 
@@ -275,7 +280,7 @@ class Outgoing:
                 async with asyncio.timeout(SIZE_DEADLINE_S):
                     size = await self._storages.of(volume).size(volume)
                 size = guest_visible_bytes(disk.key, size)
-                if disk.key in copied_attached(request) and (guest := self._manager.qemu(self._options.vmid)):
+                if disk.key in copied_attached(request) and (guest := self._manager.vm(self._options.vmid)):
                     size = await block_nodes.size(guest.monitor, disk.key)
                 if disk.key == "tpmstate0":
                     size = max(size, TPM_BYTES)  # swtpm truncates its file to the needed size
@@ -295,7 +300,7 @@ class Outgoing:
 
         Such a job writes zeroes for every hole. Only files that are qcow2 or have ``discard=on`` drop them.
         """
-        drives, keys = VmConfig.parse(request.vmid, request.config).disks, []
+        drives, keys = parse_config(request.vmid, request.config).disks, []
         for disk in request.disks:
             if disk.key in copied_attached(request) and not disk.history:
                 target, discards = (
@@ -306,3 +311,12 @@ class Outgoing:
                 holes = disk.size - (disk.thin_size or 0)
                 keys += [disk.key] if target.is_sparse and not drops_zeroes and holes >= FROM_BYTES else []
         return keys
+
+
+def _check_root(config: ContainerConfig) -> None:
+    """Raise ``GuestError`` for what is no disk. ``parse_config`` tells a container by its root."""
+    if ROOT not in config.mounts:
+        raise GuestError(f"can't migrate {config.label}: it has no root volume").meaning(Failure.NEVER)
+    for key, mount in config.mounts.items():
+        if mount.volume is not None:
+            check_is_disk(config.vmid, key, mount.volume)

@@ -18,12 +18,13 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.waiting import until_done
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.configs import parse_config
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.fit import Node, offers
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration import network, processors
+from kvorum.guests.migration import history_receiver, network, processors
 from kvorum.guests.migration.request import (
     KEPT,
     Answer,
@@ -98,7 +99,7 @@ class Preparation:
             space=await space.look(need.storage for need in needs(request, thin) if not errors[need.storage]),
             promised=space.promised,
             thin_storages=thin,
-            busy=self._manager.qemu(request.vmid) is not None or already_incoming,
+            busy=self._manager.running(request.vmid) is not None or already_incoming,
             owner=self._manager.registry.owner(request.vmid),
             memory_free_mib=psutil.virtual_memory().available >> 20,
             addresses=network.own_addresses() if request.network else (),
@@ -173,17 +174,23 @@ class Preparation:
         if is_cloudinit(Disk(disk.volid, {})):  # this drive is generated, so an old one can be replaced
             return await allocate_drive(self._storages, vmid, disk.storage, on_reserve, volume)
         kind, size = self._storages.get(disk.storage), disk.first_size or disk.size
+        content = parse_config(vmid, session.request.config).type.content
         format = disk.format if disk.format in kind.capabilities.formats else None
         if session.request.keeps_names and disk.storage == volume.storage and names.is_own(vmid, volume):
             try:
                 name = await claim_name(
-                    self._renames, kind, vmid, volume, Allocation.of(kind).check_new(format), disk.stamp
+                    self._renames,
+                    kind,
+                    vmid,
+                    volume,
+                    Allocation.of(kind).check_new(format, content),
+                    disk.stamp,
                 )
             except KvorumError as error:
                 session.warnings.append(f"{disk.key} can't keep the name '{volume}': {error}")
             else:
                 return await Allocation.of(kind).allocate(
-                    vmid, size, format, names.file_name(name), on_reserve
+                    vmid, size, format, names.file_name(name), on_reserve, content
                 )
         try:
             # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
@@ -194,9 +201,9 @@ class Preparation:
                 )
             elif format == disk.format and not names.is_base(volume):
                 same_name = names.file_name(volume)
-            return await Allocation.of(kind).allocate(vmid, size, format, same_name, on_reserve)
+            return await Allocation.of(kind).allocate(vmid, size, format, same_name, on_reserve, content)
         except StorageError:
-            return await Allocation.of(kind).allocate(vmid, size, format, on_reserve=on_reserve)
+            return await Allocation.of(kind).allocate(vmid, size, format, None, on_reserve, content)
 
     async def listen(self, session: Session) -> Answer:
         """Start the QEMU that receives the guest's memory and disks. Returns where that QEMU listens."""
@@ -210,6 +217,14 @@ class Preparation:
                 key: str(Bases.of(self._storages.of(v)).name_as_base(v)) for key, v in session.volumes.items()
             }
         starter = self._manager.starter
+        if not isinstance(config, VmConfig):
+            await asyncio.to_thread(session.save)
+            address, port = self.address(request), 0
+            if keys := copied(request):
+                port = await history_receiver.serve(
+                    self._storages, session, keys, address, starter.files.directory
+                )
+            return Answer(address=address, disk_port=port, volumes=volumes)
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):
                 await CloudInit(self._storages, self._manager.store).write(config, key)
@@ -325,12 +340,12 @@ class Preparation:
         return store.membership.address_of(store.node) or "127.0.0.1"
 
 
-def moved_config(vmid: int, text: str, volumes: dict[str, str]) -> VmConfig:
+def moved_config(vmid: int, text: str, volumes: dict[str, str]) -> GuestConfig:
     """Returns the guest's configuration for the migration's target node.
 
     The setting ``lock`` is removed, and each copied disk refers to its new volume.
     """
-    config = VmConfig.parse(vmid, text)
+    config = parse_config(vmid, text)
     changes = {}
     for key, volid in volumes.items():
         if key.startswith(KEPT):

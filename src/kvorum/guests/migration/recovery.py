@@ -56,13 +56,16 @@ def stopped_finisher(manager: GuestManager) -> Finisher:
     """
 
     def is_marked(vmid: int) -> bool:
-        return manager.qemu(vmid) is None and manager.registry.lock(vmid) == "migrate"
+        return manager.running(vmid) is None and manager.registry.lock(vmid) == "migrate"
 
     async def unlock(vmid: int, task_log: TaskLog) -> None:
         if is_marked(vmid):
             await manager.registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
             secret.remove_all(manager.starter.files.directory, vmid)
-            task_log.line(f"VM {vmid}: its migration was interrupted; the VM stays on this node")
+            task_log.line(
+                f"{manager.label(vmid)}: its migration was interrupted; the {manager.type_of(vmid).noun} "
+                "stays on this node"
+            )
 
     return MarkedGuests(manager, Kind.MIGRATE, "a migration", is_marked, unlock).finisher(
         Urgency.BEFORE_GUESTS

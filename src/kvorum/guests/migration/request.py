@@ -12,15 +12,15 @@ from typing import TypeAlias
 
 import msgspec
 
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import migrates_without_copy
 from kvorum.guests.config.references import renamed, volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Guest, Node, Run, Way, judge
 from kvorum.guests.migration import network
 from kvorum.guests.processor import Processor
 from kvorum.guests.snapshots import tree
 from kvorum.guests.synchronous.nodes import Endpoint
-from kvorum.guests.vm.config import VmConfig
 from kvorum.storage import StorageEntry
 from kvorum.storage.model import Stamp
 from kvorum.storage.space import Need, Statuses, refusals
@@ -125,7 +125,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         return [] if self.turn else list(self.copies)
 
 
-def with_pending_volumes(config: VmConfig) -> VmConfig:
+def with_pending_volumes(config: GuestConfig) -> GuestConfig:
     """Returns the configuration to send to the target, with an ``unusedN`` entry for each pending volume.
 
     A volume is pending if it appears only in a pending change. The target ignores pending changes, so without
@@ -148,9 +148,9 @@ def moved_text(
     ones. The setting ``lock`` is removed, and so are the restore points that the request leaves out.
     The snapshots in ``added`` are new, and name the old volumes.
     """
-    config = VmConfig.parse(request.vmid, text)
+    config = parse_config(request.vmid, text)
     if points := tree.restore_points(config):
-        sent = tree.snapshots(VmConfig.parse(request.vmid, request.config))
+        sent = tree.snapshots(parse_config(request.vmid, request.config))
         config = functools.reduce(tree.deleted, sorted(points.keys() - sent.keys()), config)
     for each in added:
         config = config.with_document(
@@ -268,7 +268,7 @@ def problems(request: Request, facts: TargetFacts) -> list[str]:
     if facts.owner != request.source:
         reasons.append(f"VM {request.vmid} belongs to node '{facts.owner}', not to '{request.source}'")
     run = Run(request.accelerator, request.cpu, request.processor, request.machine, request.version)
-    guest = Guest(VmConfig.parse(request.vmid, request.config), request.source, facts.storages, run)
+    guest = Guest(parse_config(request.vmid, request.config), request.source, facts.storages, run)
     node = replace(facts.node, storages={d.volid.partition(":")[0]: d.storage for d in request.disks})
     reasons += map(str, judge(guest, node, Way.LIVE if request.online else Way.OFFLINE).obstacles)
     reasons += refusals(needs(request, facts.thin_storages), facts.space, facts.promised, name)

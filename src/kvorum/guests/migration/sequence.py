@@ -36,6 +36,7 @@ class Do(enum.Enum):
     SETTLE = "checking whether the configuration was moved"
     TURN = "turning the disks on this node into the replica"
     RESUME_TARGET = "resuming the guest on the target"
+    START = "starting the container on the target"
     STOP_SOURCE = "ending the guest's process on this node"
     FREE_DISKS = "removing the disks on this node"
     # steps that undo others
@@ -84,8 +85,13 @@ class State:
         return self.remaining[0] if self.remaining else None
 
 
-def begin(*, online: bool, local_disks: bool, snapshots: bool = False, in_sync: bool = False) -> State:
-    """Returns the initial state, with the steps of one migration. ``in_sync`` is for a ``copies.Turn``."""
+def begin(
+    *, online: bool, local_disks: bool, snapshots: bool = False, in_sync: bool = False, starts: bool = False
+) -> State:
+    """Returns the initial state, with the steps of one migration.
+
+    ``in_sync`` is for a ``copies.Turn``, and ``starts`` for a container that was shut down for the migration.
+    """
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:
         steps.append(Do.PREPARE)
@@ -97,6 +103,7 @@ def begin(*, online: bool, local_disks: bool, snapshots: bool = False, in_sync: 
         steps += [Do.STOP_SOURCE] if local_disks else []
     else:
         steps += [Do.PREPARE, Do.COPY, Do.COMMIT, Do.RESUME_TARGET] if local_disks else [Do.COMMIT]
+    steps += [Do.START] if starts else []
     steps += [Do.FREE_DISKS] if local_disks else []
     if snapshots:
         steps.insert(steps.index(Do.PREPARE) + 1, Do.SNAPSHOTS)

@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -25,9 +25,13 @@ from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
+from kvorum.core.guest_types import GuestType
 from kvorum.core.waiting import until_done
 from kvorum.guests import disk_ids
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import renamed
+from kvorum.guests.configs import parse_config
+from kvorum.guests.container.runner import volumes_of
 from kvorum.guests.errors import GuestError, MigrationFailed, QmpRefused
 from kvorum.guests.lifecycle import next_start
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -48,6 +52,7 @@ from kvorum.guests.migration.request import (
     new_names,
     using_replica,
 )
+from kvorum.guests.migration.restarts import Restarts
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 from kvorum.guests.migration.transfer import (
     MemoryTransfer,
@@ -60,7 +65,7 @@ from kvorum.guests.migration.transfer import (
 from kvorum.guests.qemu import block_nodes, secret
 from kvorum.guests.qemu.disks import ignores_flushes
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.registry import config_path
+from kvorum.guests.registry import path_on
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
 from kvorum.guests.synchronous.graph import Graph
@@ -86,6 +91,7 @@ class Services:
     peers: Peers
     unfinished: Unfinished
     copies: Copies
+    restarts: Restarts
 
 
 class Migration:
@@ -97,7 +103,9 @@ class Migration:
         self._log = log
         self._manager = services.manager
         self._outgoing = Outgoing(services.manager, services.storages, options)
-        self._guest: RunningGuest | None = services.manager.qemu(options.vmid)
+        self._guest: RunningGuest | None = services.manager.vm(options.vmid)
+        self._label = services.manager.label(options.vmid)
+        self._start: Callable[[], Awaitable[None]] | None = None
         self._token = secrets.token_hex(16)
         store = services.manager.store
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
@@ -133,27 +141,45 @@ class Migration:
                 self._turn = await self._services.copies.turn(vmid, target, self._log)
             await self._run()
         except LeavesSync as error:
-            self._log.line(f"VM {vmid} can't stay in sync during this migration, because {error}")
+            self._log.line(f"{self._label} can't stay in sync during this migration, because {error}")
             await Migration(self._services, self._options, self._log)._run()
 
-    async def _run(self) -> None:
+    @property
+    def copies_disks(self) -> bool:
+        """Whether the guest has disks that the target must get."""
+        return any(not disk.shared for disk in self._request.disks)
+
+    async def check_before_shutdown(self) -> None:
+        """Raise ``GuestError`` if a running container could not get to the target, or not start there."""
+        self._check_target()
+        await self._outgoing.check(self._manager.registry.config(self._options.vmid), self._request)
+
+    async def run_after_shutdown(
+        self, replica: Copy | None, start: Callable[[], Awaitable[None]] | None
+    ) -> None:
+        """Like ``run``, with a ``replica`` that is up to date. ``start`` is called as soon as possible."""
+        self._replica, self._start = replica, start
+        await self._run(renews=False)
+
+    async def _run(self, *, renews: bool = True) -> None:
         cancelled = False
         vmid = self._options.vmid
-        target_path = config_path(self._options.target, vmid)
+        target_path = path_on(self._manager.store, self._options.target, vmid)
         if self._turn is not None:
             self._replica = self._turn.copy
-        elif any(not disk.shared for disk in self._request.disks):
+        elif renews and self.copies_disks:
             await self._outgoing.check_qemu_allows()  # ``renew`` copies disks before ``check`` runs
             async with self._manager.gate.lead_up(self._options.operation):
                 self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.gate.hold(replace(self._options.operation, stays_in_sync=bool(self._turn))):
-            if self._manager.qemu(vmid) is self._guest:  # otherwise ``check`` refuses
+            if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
                 if self._guest is not None and self._guest.record.needs_thaw:
                     await thaw(self._manager, self._guest, self._log)
-                if self._guest is None:  # the target writes a new cloud-init drive
-                    registry, storages = self._manager.registry, self._manager.storages
+                registry = self._manager.registry
+                if self._guest is None and isinstance(config := registry.config(vmid), VmConfig):
+                    # The target writes a new cloud-init drive.
                     await next_start.with_instance_id(
-                        registry, storages, registry.vm_config(vmid), self._log.warn
+                        registry, self._manager.storages, config, self._log.warn
                     )
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             has_local_disks = any(not disk.shared for disk in self._request.disks)
@@ -168,6 +194,7 @@ class Migration:
                     local_disks=has_local_disks,
                     snapshots=has_snapshots,
                     in_sync=bool(self._turn),
+                    starts=self._start is not None,
                 )
                 while (current := state.current) is not None:
                     outcome, reason, was_cancelled = await self._attempt(state, current)
@@ -185,7 +212,7 @@ class Migration:
             raise LeavesSync(state.reason)
         if not state.committed:
             node = self._manager.store.node
-            error = MigrationFailed(f"VM {vmid} was not migrated: {state.reason}; it stays on '{node}'")
+            error = MigrationFailed(f"{self._label} was not migrated: {state.reason}; it stays on '{node}'")
             error.because(ErrorCode.MIGRATION_FAILED, vmid=vmid, node=node).with_cause(self._cause)
             raise error.meaning(self._failure or Failure.NOT_HERE)
 
@@ -206,7 +233,7 @@ class Migration:
         whole = {}
         if any(disk.history for disk in self._request.disks):
             with contextlib.suppress(KvorumError):
-                config = self._manager.registry.vm_config(self._options.vmid)
+                config = self._manager.registry.config(self._options.vmid)
                 whole = await self._services.copies.with_snapshots(config, self._replica)
         self._request = using_replica(self._request, self._replica.volumes, whole)
         if self._turn is not None:
@@ -288,8 +315,8 @@ class Migration:
                 await self._resume_target()
             case Do.STOP_SOURCE:
                 await self._stop_source()
-            case Do.FREE_DISKS:
-                await self._free_disks()
+            case Do.START | Do.FREE_DISKS:
+                await (self._start() if action is Do.START and self._start else self._free_disks())
             case _:
                 await self._undo(action)
 
@@ -297,18 +324,25 @@ class Migration:
 
     async def check(self) -> None:
         """Check the migration's preconditions on this node. Changes nothing. Raises ``GuestError``."""
-        store, options = self._manager.store, self._options
-        config = self._manager.registry.vm_config(options.vmid)
-        if options.target == store.node:
-            raise GuestError(f"VM {options.vmid} is already on node '{options.target}'")
-        if options.target not in {m.name for m in store.membership.members}:
-            raise GuestError(f"node '{options.target}' is not in the cluster")
-        self._target.check_online()
-        if self._manager.qemu(options.vmid) is not self._guest:
-            raise GuestError(f"VM {options.vmid} was started or stopped in the meantime; try again").meaning(
+        config = self._manager.registry.config(self._options.vmid)
+        self._check_target()
+        if self._manager.running(config.vmid) is not self._guest:
+            raise GuestError(f"{self._label} was started or stopped in the meantime; try again").meaning(
+                Failure.TRY_AGAIN
+            )
+        if config.type is GuestType.CONTAINER and config.vmid in volumes_of(self._manager).attachments():
+            raise GuestError(f"the volumes of {self._label} are still mounted; try again").meaning(
                 Failure.TRY_AGAIN
             )
         await self._outgoing.check(config, self._request)
+
+    def _check_target(self) -> None:
+        store, options = self._manager.store, self._options
+        if options.target == store.node:
+            raise GuestError(f"{self._label} is already on node '{options.target}'")
+        if options.target not in {m.name for m in store.membership.members}:
+            raise GuestError(f"node '{options.target}' is not in the cluster")
+        self._target.check_online()
 
     async def _lock(self) -> None:
         file = self._manager.registry.file(self._options.vmid)
@@ -329,7 +363,7 @@ class Migration:
     async def _serve(self) -> None:
         """Offer the guest's disks as its next replica, so that the target's QEMU can connect to them."""
         assert self._turn is not None and self._guest is not None
-        request, config = self._request, VmConfig.parse(self._options.vmid, self._config_text)
+        request, config = self._request, self._parsed(self._config_text)
         sizes = {key: await block_nodes.size(self._guest.monitor, key) for key in request.copies}
         endpoint, self._converted = await self._turn.serve(config, sizes, request.key)
         disks = [msgspec.structs.replace(disk, size=sizes.get(disk.key, disk.size)) for disk in request.disks]
@@ -342,7 +376,7 @@ class Migration:
         if any(not disk.shared for disk in self._request.disks):
             self._request = await self._outgoing.keeping_names(self._request)
             if self._replica is not None and (keys := list(self._request.copies)):
-                config = VmConfig.parse(self._options.vmid, self._config_text)
+                config = self._parsed(self._config_text)
                 copies = await self._services.copies.name(config, self._replica, keys, self._log)
                 self._request = msgspec.structs.replace(self._request, copies=copies)
         await self._plan_protection()
@@ -371,15 +405,15 @@ class Migration:
 
     async def _plan_protection(self) -> None:
         """Decide what becomes of the old disks and of the restore points, and warn about each loss."""
-        vmid, request = self._options.vmid, self._request
+        request = self._request
         if all(disk.shared for disk in request.disks):
             return
-        config, kept = VmConfig.parse(vmid, self._config_text), set[str]()
+        config, kept = self._parsed(self._config_text), set[str]()
         plan = await self._services.copies.protection(config, request, self._options.target, self._log)
         if plan is not None:
             self._protection, kept = plan, {*plan.staying, *plan.expired}
             self._request = msgspec.structs.replace(request, seeds=plan.seeds, bitmap=plan.bitmap)
-        kept |= tree.snapshots(VmConfig.parse(vmid, request.config)).keys()
+        kept |= tree.snapshots(self._parsed(request.config)).keys()
         for name in sorted(tree.snapshots(config).keys() - kept):
             self._log.warn(f"snapshot '{name}', a restore point inside the disks on this node, is removed")
 
@@ -410,7 +444,7 @@ class Migration:
             folder = secret.folder(starter.files.directory, options.vmid)
             await durable.in_thread(secret.write, folder, starter.resources, options.vmid, request.key)
             await secret.add(guest.monitor, folder, "client")
-        config = self._manager.registry.vm_config(options.vmid)
+        config = self._manager.registry.config(options.vmid)
         limits_kib_s = (options.rate_kib_s, config.number("migrate_speed", 0) << 10)
         self._memory = MemoryTransfer(guest.monitor, self._log, self._target.check_online)
         await self._memory.set_up(
@@ -498,9 +532,7 @@ class Migration:
 
     async def _commit(self) -> None:
         store, options, copies = self._manager.store, self._options, self._services.copies
-        before, after = (
-            VmConfig.parse(options.vmid, text) for text in (self._config_text, self._moved_text())
-        )
+        before, after = (self._parsed(text) for text in (self._config_text, self._moved_text()))
         moved = new_names(self._request, self._answer.volumes if self._answer else {})
 
         def move(edit: Edit, file: File) -> None:
@@ -516,7 +548,9 @@ class Migration:
 
     def _target_write(self) -> Write:
         """Returns the store operation that writes the guest's configuration on the target."""
-        return Write.of(config_path(self._options.target, self._options.vmid), self._moved_text())
+        return Write.of(
+            path_on(self._manager.store, self._options.target, self._options.vmid), self._moved_text()
+        )
 
     def _moved_text(self) -> str:
         return self._moved or moved_text(self._request, self._config_text, {})
@@ -576,6 +610,9 @@ class Migration:
 
     # Helpers
 
+    def _parsed(self, text: str) -> GuestConfig:
+        return parse_config(self._options.vmid, text)
+
     def _forget_key(self) -> None:
         secret.remove(secret.folder(self._manager.starter.files.directory, self._options.vmid))
 
@@ -603,9 +640,9 @@ class Migration:
         if Do.RESUME_TARGET in state.attempted and Do.RESUME_TARGET not in dict(self._ended_at):
             vmid = self._options.vmid
             self._log.line(
-                f"migration finished with problems (duration {seconds:.1f} s): VM {vmid} now belongs to "
+                f"migration finished with problems (duration {seconds:.1f} s): {self._label} now belongs to "
                 f"node '{self._options.target}', but that node did not confirm that it has taken over; run "
-                f"'qm status {vmid}' there"
+                f"'{self._manager.type_of(vmid).command} status {vmid}' there"
             )
             return
         downtime = ""

@@ -29,6 +29,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import RETRY_S, Finisher, Pending
 from kvorum.core.waiting import until_first
+from kvorum.guests.configs import parse_config
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -42,10 +43,9 @@ from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.registry import config_path, lock_of
+from kvorum.guests.registry import lock_of, path_on
 from kvorum.guests.snapshots.quiesce import thaw_later
 from kvorum.guests.synchronous.graph import Graph
-from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine import announce
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
@@ -133,7 +133,7 @@ class Incoming:
         Raises ``GuestError`` with all reasons why the guest can't migrate to this node.
         """
         # The source may cancel while this node prepares, and the watcher would then never see the lock.
-        file = self._manager.store.read(config_path(request.source, request.vmid))
+        file = self._manager.store.read(path_on(self._manager.store, request.source, request.vmid))
         locked = file is not None and lock_of(file.text) == arrival.LOCK
         if problems := await self.check(request):
             raise GuestError("; ".join(problems))
@@ -497,7 +497,8 @@ class Incoming:
         elif not session.request.online:
             if guest is not None:  # after a reboot of this node, that QEMU no longer exists
                 await self._manager.end(guest.vmid, "its disks were transferred")
-            if VmConfig.parse(session.request.vmid, session.request.config).template:
+            await session.serving.aclose()
+            if parse_config(session.request.vmid, session.request.config).template:
                 for volume in session.volumes.values():
                     await Bases.of(self._storages.of(volume)).make_base(volume)
         await self._end(session)
@@ -579,7 +580,7 @@ class Incoming:
     async def _discard_taken(self, session: Session) -> None:
         """Remove what has arrived of a guest that was taken over from the source."""
         store, request = self._manager.store, session.request
-        file = store.read(config_path(store.node, request.vmid))
+        file = store.read(path_on(store, store.node, request.vmid))
         # Until the switch to the replica, the configuration names the source's volumes. The copies on this
         # node may have the same names, but they are not meant.
         awaits_replica = (

@@ -7,7 +7,6 @@ import contextlib
 import logging
 import os
 import secrets
-import socket
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,11 +14,16 @@ from pathlib import Path
 from typing import IO, Any, TypeVar
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.core.waiting import until_done
 from kvorum.guests import storage_daemon
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.container.runner import attachment_of, disk_host
+from kvorum.guests.container.volumes import freezing
+from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.gate.kinds import Disks
@@ -27,14 +31,16 @@ from kvorum.guests.lifecycle import disk_faults
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.nbd import ALLOCATION, NbdClient, NbdError
 from kvorum.guests.point_in_time import failure, running
+from kvorum.guests.point_in_time.snapshots import PointSnapshots
 from kvorum.guests.qemu import nbd_server
+from kvorum.guests.qemu.disk_host import DiskHost
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nbd_server import SOCKET
 from kvorum.guests.snapshots.quiesce import Quiesce
-from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.roles.disks import GuestDisks
+from kvorum.storage.roles.snapshots import Snapshots
 
 log = logging.getLogger(__name__)
 
@@ -111,7 +117,7 @@ class PointInTime:
     id: str
     at: float
     """When the disks were captured, in Unix seconds."""
-    config: VmConfig
+    config: GuestConfig
     """The guest's configuration at the instant when the disks were captured."""
     disks: dict[str, PointDisk] = field(default_factory=dict)
     lost_reason: str = ""
@@ -143,11 +149,10 @@ class PointInTime:
 class _ActivePoint:
     """A ``PointInTime`` that is in use, and the resources that must be released afterwards."""
 
-    def __init__(self, point: PointInTime, guest: RunningGuest | None, layer: running.Layer) -> None:
+    def __init__(self, point: PointInTime, guest: DiskHost | None, layer: running.Layer) -> None:
         self.point = point
         self.guest = guest
         self.layer = layer
-        self.socket = SOCKET if guest is not None else _STOPPED_SOCKETS[layer]
         self.has_begun = asyncio.Event()
         self.cleanup = contextlib.AsyncExitStack()
         self.scratch: list[IO[bytes]] = []
@@ -187,6 +192,13 @@ class PointsInTime(Participant):
         """The guests that a backup is restarting. The event is set afterwards."""
         self._with_stale_nodes: set[int] = set()
         """The ids of guests whose QEMU still has block nodes left over from a ``PointInTime``."""
+        self._snapshots = PointSnapshots(storages, scratch.with_name("point-snapshots"))
+        self._has_swept = False
+        sweep = Finisher(
+            "points in time of containers", self._sweep, _nothing_pending, asyncio.Event(),
+            Urgency.BEFORE_REQUESTS, needs_quorum=False,
+        )  # fmt: skip
+        self.finishers = [sweep, self._snapshots.finisher]
 
     async def dirty_bytes(self, vmid: int, bitmap: str, keys: Collection[str]) -> int | None:
         """Returns how many bytes have been written to the disks in ``keys``, according to a dirty bitmap.
@@ -196,7 +208,7 @@ class PointsInTime(Participant):
 
         Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap. Raises ``GuestError``.
         """
-        guest = self._manager.qemu(vmid)
+        guest = await disk_host(self._manager, vmid)
         if guest is None:
             return None
         sizes = [
@@ -230,24 +242,36 @@ class PointsInTime(Participant):
         becomes invalid. Other exceptions from the block pass through.
         """
         if origin is Origin.REPLICATION and (restart := self._restarts.get(vmid)) is not None:
-            task_log.line(f"waiting until the backup has restarted VM {vmid}")
+            task_log.line(f"waiting until the backup has restarted {self._manager.label(vmid)}")
             await restart.wait()
         operation = Operation(Kind.READ_DISKS, vmid, origin, purpose)
-        active = await self._begin(operation, task_log, wanted, tracker, base)
-        point = active.point
+        async with self._open(await self._begin(operation, task_log, wanted, tracker, base)) as point:
+            yield point
+
+    @contextlib.asynccontextmanager
+    async def take_held(self, vmid: int, purpose: str, task_log: TaskLog) -> AsyncIterator[PointInTime]:
+        """Like ``take``, for an operation that holds the guest, and so has ended all other readers."""
+        active = await self._new(vmid, purpose, running.BACKUP)
+        await self._capture(active, task_log, lambda key, disk: True, "", "")
+        async with self._open(active) as point:
+            yield point
+
+    @contextlib.asynccontextmanager
+    async def _open(self, active: _ActivePoint) -> AsyncIterator[PointInTime]:
+        point, vmid, label = active.point, active.point.vmid, active.point.config.label
         watcher = asyncio.create_task(self._watch(active), name=f"point in time of VM {vmid}")
         try:
             yield point
         except NbdError as error:
-            if not point.lost_reason and error.path != str(self._path(active)):
+            if not point.lost_reason and all(error.path != str(d.socket) for d in point.disks.values()):
                 raise  # the error comes from another NBD server, such as the one that receives the copy
             reason = await self._failure_reason(active, error)
-            raise active.error(f"VM {vmid}: {reason}") from error
+            raise active.error(f"{label}: {reason}") from error
         finally:
             watcher.cancel()
             await asyncio.shield(self._close(active))
         if point.lost_reason:
-            raise active.error(f"VM {vmid}: {point.lost_reason}")
+            raise active.error(f"{label}: {point.lost_reason}")
 
     async def interrupt(self, vmid: int, reason: str) -> None:
         """End the point that a replication reads, if there is one. Its reader gets ``Interrupted``."""
@@ -272,9 +296,9 @@ class PointsInTime(Participant):
 
         Raises ``GuestError``.
         """
-        guest = self._manager.qemu(vmid)
-        if guest is not None and guest.responsive.is_set():
-            await running.forget(guest.monitor, list(guest.config.disks), tracker)
+        guest = self._manager.running(vmid)
+        if guest is not None and not guest.hang and (host := await disk_host(self._manager, vmid)):
+            await running.forget(host.monitor, list(host.drives), tracker)
 
     async def remove_stale_nodes(self, guest: RunningGuest) -> None:
         """Remove the QEMU block nodes of any ``PointInTime`` that an earlier run of the daemon left behind.
@@ -284,61 +308,143 @@ class PointsInTime(Participant):
         if not guest.record.incoming:
             await self._end(guest)
 
+    async def _sweep(self, task_log: Log | None) -> None:
+        """Remove the block nodes that an earlier daemon has left in the QEMUs of containers."""
+        guests = () if self._has_swept else self._manager.all_running(GuestType.CONTAINER)
+        self._has_swept = True
+        self._with_stale_nodes |= {guest.vmid for guest in guests}
+        for guest in guests:
+            with contextlib.suppress(KvorumError):  # ``prepare`` tries again
+                if host := await disk_host(self._manager, guest.vmid):
+                    await self._end(host)
+
     async def _begin(
         self, operation: Operation, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
     ) -> _ActivePoint:
         vmid, purpose, gate = operation.vmid, operation.purpose, self._manager.gate
         async with gate.hold(operation):
-            config = self._manager.registry.vm_config(vmid)
-            disks = {
-                key: disk for key, disk in config.disks.items()
-                if disk.volume is not None and not (disk.is_cdrom or is_cloudinit(disk)) and wanted(key, disk)
-            }  # fmt: skip
-            guest = self._manager.qemu(vmid)
-            if guest is not None and guest.record.incoming:
-                raise GuestLocked(f"VM {vmid} is being migrated to this node")
             layer = running.BACKUP if operation.origin is Origin.BACKUP else running.REPLICATION
-            if layer == running.REPLICATION and vmid in self._restarts:
-                raise Interrupted(f"VM {vmid}: {_RESTART}")
-            point = PointInTime(vmid, purpose, secrets.token_hex(8), time.time(), config)
-            active = self._active[vmid, layer] = _ActivePoint(point, guest, layer)
+            active = await self._new(vmid, purpose, layer)
             active.cleanup.enter_context(gate.job(operation, lambda reason: self._give_way(active, reason)))
-            try:
-                if guest is None:
-                    if layer == running.REPLICATION:  # a backup may still save what can be read
-                        await disk_faults.check_before_replication(self._storages, vmid, disks)
-                    await self._begin_stopped(active, disks)
-                else:
-                    async with self._changing[vmid]:
-                        await self._begin_running(active, guest, disks, task_log, tracker, base)
-            except BaseException:
-                await asyncio.shield(self._close(active))
-                raise
-            finally:
-                active.has_begun.set()
+            await self._capture(active, task_log, wanted, tracker, base)
             return active
 
-    def _path(self, active: _ActivePoint) -> Path:
-        return self._manager.starter.files.path(active.point.vmid, active.socket)
+    async def _new(self, vmid: int, purpose: str, layer: running.Layer) -> _ActivePoint:
+        host = await disk_host(self._manager, vmid)
+        config = self._manager.registry.config(vmid)
+        if (guest := self._manager.running(vmid)) is not None and guest.is_incoming:
+            raise GuestLocked(f"{config.label} is being migrated to this node")
+        if layer == running.REPLICATION and vmid in self._restarts:
+            raise Interrupted(f"{config.label}: {_RESTART}")
+        point = PointInTime(vmid, purpose, secrets.token_hex(8), time.time(), config)
+        active = self._active[vmid, layer] = _ActivePoint(point, host, layer)
+        return active
 
-    def _listen(self, active: _ActivePoint) -> socket.socket:
-        files, vmid = self._manager.starter.files, active.point.vmid
+    async def _capture(
+        self, active: _ActivePoint, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
+    ) -> None:
+        vmid = active.point.vmid
+        disks = {
+            key: disk for key, disk in active.point.config.disks.items()
+            if disk.volume is not None and not (disk.is_cdrom or is_cloudinit(disk)) and wanted(key, disk)
+        }  # fmt: skip
+        try:
+            if (guest := self._manager.vm(vmid)) is not None:
+                async with self._changing[vmid]:
+                    await self._begin_running(active, guest, disks, task_log, tracker, base)
+            elif (attachment := attachment_of(self._manager, vmid)) is not None:
+                async with self._changing[vmid]:
+                    await self._begin_mounted(active, attachment, disks, task_log, tracker, base)
+            else:
+                if self._manager.running(vmid) is not None:
+                    raise GuestLocked(f"{active.point.config.label} is restarting; try again")
+                if active.layer == running.REPLICATION:  # a backup may still save what can be read
+                    await disk_faults.check_before_replication(self._storages, vmid, disks)
+                await self._serve(active, disks)
+        except BaseException:
+            await asyncio.shield(self._close(active))
+            raise
+        finally:
+            active.has_begun.set()
+
+    async def _serve(
+        self, active: _ActivePoint, disks: Mapping[str, Disk], snapshot: str | None = None
+    ) -> None:
+        """Serve volumes that nothing writes to, or one of their snapshots."""
+        files, vmid, name = self._manager.starter.files, active.point.vmid, _STOPPED_SOCKETS[active.layer]
         try:
             files.prepare()
-            return files.listen(vmid, [active.socket])[active.socket]
+            server = active.cleanup.enter_context(files.listen(vmid, [name])[name])
         except OSError as error:
-            raise GuestError(f"VM {vmid}: its disks can't be served: {error}") from error
-
-    async def _begin_stopped(self, active: _ActivePoint, disks: Mapping[str, Disk]) -> None:
-        server, path = active.cleanup.enter_context(self._listen(active)), self._path(active)
+            raise GuestError(f"{active.point.config.label}: its disks can't be served: {error}") from error
+        path, nodes = files.path(vmid, name), {}
         active.cleanup.callback(path.unlink, missing_ok=True)
-        nodes = {}
         for key, disk in disks.items():
             assert disk.volume is not None
-            reading = self._storages.volumes.reading(disk.volume, _USER)
+            reading = self._storages.volumes.reading(disk.volume, _USER, snapshot)
             nodes[key] = storage_daemon.node(await active.cleanup.enter_async_context(reading))
         await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes))
         active.point.disks.update({key: PointDisk(key, path) for key in disks})
+
+    async def _base_bitmaps(
+        self, active: _ActivePoint, host: DiskHost, keys: Sequence[str], tracker: str, base: str
+    ) -> dict[str, str]:
+        """Clear away what earlier points have left. Returns the bitmap of each disk that has the base's."""
+        other = self._active.get((host.vmid, active.layer.other))
+        if other is not None and other.point.ended.is_set():  # its clean-up may still wait for its turn
+            await running.end(host, [other.layer], self._manager.starter.files.path(host.vmid, SOCKET))
+        if not tracker:
+            return {}
+        bitmap = f"{tracker}.{base}" if base else ""
+        return dict.fromkeys(await running.forget(host.monitor, keys, tracker, bitmap), bitmap)
+
+    async def _begin_mounted(
+        self,
+        active: _ActivePoint,
+        attachment: Attachment,
+        disks: Mapping[str, Disk],
+        task_log: TaskLog,
+        tracker: str,
+        base: str,
+    ) -> None:
+        """Capture a running container's volumes: the served ones in QEMU, and the others in snapshots."""
+        point, host, mounted = active.point, active.guest, attachment.mounted
+        for key, disk in disks.items():
+            if key not in mounted or mounted[key].volume != disk.volume:
+                raise GuestError(f"{point.config.label} runs without '{disk.file}' as {key}; restart it")
+        served = [key for key in disks if mounted[key].served]
+        direct, name = {key: mounted[key].volume for key in disks if key not in served}, None
+        if direct:
+            named = self._snapshots.named(point.vmid, point.id, direct.values())
+            name = await active.cleanup.enter_async_context(named)
+        bitmaps, switch = {}, None
+        if host is not None and served:
+            bitmaps = await self._base_bitmaps(active, host, served, tracker, base)
+            active.cleanup.push_async_callback(self._end, host)
+            bitmap = f"{tracker}.{point.id}" if tracker else ""
+            switch = await running.prepare_served(
+                host, active.layer, served, self._scratch, active.scratch, bitmap
+            )
+        async with freezing.frozen(attachment, task_log):
+            point.at = time.time()
+            if switch is not None:
+                await switch()
+            for volume in direct.values():
+                await Snapshots.of(self._storages.of(volume)).snapshot(volume, name or "")
+        if host is not None and (server := attachment.server) is not None and served:
+            suffix = ".1" if active.layer == running.REPLICATION else ".2"  # the kernel's exports have none
+            await running.export(host, active.layer, {key: key + suffix for key in served}, bitmaps)
+            for key in served:
+                point.disks[key] = PointDisk(
+                    key, server.address, bitmaps.get(key, ""), running.mixes_blocks(host), suffix
+                )
+        if direct:
+            await self._serve(active, {key: disks[key] for key in direct}, name)
+        if direct and active.layer == running.REPLICATION:
+            task_log.warn(
+                f"each run compares all of {', '.join(direct)}, because {point.config.label} was started "
+                f"without a replication job; restart it once (pct reboot {point.vmid})"
+            )
 
     async def _begin_running(
         self,
@@ -351,17 +457,9 @@ class PointsInTime(Participant):
     ) -> None:
         point, keys = active.point, [key for key in disks if key != "tpmstate0"]
         other = self._active.get((point.vmid, active.layer.other))
-        exported = []
-        if other is not None and other.point.ended.is_set():  # its clean-up may still wait for its turn
-            await running.end(guest, [other.layer], self._path(active))
-        elif other is not None and other.guest is guest:
-            exported = list(other.point.disks.values())
-        base_bitmaps: dict[str, str] = {}
-        if tracker:
-            base_bitmap = f"{tracker}.{base}" if base else ""
-            base_bitmaps = dict.fromkeys(
-                await running.forget(guest.monitor, keys, tracker, base_bitmap), base_bitmap
-            )
+        is_beside = other is not None and other.guest is guest and not other.point.ended.is_set()
+        exported = list(other.point.disks.values()) if other is not None and is_beside else []
+        base_bitmaps = await self._base_bitmaps(active, guest, keys, tracker, base)
         tpm = disks["tpmstate0"].volume if "tpmstate0" in disks else None
         tpm_state = None
         if tpm is not None:
@@ -380,7 +478,7 @@ class PointsInTime(Participant):
             await start(guest, self._manager.starter.files)
         suffix = ".2" if exported and not exported[0].suffix else ""
         await running.export(guest, active.layer, {key: key + suffix for key in disks}, base_bitmaps)
-        path, by_blocks = self._path(active), running.mixes_blocks(guest)
+        path, by_blocks = self._manager.starter.files.path(point.vmid, SOCKET), running.mixes_blocks(guest)
         for key in disks:
             point.disks[key] = PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks, suffix)
 
@@ -402,7 +500,7 @@ class PointsInTime(Participant):
         found = (self._active.get((vmid, layer)) for layer in (running.REPLICATION, running.BACKUP))
         return {each.layer for each in found if each and each.guest and not each.point.ended.is_set()}
 
-    async def _end(self, guest: RunningGuest) -> None:
+    async def _end(self, guest: DiskHost) -> None:
         """Remove the block nodes of the points that nobody reads any more from QEMU.
 
         If the removal fails, it is tried again before the next operation on the guest's disks.
@@ -420,14 +518,14 @@ class PointsInTime(Participant):
                 except KvorumError as error:
                     if not tries_left:
                         log.error("VM %d: QEMU still keeps a point in time of its disks: %s", vmid, error)
-            if not (self._open_layers(vmid) or guest.record.synchronous):
+            if not (self._open_layers(vmid) or guest.keeps_server):
                 path.unlink(missing_ok=True)
 
     async def prepare(self, operation: Operation) -> None:
         """Retry the removal of an earlier point's block nodes, before an operation uses the guest's disks."""
         vmid, needs_disks = operation.vmid, operation.kind.rules.disks is not Disks.NOTHING
-        if needs_disks and vmid in self._with_stale_nodes and (guest := self._manager.qemu(vmid)):
-            await self._end(guest)
+        if needs_disks and vmid in self._with_stale_nodes and (host := await disk_host(self._manager, vmid)):
+            await self._end(host)
 
     async def _watch(self, active: _ActivePoint) -> None:
         """End the ``PointInTime`` if the file system that holds its scratch files is about to fill up."""
@@ -447,11 +545,15 @@ class PointsInTime(Participant):
         if active.guest is None:
             return str(error)
         if await active.guest.process.wait(QEMU_EXIT_WAIT_S):
-            return "the VM stopped while its disks were being read"
+            return f"the {active.point.config.type.noun} stopped while its disks were being read"
         if error.code != failure.INVALID_VIEW or not active.scratch:
             return failure.unreadable(error)
         scratch_error = await asyncio.to_thread(failure.write_error, active.scratch[0].fileno())
         return failure.not_preserved(self._scratch, scratch_error, time.monotonic() - active.began)
+
+
+async def _nothing_pending() -> list[Pending]:
+    return []
 
 
 def _scratch_usage(files: Sequence[int]) -> tuple[os.statvfs_result, int]:

@@ -25,14 +25,15 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from kvorum.core import durable
 from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.qemu import block_nodes, nbd_server
-from kvorum.guests.qemu.block_nodes import set_drive_arguments
+from kvorum.guests.qemu.disk_host import Command, DiskHost
 from kvorum.guests.qemu.disks import fd_set
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.qmp import Monitor
@@ -49,7 +50,6 @@ GRANULARITY_BYTES = 64 << 10
 _UNCONNECTED = b"01"
 """The state of a listening socket in /proc/net/unix (proc_net(5))."""
 _FIRST_FD_SET = 20_000
-Command = tuple[str, Mapping[str, object] | None]
 
 
 class Layer(NamedTuple):
@@ -94,7 +94,7 @@ async def begin(
     If this raises ``GuestError``, the caller must call ``end``.
     """
     monitor = guest.monitor
-    stacked = _keys_of(await _used_nodes(monitor), layer.other.filter) & {*keys}
+    stacked = _keys_of(await guest.used_nodes(), layer.other.filter) & {*keys}
     disks = dict(await block_nodes.inserted(monitor, [key for key in keys if key not in stacked]))
     existing = await block_nodes.query_nodes(monitor) if stacked else {}
     disks |= {key: existing[_disk_node(existing, key)] for key in stacked}
@@ -104,6 +104,45 @@ async def begin(
         async with guest.rewiring:
             switched = await block_nodes.add_switches(monitor, {*keys} - stacked - {"efidisk0"})
         bases |= {key: block_nodes.switch_name(node) for key, node in switched.items()}
+    await _add_filters(guest, layer, disks, stacked, bases, scratch, files)
+    written = {*await block_nodes.with_device(monitor, keys), *stacked} if "efidisk0" in keys else keys
+    await quiesce.freeze()
+    commands = [*(guest.using(key, layer.filter + key) for key in written), *_tracking(nodes, bitmap_name)]
+    async with guest.rewiring:
+        if quiesce.was_running or guest.status == "running":  # a replica's release may have resumed it
+            stays_paused = guest.waits_for_replica or (quiesce.was_running and tpm is not None)
+            commands = [("stop", None), *commands, *([] if stays_paused else [("cont", None)])]
+        await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
+    if tpm is not None:
+        await _add_file(files, _copy, tpm, scratch)
+        await _open(monitor, "tpmstate0", files[-1].fileno(), layer.view)
+
+
+async def prepare_served(
+    host: DiskHost, layer: Layer, keys: Sequence[str], scratch: Path, files: list[IO[bytes]], bitmap_name: str
+) -> Callable[[], Awaitable[None]]:
+    """Like ``begin``, for a container's volumes. Returns the last step, which needs frozen file systems."""
+    stacked = _keys_of(await host.used_nodes(), layer.other.filter) & {*keys}
+    existing = await block_nodes.query_nodes(host.monitor)
+    nodes = {key: _disk_node(existing, key) for key in keys}
+    await _add_filters(
+        host, layer, {key: existing[nodes[key]] for key in keys}, stacked, nodes, scratch, files
+    )
+    commands = [*_tracking(nodes, bitmap_name), *(host.using(key, layer.filter + key) for key in keys)]
+    return partial(_execute, host.monitor, commands)
+
+
+async def _add_filters(
+    guest: DiskHost,
+    layer: Layer,
+    disks: Mapping[str, Mapping[str, Any]],
+    stacked: Collection[str],
+    bases: Mapping[str, str],
+    scratch: Path,
+    files: list[IO[bytes]],
+) -> None:
+    """Give each disk a filter that nothing uses yet: above its base, or above the other layer's filter."""
+    monitor = guest.monitor
     for key, disk in disks.items():
         await _add_file(files, _scratch_file, scratch, int(disk["image"]["virtual-size"]))
         filter_node = {
@@ -120,26 +159,18 @@ async def begin(
         added = [_link(layer, key, layer.other.filter + key)] if key in stacked else []
         additions: list[Command] = [("blockdev-add", node) for node in (*added, filter_node)]
         await _open(monitor, key, files[-1].fileno(), layer.scratch, *additions)
-    written = {*await block_nodes.with_device(monitor, keys), *stacked} if "efidisk0" in keys else keys
-    await quiesce.freeze()
-    commands: list[Command] = [("qom-set", set_drive_arguments(key, layer.filter + key)) for key in written]
-    if bitmap_name:
-        bitmap = {"name": bitmap_name, "granularity": GRANULARITY_BYTES}
-        actions = [{"type": "block-dirty-bitmap-add", "data": {"node": nodes[key], **bitmap}} for key in keys]
-        commands.append(("transaction", {"actions": actions}))
-    async with guest.rewiring:
-        if quiesce.was_running or guest.status == "running":  # a replica's release may have resumed it
-            stays_paused = guest.waits_for_replica or (quiesce.was_running and tpm is not None)
-            commands = [("stop", None), *commands, *([] if stays_paused else [("cont", None)])]
-        await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
-    if tpm is not None:
-        await _add_file(files, _copy, tpm, scratch)
-        await _open(monitor, "tpmstate0", files[-1].fileno(), layer.view)
 
 
-async def export(
-    guest: RunningGuest, layer: Layer, names: Mapping[str, str], bitmaps: Mapping[str, str]
-) -> None:
+def _tracking(nodes: Mapping[str, str], name: str) -> list[Command]:
+    """Returns the command that gives these block nodes the dirty bitmap ``name``, unless that is empty."""
+    bitmap = {"name": name, "granularity": GRANULARITY_BYTES}
+    actions = [
+        {"type": "block-dirty-bitmap-add", "data": {"node": node, **bitmap}} for node in nodes.values()
+    ]
+    return [("transaction", {"actions": actions})] if name else []
+
+
+async def export(guest: DiskHost, layer: Layer, names: Mapping[str, str], bitmaps: Mapping[str, str]) -> None:
     """Export the disks' point-in-time views on the NBD server. Raises ``GuestError``.
 
     ``names`` maps each disk's key to the name of its export, and ``bitmaps`` maps it to the name of a dirty
@@ -161,7 +192,7 @@ async def export(
     await _execute(guest.monitor, commands)
 
 
-def mixes_blocks(guest: RunningGuest) -> bool:
+def mixes_blocks(guest: DiskHost) -> bool:
     """Returns whether the guest's QEMU may mix newer data into the disk content that ``begin`` preserved.
 
     QEMU 7.2 has this bug. It occurs when one read spans several blocks, and the guest has overwritten the
@@ -171,7 +202,7 @@ def mixes_blocks(guest: RunningGuest) -> bool:
     return _is_older_than(guest, 9)
 
 
-def _copy_timeout_s(guest: RunningGuest) -> int:
+def _copy_timeout_s(guest: DiskHost) -> int:
     """Returns the time-out for a guest's copy-before-write filters. 0 means no time-out.
 
     QEMU 7.2 keeps the time-out in nanoseconds in 32 bits, so 25 s would become 3.5 s. Every version before 10
@@ -181,12 +212,12 @@ def _copy_timeout_s(guest: RunningGuest) -> int:
     return 0 if overflows else COPY_DEADLINE_S
 
 
-def _is_older_than(guest: RunningGuest, major: int) -> bool:
-    version = guest.record.version.partition(".")[0]
+def _is_older_than(guest: DiskHost, major: int) -> bool:
+    version = guest.version.partition(".")[0]
     return not version.isdigit() or int(version) < major
 
 
-async def end(guest: RunningGuest, layers: Collection[Layer], server: Path) -> None:
+async def end(guest: DiskHost, layers: Collection[Layer], server: Path) -> None:
     """Remove the block nodes and NBD exports that ``begin`` and ``export`` have added for these layers.
 
     This also works if the daemon has restarted since then, and it is safe to call more than once. Any dirty
@@ -197,13 +228,13 @@ async def end(guest: RunningGuest, layers: Collection[Layer], server: Path) -> N
     for layer in layers:
         if any(name.startswith(layer) for name in nodes):
             await _end_exports(guest, layer, nodes, server)
-            await _remove_nodes(guest.monitor, layer, nodes)
+            await _remove_nodes(guest, layer, nodes)
             nodes = {name: node for name, node in nodes.items() if not name.startswith(layer)}
 
 
-async def _end_exports(guest: RunningGuest, layer: Layer, nodes: Collection[str], server: Path) -> None:
+async def _end_exports(guest: DiskHost, layer: Layer, nodes: Collection[str], server: Path) -> None:
     monitor, exports = guest.monitor, [name for name in nodes if name.startswith(layer.view)]
-    if guest.record.synchronous or _keys_of(nodes, layer.other.view):  # somebody else needs the server
+    if guest.keeps_server or _keys_of(nodes, layer.other.view):  # somebody else needs the server
         await nbd_server.end_exports(monitor, exports)
         return
     if _is_older_than(guest, 10):
@@ -220,31 +251,25 @@ async def _end_exports(guest: RunningGuest, layer: Layer, nodes: Collection[str]
         await monitor.execute("nbd-server-stop")  # this ends the exports, and waits for them
 
 
-async def _remove_nodes(monitor: Monitor, layer: Layer, nodes: Collection[str]) -> None:
+async def _remove_nodes(guest: DiskHost, layer: Layer, nodes: Collection[str]) -> None:
     """Take a layer out from between the devices and their disks, and delete its nodes."""
-    on_top, commands = _keys_of(await _used_nodes(monitor), layer.filter), _delete_commands(nodes, layer.view)
+    on_top, commands = _keys_of(await guest.used_nodes(), layer.filter), _delete_commands(nodes, layer.view)
     for key in sorted(_keys_of(nodes, layer.filter)):
         if key in on_top:
             lower = layer.other.filter + key
             is_stacked = layer.link + key in nodes and lower in nodes
             below = lower if is_stacked else _base_node(nodes, key)
-            commands.append(("qom-set", set_drive_arguments(key, below)))
+            commands.append(guest.using(key, below))
         elif layer.other.link + key in nodes:
             link = _link(layer.other, key, _base_node(nodes, key))
             commands.append(("blockdev-reopen", {"options": [link]}))
     for prefix in (layer.filter, layer.link, layer.scratch):
         commands += _delete_commands(nodes, prefix)
-    await _execute(monitor, commands)
+    await _execute(guest.monitor, commands)
 
 
 def _link(layer: Layer, key: str, below: str) -> dict[str, object]:
     return {"driver": "raw", "node-name": layer.link + key, "file": below}
-
-
-async def _used_nodes(monitor: Monitor) -> list[str]:
-    """Returns the names of the block nodes that the guest's devices use."""
-    devices = await monitor.execute("query-block")
-    return [str(device.get("inserted", {}).get("node-name", "")) for device in devices]
 
 
 def _keys_of(nodes: Collection[str], prefix: str) -> set[str]:

@@ -13,7 +13,8 @@ import logging
 from kvorum.guests.config import Disk, Nic
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.obstacles import Obstacle
-from kvorum.guests.qemu import io_errors
+from kvorum.guests.qemu import block_nodes, io_errors
+from kvorum.guests.qemu.disk_host import Command
 from kvorum.guests.qemu.heartbeat import run_heartbeat
 from kvorum.guests.qemu.memory_statistics import MemoryStatistics
 from kvorum.guests.qemu.process import Process
@@ -125,6 +126,34 @@ class RunningGuest:
     def is_incoming(self) -> bool:
         """Whether QEMU waits for an incoming migration."""
         return self.record.incoming
+
+    @property
+    def version(self) -> str:
+        """See ``DiskHost``, also for the next five members."""
+        return self.record.version
+
+    @property
+    def keeps_server(self) -> bool:
+        """A synchronous replica needs the NBD server."""
+        return self.record.synchronous
+
+    @property
+    def drives(self) -> dict[str, str]:
+        """The volume of each drive."""
+        return {key: disk.file for key, disk in self.config.disks.items()}
+
+    async def used_nodes(self) -> list[str]:
+        """Returns the block nodes that the guest's devices use."""
+        devices = await self.monitor.execute("query-block")
+        return [str(device.get("inserted", {}).get("node-name", "")) for device in devices]
+
+    def using(self, key: str, node: str) -> Command:
+        """Returns the command that gives a disk's device another block node."""
+        return "qom-set", block_nodes.set_drive_arguments(key, node)
+
+    async def root_node(self, key: str) -> str:
+        """Returns a disk's block node, after removing its switch."""
+        return await block_nodes.uncovered(self.monitor, key)
 
     def lack_warning(self, key: str) -> str:
         """Returns the line for a task's log about a device in ``lacks``."""

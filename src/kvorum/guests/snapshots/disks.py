@@ -12,12 +12,13 @@ from collections.abc import Mapping
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.disk_host import DiskHost
 from kvorum.interface import TaskLog
 from kvorum.storage import SnapshotBy, StorageKind, Storages
 from kvorum.storage.roles.snapshots import Snapshots
@@ -31,9 +32,12 @@ QEMU has to write the images' tables, which pauses the guest for minutes if the 
 
 
 class Disks:
-    """Manages the snapshots of one guest's disks. ``guest`` is ``None`` if the guest is stopped."""
+    """Manages the snapshots of one guest's disks. ``guest`` is ``None`` if no QEMU has them open."""
 
-    def __init__(self, storages: Storages, vmid: int, guest: RunningGuest | None) -> None:
+    def __init__(
+        self, storages: Storages, vmid: int, guest: DiskHost | None, type: GuestType = GuestType.VM
+    ) -> None:
+        self._type, self._label = type, type.label(vmid)
         self._storages = storages
         self._vmid = vmid
         self._guest = guest
@@ -44,7 +48,7 @@ class Disks:
             volume = disk.volume
             if volume is None:
                 raise GuestError(
-                    f"VM {self._vmid}: can't create a snapshot: {key} is the path '{disk.file}', which "
+                    f"{self._label}: can't create a snapshot: {key} is the path '{disk.file}', which "
                     "is not on a storage; detach it first"
                 )
             kind = self._storages.of(volume)
@@ -52,7 +56,7 @@ class Disks:
             if kind.capabilities.snapshots_of(kind.format(volume), small=is_state_disk) is None:
                 formats = ", ".join(sorted(kind.capabilities.snapshots))
                 raise GuestError(
-                    f"VM {self._vmid}: can't create a snapshot: {key} is '{volume}', and storage "
+                    f"{self._label}: can't create a snapshot: {key} is '{volume}', and storage "
                     f"'{kind.id}' does not support snapshots of format {kind.format(volume)}; "
                     + (f"use format {formats}" if formats else "use a storage that supports snapshots")
                 ).because(ErrorCode.SNAPSHOTS_UNSUPPORTED, vmid=self._vmid, drive=key, storage=kind.id)
@@ -65,7 +69,8 @@ class Disks:
         for kind, volume in self._volumes(disks):
             if await kind.exists(volume) and name in await Snapshots.of(kind).snapshots(volume):
                 raise GuestError(
-                    f"VM {self._vmid}: '{volume}' already has a snapshot '{name}', which the VM does not "
+                    f"{self._label}: '{volume}' already has a snapshot '{name}', which the {self._type.noun} "
+                    "does not "
                     "list; choose another name. If it is from before a failover, "
                     f"'pvesr copies {self._vmid}' lists it, and 'pvesr delete-copy' deletes it"
                 )
@@ -95,7 +100,7 @@ class Disks:
             if key is None or self._guest is None:
                 await Snapshots.of(kind).snapshot(volume, name)
             else:
-                data = {"device": await block_nodes.uncovered(self._guest.monitor, key), "name": name}
+                data = {"device": await self._guest.root_node(key), "name": name}
                 actions.append({"type": "blockdev-snapshot-internal-sync", "data": data})
         if actions and self._guest is not None:
             await self._guest.monitor.execute("transaction", {"actions": actions}, deadline_s=QEMU_DEADLINE_S)
@@ -134,10 +139,11 @@ class Disks:
             await Snapshots.of(kind).delete_snapshot(volume, name)
             return
         monitor = self._guest.monitor
-        node, nodes = await block_nodes.current(monitor, key), await block_nodes.query_nodes(monitor)
-        snapshots = nodes[node]["image"].get("snapshots", ())
+        nodes = await block_nodes.query_nodes(monitor)
+        images = (nodes[node]["image"] for node in block_nodes.names(key) if node in nodes)
+        snapshots = (snapshot for image in images for snapshot in image.get("snapshots", ()))
         if any(snapshot["name"] == name for snapshot in snapshots):
-            arguments = {"device": await block_nodes.uncovered(monitor, key), "name": name}
+            arguments = {"device": await self._guest.root_node(key), "name": name}
             await monitor.execute(
                 "blockdev-snapshot-delete-internal-sync", arguments, deadline_s=QEMU_DEADLINE_S
             )
@@ -151,5 +157,4 @@ class Disks:
         taken_by = kind.capabilities.snapshots_of(kind.format(volume), small=True)
         if self._guest is None or taken_by is not SnapshotBy.QEMU:
             return None
-        drives = self._guest.config.disks.items()
-        return next((key for key, disk in drives if disk.file == str(volume)), None)
+        return next((key for key, file in self._guest.drives.items() if file == str(volume)), None)

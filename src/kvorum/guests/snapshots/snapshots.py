@@ -13,14 +13,19 @@ storage is available again.
 
 from __future__ import annotations
 
+import contextlib
 import time
 import uuid
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.container.runner import attachment_of, disk_host, volumes_of
+from kvorum.guests.container.volumes import freezing
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import hooks
@@ -59,17 +64,17 @@ class Snapshots:
 
     # Taking
 
-    def check_taking(self, vmid: int, name: str) -> VmConfig:
+    def check_taking(self, vmid: int, name: str) -> GuestConfig:
         """Check that a snapshot with this name can be taken, and return the guest's configuration.
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
         self._manager.gate.check(Operation(Kind.SNAPSHOT, vmid, Origin.USER))
-        config = self._registry.vm_config(vmid)
+        config = self._registry.config(vmid)
         if config.template:
-            raise GuestError(f"VM {vmid} is a template; templates have no snapshots")
+            raise GuestError(f"{config.label} is a template; templates have no snapshots")
         tree.check_name(config, name)
-        self._disks(vmid).check(tree.disks(config))
+        self._closed(vmid).check(tree.disks(config))
         return config
 
     async def take(
@@ -92,24 +97,28 @@ class Snapshots:
             self._unfinished.operation(vmid, f"snapshot '{name}'", log=log) as operation,
         ):
             config = self.check_taking(vmid, name)
-            await self._disks(vmid).check_name(tree.disks(config), name)
+            await self._closed(vmid).check_name(tree.disks(config), name)
             # Replicas tell a snapshot from an earlier one of the same name by its time.
             taken_at = max(int(time.time()), self._deleted_at.pop((vmid, name), 0) + 1)
             locked = tree.begun(config, name, taken_at, description)
-            guest = self._manager.qemu(vmid)
+            guest = self._manager.vm(vmid)
+            for key, disk in tree.bind_mounts(config).items():
+                log.line(f"{key} is not part of the snapshot: '{disk.file}' is a bind mount")
             for key, disk in tree.left_out(config).items():
-                log.line(f"{key} is not part of the snapshot: '{disk.file}' does not belong to VM {vmid}")
+                log.line(
+                    f"{key} is not part of the snapshot: '{disk.file}' does not belong to {config.label}"
+                )
             if with_memory and guest is not None:
-                self._check_memory(config)
+                self._check_memory(self._registry.vm_config(vmid))
             if with_memory and guest is None:
-                log.line(f"VM {vmid} is not running, so the snapshot has no memory")
+                log.line(f"{config.label} is not running, so the snapshot has no memory")
             try:
                 await self._registry.replace(config, locked, who=who)
-                disks = tree.disks(config)
                 if guest is None:
-                    await Disks(self._storages, vmid, None).take(disks, name)
+                    await self._take_without_machine(config, name, log)
                     memory_settings: dict[str, str] = {}
                 elif with_memory:
+                    assert isinstance(config, VmConfig)
                     memory_settings = await self._take_with_memory(guest, config, name, operation, log)
                 else:
                     memory_settings = {}
@@ -118,7 +127,7 @@ class Snapshots:
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, log))
                 raise
-            log.line(f"snapshot '{name}' of VM {vmid} is taken")
+            log.line(f"snapshot '{name}' of {config.label} is taken")
 
     def _check_memory(self, config: VmConfig) -> None:
         """Raise ``GuestError`` if a snapshot with memory would have to leave out a device or a disk.
@@ -133,7 +142,13 @@ class Snapshots:
                 "memory out"
             )
 
-    async def _take_running(self, guest: RunningGuest, config: VmConfig, name: str, log: TaskLog) -> None:
+    async def _take_without_machine(self, config: GuestConfig, name: str, log: TaskLog) -> None:
+        """Take a snapshot of a stopped guest's disks, or of a running container's frozen volumes."""
+        disks, attachment = await self._disks(config.vmid), attachment_of(self._manager, config.vmid)
+        async with freezing.frozen(attachment, log) if attachment else contextlib.nullcontext():
+            await disks.take(tree.disks(config), name)
+
+    async def _take_running(self, guest: RunningGuest, config: GuestConfig, name: str, log: TaskLog) -> None:
         """Take a snapshot of a running guest's disks, but not of its memory.
 
         The guest agent freezes the file systems if it can.
@@ -175,23 +190,24 @@ class Snapshots:
 
     # Rolling back
 
-    async def check_rollback(self, vmid: int, name: str) -> tuple[VmConfig, Snapshot]:
+    async def check_rollback(self, vmid: int, name: str) -> tuple[GuestConfig, Snapshot]:
         """Check that a guest can be rolled back to the snapshot ``name``. Changes nothing.
 
         Returns the guest's configuration and the snapshot. Raises ``KvorumError`` if the check fails.
         """
         self._manager.gate.check(Operation(Kind.ROLLBACK, vmid, Origin.USER))
-        config = self._registry.vm_config(vmid)
+        config = self._registry.config(vmid)
         if config.template:
-            raise GuestError(f"VM {vmid} is a template; templates can't be rolled back")
+            raise GuestError(f"{config.label} is a template; templates can't be rolled back")
         snapshot = tree.snapshot(config, name)
         if snapshot.step is not None:
             raise GuestError(
-                f"snapshot '{name}' of VM {vmid} is incomplete (snapstate: {snapshot.step.state}); choose "
+                f"snapshot '{name}' of {config.label} is incomplete (snapstate: {snapshot.step.state}); "
+                "choose "
                 "another one"
             )
         tree.rolled_back(config, name, str(uuid.uuid4()))
-        await self._disks(vmid).check_rollback(snapshot.disks, name)
+        await self._closed(vmid).check_rollback(snapshot.disks, name)
         if snapshot.memory is not None and not snapshot.has_foreign_memory:
             await self._storages.of(snapshot.memory).size(snapshot.memory)
         return config, snapshot
@@ -213,33 +229,40 @@ class Snapshots:
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
                 await run_to_completion(self._finish_or_undo(vmid, log))
-            after = self._registry.vm_config(vmid)
+            after = self._registry.config(vmid)
             if after.lock == Step.ROLL_BACK.lock:
                 raise GuestError(
-                    f"VM {vmid} is only partly rolled back to '{name}' and stays locked ({after.lock}); "
+                    f"{config.label} is only partly rolled back to '{name}' and stays locked ({after.lock}); "
                     "the node tries again every minute"
                 )
-            log.line(f"VM {vmid} is rolled back to '{name}'")
+            log.line(f"{config.label} is rolled back to '{name}'")
             if snapshot.memory is not None and snapshot.resumes_guest:
-                await self._resume_from_memory(after, snapshot, snapshot.memory, log)
+                await self._resume_from_memory(self._registry.vm_config(vmid), snapshot, snapshot.memory, log)
             if snapshot.has_foreign_memory:
                 log.warn(
-                    f"the disks of VM {vmid} are rolled back, but the snapshot's memory comes from Proxmox "
+                    f"the disks of {config.label} are rolled back, but the snapshot's memory comes from "
+                    "Proxmox "
                     f"VE and can't be used here; 'qm start {vmid}' boots the VM as after a power cut"
                 )
             for key in snapshot.excluded_disks if snapshot.memory is not None else ():
                 log.warn(
-                    f"VM {vmid} stays off, and its saved memory is not loaded, because {key} does not belong "
+                    f"{config.label} stays off, and its saved memory is not loaded, because {key} does not "
+                    "belong "
                     f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
                 )
 
-    async def _apply_rollback(self, config: VmConfig, snapshot: Snapshot, log: TaskLog) -> None:
+    async def _apply_rollback(self, config: GuestConfig, snapshot: Snapshot, log: TaskLog) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""
         vmid = config.vmid
-        if self._manager.qemu(vmid) is not None:
-            log.line(f"stopping VM {vmid}")
+        if self._manager.running(vmid) is not None:
+            log.line(f"stopping {config.label}")
             await self._manager.end(vmid, f"going back to snapshot '{snapshot.name}'")
-        await Disks(self._storages, vmid, None).roll_back(snapshot.disks, snapshot.name, log)
+        if (
+            self._registry.type_of(vmid) is GuestType.CONTAINER
+            and vmid in volumes_of(self._manager).attachments()
+        ):
+            raise GuestError(f"the volumes of {config.label} are still mounted")
+        await self._closed(vmid).roll_back(snapshot.disks, snapshot.name, log)
         after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
         rolled_back = [disk.file for disk in snapshot.disks.values()]
         await self._registry.replace(config, after, who="root@pam", rewritten=rolled_back)
@@ -276,13 +299,13 @@ class Snapshots:
 
     # Deleting
 
-    def check_deleting(self, vmid: int, name: str) -> VmConfig:
+    def check_deleting(self, vmid: int, name: str) -> GuestConfig:
         """Check that a snapshot can be deleted, and return the guest's configuration.
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
         self._manager.gate.check(Operation(Kind.DELETE_SNAPSHOT, vmid, Origin.USER))
-        config = self._registry.vm_config(vmid)
+        config = self._registry.config(vmid)
         tree.snapshot(config, name)
         return config
 
@@ -305,10 +328,10 @@ class Snapshots:
                 self.finisher.needs_recovery.set()
                 await run_to_completion(warn_on_error(self._unlock(vmid), log))
                 raise
-            log.line(f"snapshot '{name}' of VM {vmid} is deleted")
+            log.line(f"snapshot '{name}' of {config.label} is deleted")
 
     async def _delete(
-        self, config: VmConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
+        self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
     ) -> None:
         volumes = [snapshot.memory] if snapshot.memory is not None else []
         deleted_at = {**self._deleted_at, (config.vmid, snapshot.name): snapshot.taken_at}
@@ -316,25 +339,25 @@ class Snapshots:
         async with self._unfinished.operation(
             config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, log=log
         ):
-            await self._disks(config.vmid).delete(snapshot.disks, snapshot.name, log, force=force)
+            await (await self._disks(config.vmid)).delete(snapshot.disks, snapshot.name, log, force=force)
             await self._registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
 
     async def _unlock(self, vmid: int) -> None:
         """Unlock the guest after a snapshot's deletion has failed, so that it is usable until the retry."""
-        config = self._registry.vm_config(vmid)
+        config = self._registry.config(vmid)
         if config.lock == Step.DELETE.lock:
             await self._registry.replace(config, tree.unlocked(config), who="root@pam")
 
     async def describe(self, vmid: int, name: str, description: str, *, who: str) -> None:
         """Replace the notes of a snapshot."""
         async with self._manager.gate.hold(Operation(Kind.DESCRIBE_SNAPSHOT, vmid, Origin.USER)):
-            config = self._registry.vm_config(vmid)
+            config = self._registry.config(vmid)
             await self._registry.replace(config, tree.described(config, name, description), who=who)
 
     # Clean-up
 
     def _needs_recovery(self, vmid: int) -> bool:
-        return tree.unsettled(self._registry.vm_config(vmid))
+        return tree.unsettled(self._registry.config(vmid))
 
     async def _finish_or_undo(self, vmid: int, log: TaskLog) -> None:
         """Complete or undo the snapshot operations that are marked as unfinished in a guest's configuration.
@@ -346,15 +369,16 @@ class Snapshots:
             # The operation's last write may still be in flight. The store acknowledges this empty transaction
             # after all earlier ones, so if that write isn't visible then, it has failed.
             await self._store.transact((), who="root@pam")
-            for snapshot in tree.snapshots(self._registry.vm_config(vmid)).values():
-                config = self._registry.vm_config(vmid)
+            for snapshot in tree.snapshots(self._registry.config(vmid)).values():
+                config = self._registry.config(vmid)
                 match snapshot.step:
                     case Step.TAKE:
-                        await self._disks(vmid).delete(snapshot.disks, snapshot.name, log)
+                        await (await self._disks(vmid)).delete(snapshot.disks, snapshot.name, log)
                         after = tree.without_incomplete(config, snapshot.name)
                         await self._registry.replace(config, after, who="root@pam")
                         log.line(
-                            f"snapshot '{snapshot.name}' of VM {vmid} was not completed, so it was removed"
+                            f"snapshot '{snapshot.name}' of {config.label} was not completed, so it was "
+                            "removed"
                         )
                     case Step.ROLL_BACK:
                         await self._apply_rollback(config, snapshot, log)
@@ -362,12 +386,17 @@ class Snapshots:
                         await self._delete(config, snapshot, log)
         except (KvorumError, TimeoutError) as error:
             log.warn(
-                f"VM {vmid}: can't finish or undo an operation on its snapshots: {error}; the node tries "
+                f"{self._registry.label(vmid)}: can't finish or undo an operation on its snapshots: {error}; "
+                "the node tries "
                 "again every minute"
             )
             self.finisher.needs_recovery.set()
 
-    def _disks(self, vmid: int) -> Disks:
-        guest = self._manager.qemu(vmid)
-        ended = guest is not None and guest.process.ended.is_set()
-        return Disks(self._storages, vmid, None if ended else guest)
+    async def _disks(self, vmid: int) -> Disks:
+        host = await disk_host(self._manager, vmid)
+        ended = host is not None and host.process.ended.is_set()
+        return Disks(self._storages, vmid, None if ended else host, self._registry.type_of(vmid))
+
+    def _closed(self, vmid: int) -> Disks:
+        """Returns the disks for checks, and for work on a stopped guest."""
+        return Disks(self._storages, vmid, None, self._registry.type_of(vmid))

@@ -21,6 +21,7 @@ from kvorum.core import plain_text
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.document import RawLine
 from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, parse_drives
 from kvorum.guests.config.model import C
 from kvorum.guests.config.pending import SECTION, Pending
@@ -142,6 +143,28 @@ def left_out(config: GuestConfig) -> dict[str, Disk]:
     return _disks(config.vmid, config.settings, foreign=True)
 
 
+def bind_mounts(config: GuestConfig) -> dict[str, Disk]:
+    """Returns a container's mount points that show a folder or a device of the node. No copy has them."""
+    return {key: disk for key, disk in config.disks.items() if _is_bind_mount(key, disk)}
+
+
+def _is_bind_mount(key: str, disk: Disk) -> bool:
+    return key.startswith("mp") and disk.volume is None
+
+
+def raw_lines(config: GuestConfig, name: str = "") -> tuple[RawLine, ...]:
+    """Returns a container's ``lxc.*`` lines in the snapshot ``name``, or else the present ones."""
+    sections = ((name,) if name else ("", SECTION)) if config.schema.has_raw_lines else ()
+    return tuple(line for section in sections for line in config.document.raw_lines(section))
+
+
+def with_raw_lines(config: C, raw: Iterable[RawLine], name: str = "") -> C:
+    """Returns a container's configuration with these ``lxc.*`` lines, in its main part or in a snapshot."""
+    if not config.schema.has_raw_lines:
+        return config
+    return config.with_document(config.document.with_raw_lines(tuple(raw), name))
+
+
 def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
     """Returns a guest's snapshots by name."""
     by_name = {}
@@ -190,7 +213,7 @@ def snapshot(config: GuestConfig, name: str) -> Snapshot:
     by_name = snapshots(config)
     if name not in by_name:
         names = ", ".join(sorted(by_name)) or "none"
-        raise GuestError(f"snapshot '{name}' does not exist; VM {config.vmid} has: {names}")
+        raise GuestError(f"snapshot '{name}' does not exist; {config.label} has: {names}")
     return by_name[name]
 
 
@@ -246,7 +269,8 @@ def begun(config: C, name: str, taken_at: int, description: str) -> C:
     if parent := config.text("parent"):
         settings["parent"] = parent
     settings |= {"snapstate": Step.TAKE.state, "snaptime": str(taken_at)}
-    return _with_section(config, name, settings, description).edit({"lock": Step.TAKE.lock})
+    after = with_raw_lines(_with_section(config, name, settings, description), raw_lines(config), name)
+    return after.edit({"lock": Step.TAKE.lock})
 
 
 def taken(config: C, name: str, memory: Mapping[str, str]) -> C:
@@ -309,7 +333,7 @@ def rolled_back(config: C, name: str, generation: str) -> C:
         (fault for fault in read(config.schema, config.document, name).faults if fault.essential), None
     ):
         raise GuestConfigError(
-            f"VM {config.vmid} can't be rolled back to '{name}': {blocker}; correct it in the file"
+            f"{config.label} can't be rolled back to '{name}': {blocker}; correct it in the file"
         )
     settings = {k: v for k, v in target.settings.items() if k not in _NOT_COPIED | {"protection"}}
     if len(settings.get("vmgenid", "")) > 1:
@@ -325,6 +349,7 @@ def rolled_back(config: C, name: str, generation: str) -> C:
         .with_pending(Pending())
         .edit(settings, removed_keys)
     )
+    after = with_raw_lines(after, raw_lines(config, name))
     attached = {disk.file for disk in after.disks.values()}
     after = after.edit({}, frozenset(key for key, disk in unused.items() if disk.file in attached))
     pending_disks = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
@@ -376,7 +401,7 @@ def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str
     writable = {
         k: d
         for k, d in parse_drives(settings).items()
-        if not (d.is_cdrom or d.flag("ro")) and d.file != "none"
+        if not (d.is_cdrom or d.flag("ro")) and d.file != "none" and not _is_bind_mount(k, d)
     }
     return {key: disk for key, disk in writable.items() if is_foreign(vmid, disk) == foreign}
 

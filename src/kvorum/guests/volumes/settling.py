@@ -83,7 +83,7 @@ async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:
 
     If the QMP connection has closed, QEMU is probably exiting, so this first waits up to 5 s for the exit.
     """
-    guest = manager.qemu(vmid)
+    guest = manager.vm(vmid)
     if guest is not None and guest.monitor.closed.is_set():
         await guest.process.wait(QEMU_END_S)
     return manager.qemu(vmid) if guest is not None and not guest.process.ended.is_set() else None

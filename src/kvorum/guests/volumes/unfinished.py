@@ -446,7 +446,7 @@ class Unfinished:
         except KvorumError as error:
             task_log.warn(f"{prefix}: can't clean up yet: {error}")
             return note
-        if self._manager.type_of(note.vmid) is GuestType.VM and (guest := self._manager.qemu(note.vmid)):
+        if guest := self._manager.vm(note.vmid):
             await self._manager.starter.volumes.close_unused(guest)
         unrenamed = [
             pair for pair in note.reassigned if not await self._hand_over(prefix, note.vmid, *pair, task_log)
@@ -471,7 +471,7 @@ class Unfinished:
         Raises ``KvorumError`` if the disks must stay for another try.
         """
         vmid, registry, left = note.vmid, self._manager.registry, note.departure
-        if (guest := self._manager.qemu(vmid)) is not None and not registry.exists(vmid):
+        if (guest := self._manager.vm(vmid)) is not None and not registry.exists(vmid):
             if guest.record.incoming or await guest.refresh() != "postmigrate":
                 raise GuestError("a QEMU of the VM is still running on this node")
             await self._manager.end(vmid, f"migrated to '{note.target}'")

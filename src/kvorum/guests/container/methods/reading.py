@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated
 
 from pydantic import Field
 
@@ -24,13 +24,6 @@ class ReadParameters(ContainerPath):
     snapshot: str | None = Field(
         None, description="Show the settings that are saved in the snapshot with this name."
     )
-
-
-class FeatureParameters(ContainerPath):
-    feature: Literal["snapshot", "clone", "copy"] = Field(
-        description="What to ask about: a snapshot, a linked clone ('clone') or a full clone ('copy')."
-    )
-    snapname: str | None = Field(None, max_length=40, description="Ask about a clone of this snapshot.")
 
 
 ContainerConfigRow = Annotated[
@@ -84,13 +77,6 @@ async def directory(ctx: Context, p: ContainerPath) -> list[dict[str, object]]:
     """List the subpaths of a container."""
     names = (
         *("config", "feature", "firewall", "interfaces", "pending", "resize", "rrd", "rrddata", "status"),
-        *("template", "termproxy", "vncwebsocket"),
+        *("clone", "migrate", "move_volume", "snapshot", "template", "termproxy", "vncwebsocket"),
     )
     return [{"subdir": name} for name in names]
-
-
-@method("GET", f"{_BASE}/feature", permission=_AUDIT, where=Where.NODE)
-async def feature(ctx: Context, p: FeatureParameters) -> dict[str, object]:
-    """Tell whether a container allows a snapshot, a linked clone or a full clone. None does yet."""
-    Registry(ctx.store).container_config(p.vmid)
-    return {"hasFeature": False}

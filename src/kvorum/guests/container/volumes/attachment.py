@@ -75,7 +75,7 @@ class Attachment:
         self._loops = contextlib.ExitStack()
         """Keeps the loop devices until they are mounted."""
         process = Process.attach(*record.server, self._log) if record.server[0] else None
-        self.server = None if process is None else Server(self.vmid, process, node.files)
+        self.server = None if process is None else Server(self.vmid, process, node.files, self._drives)
         found = {e.key: Process.attach(*e.helper, self._log) for e in record.entries if e.helper[0]}
         self._helpers = {key: helper for key, helper in found.items() if helper is not None}
 
@@ -145,7 +145,7 @@ class Attachment:
         drive = await node.drives.prepare(self.vmid, entry.key, disk, opened)
         if self.server is None:
             identity = node.resources.identity(self.vmid)
-            self.server = Server.spawn(self.vmid, node.qemu_binary(), identity, node.files)
+            self.server = Server.spawn(self.vmid, node.qemu_binary(), identity, node.files, self._drives)
             pid = self.server.process.pid
             self.save(server=(pid, start_time(pid)))
             await node.resources.keep_beyond_daemon(pid, f"ct-{self.vmid}-volumes")
@@ -207,6 +207,17 @@ class Attachment:
         return Tree(root, self.mounted)
 
     # While attached
+
+    async def host(self) -> Server | None:
+        """Returns the connected QEMU, or ``None`` if all volumes are mounted directly."""
+        async with self.lock:
+            if not self._served():
+                return None
+            if self.record.lost or self.server is None or self.server.process.ended.is_set():
+                reason = self.record.lost or "their QEMU has ended"
+                raise GuestError(f"CT {self.vmid}: its volumes can't be read now: {reason}; try again")
+            await self.server.connect()
+            return self.server
 
     async def replace_server(self) -> None:
         """Start a new QEMU in place of one that has ended, and connect the devices to it."""
@@ -437,6 +448,9 @@ class Attachment:
 
     def _served(self) -> list[Entry]:
         return [entry for entry in self.record.entries if entry.way.is_served]
+
+    def _drives(self) -> dict[str, str]:
+        return {entry.key: entry.volume for entry in self._served()}
 
     def _backend(self, entry: Entry) -> str:
         return f"kvorum:{self.folder / entry.key}:{self.record.nonce}"

@@ -12,8 +12,9 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container.config import DEFAULT_ID_MAP, IdMap, Mount
 from kvorum.guests.errors import GuestError
-from kvorum.storage import Capabilities, SnapshotBy, names
+from kvorum.storage import Capabilities, SnapshotBy, StorageKind, names
 from kvorum.storage.images.protocol import protocol_of
+from kvorum.storage.roles.allocation import Allocation
 
 _USERS = 65_536
 
@@ -116,6 +117,12 @@ def way_for(
     if format != "raw" or protocol == "rbd" or capabilities.shared or needs_points:
         return Way.NBD if has_nbd else Way.FUSE
     return Way.LOOP if protocol == "file" else Way.DEVICE
+
+
+def new_format(kind: StorageKind, wanted: str | None = None) -> str:
+    """Returns the format of a container's new volume. Raises ``StorageError`` if it can't have one."""
+    chosen = Allocation.of(kind).check_new(wanted, "rootdir")
+    return "raw" if chosen == "vmdk" else chosen
 
 
 def mount_options(mount: Mount, purpose: Purpose) -> str:

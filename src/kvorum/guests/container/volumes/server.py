@@ -10,11 +10,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from kvorum.guests.config import Disk
 from kvorum.guests.errors import GuestError, QmpLost, StartFailed
 from kvorum.guests.qemu import descriptors, nbd_server
+from kvorum.guests.qemu.disk_host import Command
 from kvorum.guests.qemu.disks import Drive, node_name
 from kvorum.guests.qemu.heartbeat import NoMonitor
 from kvorum.guests.qemu.process import SANDBOX, Identity, Process
@@ -25,11 +27,18 @@ PROCESS_NAME = "ct-volumes"
 """The name in /proc/PID/comm. A guest's process that is called ``qemu-system`` would count as a VM."""
 _READY_DEADLINE_S = 30.0
 _GROW_DEADLINE_S = 120.0
+Served = Callable[[], Mapping[str, str]]
+"""Returns the served volumes by key."""
 
 
 def top_node(key: str) -> str:
     """Returns the name of the block node that a volume's export uses."""
     return f"top-{key}"
+
+
+def _top(key: str, child: str) -> dict[str, object]:
+    options = {"driver": "throttle", "throttle-group": f"limits-{key}", "discard": "unmap"}
+    return {**options, "node-name": top_node(key), "file": child}
 
 
 def disk_of(volume: str) -> Disk:
@@ -41,16 +50,23 @@ def disk_of(volume: str) -> Disk:
 
 
 class Server:
-    """One container's QEMU. The methods raise ``GuestError``."""
+    """One container's QEMU, and once it is connected a ``DiskHost``. The methods raise ``GuestError``."""
 
-    def __init__(self, vmid: int, process: Process, files: RunFiles) -> None:
+    keeps_server = True
+
+    def __init__(self, vmid: int, process: Process, files: RunFiles, served: Served) -> None:
+        self.version = ""
+        self._served = served
+        self._connecting = asyncio.Lock()
         self.vmid = vmid
         self.process = process
         self.monitor: Monitor = NoMonitor(f"CT {vmid}")
         self._files = files
 
     @classmethod
-    def spawn(cls, vmid: int, binary: str, identity: Identity | None, files: RunFiles) -> Server:
+    def spawn(
+        cls, vmid: int, binary: str, identity: Identity | None, files: RunFiles, served: Served
+    ) -> Server:
         """Start the process. Call ``listen`` next."""
         with files.listen(vmid, ["qmp"])["qmp"] as control:
             arguments = [
@@ -60,7 +76,9 @@ class Server:
                 "-mon", "chardev=qmp,mode=control",
             ]  # fmt: skip
             log = files.path(vmid, "log")
-            return cls(vmid, Process.start_below_kernel(arguments, [control.fileno()], log, identity), files)
+            return cls(
+                vmid, Process.start_below_kernel(arguments, [control.fileno()], log, identity), files, served
+            )
 
     @property
     def address(self) -> Path:
@@ -69,9 +87,31 @@ class Server:
 
     async def connect(self) -> None:
         """Connect to QEMU's monitor, unless the connection exists."""
-        if isinstance(self.monitor, NoMonitor) or self.monitor.closed.is_set():
-            address = str(self._files.path(self.vmid, "qmp"))
-            self.monitor = await Monitor.connect(f"CT {self.vmid}", address, _READY_DEADLINE_S)
+        async with self._connecting:
+            if isinstance(self.monitor, NoMonitor) or self.monitor.closed.is_set():
+                address = str(self._files.path(self.vmid, "qmp"))
+                self.monitor = await Monitor.connect(f"CT {self.vmid}", address, _READY_DEADLINE_S)
+                version = (await self.monitor.execute("query-version"))["qemu"]
+                self.version = "{major}.{minor}.{micro}".format_map(version)
+
+    @property
+    def drives(self) -> Mapping[str, str]:
+        """The served volumes by key."""
+        return self._served()
+
+    async def used_nodes(self) -> list[str]:
+        """Returns the child of each top node. Only the statistics name it, and call it the parent."""
+        nodes = await self.monitor.execute("query-blockstats", {"query-nodes": True})
+        tops = (node for node in nodes if node.get("node-name", "").startswith(top_node("")))
+        return [str(node["parent"]["node-name"]) for node in tops]
+
+    def using(self, key: str, node: str) -> Command:
+        """Returns the command that gives a volume's top node another child."""
+        return "blockdev-reopen", {"options": [_top(key, node)]}
+
+    async def root_node(self, key: str) -> str:
+        """Returns a volume's top node."""
+        return top_node(key)
 
     async def listen(self) -> None:
         """Wait for a new QEMU, and start its NBD server."""
@@ -86,10 +126,7 @@ class Server:
         """Open a volume, with its lock on a file server, and export it."""
         await descriptors.add_node(self.monitor, self.vmid, key, disk, drive)
         await self.monitor.execute("object-add", {"qom-type": "throttle-group", "id": f"limits-{key}"})
-        top = {"driver": "throttle", "throttle-group": f"limits-{key}", "discard": "unmap"}
-        await self.monitor.execute(
-            "blockdev-add", {**top, "node-name": top_node(key), "file": node_name(key)}
-        )
+        await self.monitor.execute("blockdev-add", _top(key, node_name(key)))
         await self.export(key)
 
     async def export(self, key: str) -> None:

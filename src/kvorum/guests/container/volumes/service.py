@@ -21,7 +21,7 @@ from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.container.config import ROOT, ContainerConfig
-from kvorum.guests.container.volumes import ext4, model
+from kvorum.guests.container.volumes import ext4, freezing, model
 from kvorum.guests.container.volumes.attachment import PATIENCE_S, RECORD, Attachment, Node
 from kvorum.guests.container.volumes.model import Mounted, Purpose, Record, Tree
 from kvorum.guests.errors import GuestError
@@ -70,6 +70,8 @@ class ContainerVolumes:
         self._attachments: dict[int, Attachment] = {}
         self._unwanted: set[int] = set()
         """The containers whose volumes are attached, although nobody uses them."""
+        self._lingering: dict[int, bool] = {}
+        """The containers within ``lingering``, each with whether its volumes are unmounted by now."""
         self._keepers: dict[int, asyncio.Task[None]] = {}
         self._has_read_records = False
         self.finisher = Finisher(
@@ -81,14 +83,14 @@ class ContainerVolumes:
 
     def check_new(self, storage: str, size_bytes: int, format: str | None = None) -> str:
         """Returns the format of a new volume, if the storage can have it. Does no I/O."""
-        chosen = Allocation.of(self._storages.get(storage)).check_new(format, "rootdir")
+        chosen = model.new_format(self._storages.get(storage), format)
         if size_bytes < ext4.MIN_BYTES:
             raise GuestError(
                 f"'{storage}' can't have a container's volume of size {render_size(size_bytes)}, because "
                 f"ext4 needs {render_size(ext4.MIN_BYTES)}; give a size in GiB, such as {storage}:8, or use "
                 "a bind mount for a folder without a limit"
             )
-        return "raw" if chosen == "vmdk" else chosen
+        return chosen
 
     async def create(
         self, vmid: int, storage: str, size_bytes: int, on_reserve: OnReserve, format: str | None = None
@@ -121,6 +123,7 @@ class ContainerVolumes:
             return {}
         self._unwanted.discard(vmid)
         self._keep(attachment, is_found=True)
+        await freezing.thaw(attachment)
         return attachment.mounted
 
     async def release(self, vmid: int, *, force: bool = False) -> None:
@@ -130,10 +133,32 @@ class ContainerVolumes:
         """
         if (attachment := self.attachment(vmid)) is None or attachment.record.purpose is Purpose.ADMIN:
             return
+        if vmid in self._lingering and not force and attachment.server is not None:
+            with contextlib.suppress(GuestError):
+                async with attachment.closing:
+                    await attachment.unmount(PATIENCE_S, by_force=False)
+                self._lingering[vmid] = True
+                return
         try:
             await self._close(vmid, FORCED_PATIENCE_S if force else PATIENCE_S, by_force=True)
         except GuestError as error:
             log.error("%s", error)
+
+    @contextlib.asynccontextmanager
+    async def lingering(self, vmid: int) -> AsyncIterator[None]:
+        """If the container shuts down within the block, keep its QEMU and its dirty bitmaps meanwhile."""
+        self._lingering[vmid] = False
+        try:
+            yield
+        finally:
+            if self._lingering.pop(vmid):
+                await asyncio.shield(self.release(vmid))
+
+    def in_use(self, vmid: int) -> Attachment | None:
+        """Returns the volumes of a container that runs, or that is ``lingering``."""
+        found = self.attachment(vmid)
+        is_run = found is not None and found.record.purpose is Purpose.RUN and vmid not in self._unwanted
+        return found if is_run else None
 
     async def cut(self, vmid: int) -> None:
         """Let all I/O on a container's served volumes fail, so that its processes can be killed.
@@ -263,7 +288,9 @@ class ContainerVolumes:
             raise GuestError(f"CT {vmid} has no root volume; set one: pct set {vmid} --rootfs STORAGE:VOLUME")
         if os.geteuid() != 0:
             raise GuestError(f"CT {vmid}: only root can mount volumes; install Kvorum's package on a node")
-        if (earlier := self.attachment(vmid)) is not None and vmid not in self._unwanted:
+        if self._lingering.get(vmid):
+            self._lingering[vmid] = False
+        elif (earlier := self.attachment(vmid)) is not None and vmid not in self._unwanted:
             remedy = (
                 f"run 'pct unmount {vmid}'" if earlier.record.purpose is Purpose.ADMIN else "stop it first"
             )

@@ -2,26 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Literal
 
 from pydantic import Field
 
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests.clone import plan
-from kvorum.guests.clone.clone import Clones
+from kvorum.core.errors import ParameterError
+from kvorum.guests.clone import requests
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import VmPath
-from kvorum.guests.rate import rate_kib_s
-from kvorum.guests.rights import MAY_CLONE, Request, check_rights, check_target
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import Disks
-from kvorum.guests.vm.config import VmConfig, options
+from kvorum.guests.rights import MAY_CLONE
+from kvorum.guests.vm.config import options
 from kvorum.guests.vm.preconditions import check_volumes
 from kvorum.interface import (
     Boolean,
@@ -119,8 +113,6 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
             options.SCHEMA.check("name", p.name)
         except ValueError as error:
             raise ParameterError({"name": str(error)}) from None
-    request = Request(Kind.CLONE, p.newid, source=p.vmid, pool=p.pool or "")
-    check_target(ctx, request)
     clone_options = CloneOptions(
         vmid=p.vmid,
         newid=p.newid,
@@ -134,22 +126,7 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
         pool=p.pool or "",
         mac_prefix=mac_prefix(ctx),
     )
-    clones, who = ctx.service(Clones), ctx.identity.name
-    config, copies = clones.check(clone_options)
-    original = plan.original(config, clone_options.snapshot)
-    storage_ids = [kind.id for copy in copies for kind in (copy.source, copy.target)]
-    clone_options = replace(clone_options, rate_kib_s=rate_kib_s(ctx, "clone", p.bwlimit, storage_ids))
-    cloudinit = plan.cloudinit_drives(config, clone_options.snapshot).values()
-    targets = {copy.target.id for copy in copies}
-    targets |= {p.storage or disk.volume.storage for disk in cloudinit if disk.volume is not None}
-    check_rights(ctx, replace(request, inherited=original, storages=targets))
-    volumes = [copy.disk.volume for copy in copies if copy.disk.volume is not None]
-    await check_volumes(ctx.service(Storages), volumes)
-
-    async def run(log: TaskLog) -> None:
-        await clones.make(clone_options, who=who, log=log)
-
-    return Work("qmclone", str(p.vmid), run)
+    return await requests.clone(ctx, clone_options, p.bwlimit)
 
 
 @method("POST", f"{_BASE}/template", permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE,
@@ -176,45 +153,5 @@ async def feature(ctx: Context, p: FeatureParameters) -> dict[str, object]:
 
     The answer also lists the nodes that can reach the VM's volumes.
     """
-    manager, storages = ctx.service(GuestManager), ctx.service(Storages)
-    config = manager.registry.vm_config(p.vmid)
-    nodes = _eligible_nodes(ctx, config, storages)
-    return {"hasFeature": _has_feature(storages, config, p.feature, p.snapname or ""), "nodes": nodes}
-
-
-def _has_feature(storages: Storages, config: VmConfig, feature: str, snapshot: str) -> bool:
-    try:
-        if feature == "snapshot":
-            Disks(storages, config.vmid, None).check(tree.disks(config))
-            return not config.template
-        drives = plan.drives(config, snapshot)
-        if feature == "copy":
-            return True
-        CloneOptions(config.vmid, 0, full=False, snapshot=snapshot).check(config)
-        for disk in drives.values():
-            assert disk.volume is not None
-            kind = storages.of(disk.volume)
-            capabilities = kind.capabilities
-            if kind.format(disk.volume) not in capabilities.clones or (
-                snapshot and not capabilities.snapshot_clones
-            ):
-                return False
-    except KvorumError:
-        return False
-    return True
-
-
-def _eligible_nodes(ctx: Context, config: VmConfig, storages: Storages) -> list[str]:
-    """Returns this node, and all other nodes that can reach the guest's volumes on shared storage."""
-    local_node = ctx.store.node
-    used = {disk.volume.storage for disk in config.disks.values() if disk.volume is not None}
-    entries = {entry.id: entry for entry in storages.config().entries}
-    return sorted(
-        member.name
-        for member in ctx.store.membership.members
-        if member.name == local_node
-        or all(
-            name in entries and entries[name].shared and entries[name].available_on(member.name)
-            for name in used
-        )
-    )
+    config = ctx.service(GuestManager).registry.vm_config(p.vmid)
+    return requests.feature(ctx, config, p.feature, p.snapname or "")

@@ -11,6 +11,9 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.disk_move import requests
+from kvorum.guests.disk_move.options import DiskMoveOptions
+from kvorum.guests.disk_move.reassign import Reassignment
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import NewSize, SkipLock, VmPath, words
@@ -150,10 +153,7 @@ async def move(ctx: Context, p: MoveParameters) -> Work:
 
 
 def _move(ctx: Context, p: MoveParameters) -> Work:
-    from kvorum.guests.disk_move.move import DiskMoveOptions, Mover  # lazy: pveproxy does not need it
-
     assert p.storage is not None
-    check_rights(ctx, Request(Kind.MOVE_DISK, p.vmid, storages=[p.storage]))
     options = DiskMoveOptions(
         vmid=p.vmid,
         key=p.disk,
@@ -164,14 +164,7 @@ def _move(ctx: Context, p: MoveParameters) -> Work:
         rate_kib_s=rate_kib_s(ctx, "move", p.bwlimit, _storages(ctx, p)),
         who=ctx.identity.name,
     )
-    mover = Mover(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
-    if disk := mover.check(options).disks.get(p.disk):
-        _ask_about(ctx, Kind.MOVE_DISK, p.vmid, {p.disk: str(Disk(f"{p.storage}:0", disk.options))})
-
-    async def run(log: TaskLog) -> None:
-        await mover.move(options, log)
-
-    return Work("qmmove", str(p.vmid), run)
+    return requests.move(ctx, options, "qmmove")
 
 
 def _storages(ctx: Context, p: MoveParameters) -> list[str]:
@@ -183,10 +176,7 @@ def _storages(ctx: Context, p: MoveParameters) -> list[str]:
 
 
 def _reassign(ctx: Context, p: MoveParameters) -> Work:
-    from kvorum.guests.disk_move.reassign import Reassigner, Reassignment
-
     assert p.target_vmid is not None
-    check_rights(ctx, Request(Kind.REASSIGN_DISK, p.target_vmid))
     if p.delete or p.format or p.bwlimit:
         raise ParameterError(
             {"target-vmid": "a reassigned disk is not copied; leave out delete, format and bwlimit"}
@@ -202,18 +192,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
         target_digest=p.target_digest or "",
         who=ctx.identity.name,
     )
-    reassigner = Reassigner(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
-    volume = reassigner.check(request)
-    check_rights(ctx, Request(Kind.REASSIGN_DISK, p.target_vmid, storages=[volume.storage]))
-    if is_disk_key(request.target_key):
-        config = ctx.service(GuestManager).registry.vm_config(p.vmid)
-        drive = {request.target_key: config.settings[p.disk]}
-        _ask_about(ctx, Kind.REASSIGN_DISK, p.target_vmid, drive)
-
-    async def run(log: TaskLog) -> None:
-        await reassigner.reassign(request, log)
-
-    return Work("qmmove", str(p.vmid), run)
+    return requests.reassign(ctx, request, "qmmove")
 
 
 @method("PUT", f"{_BASE}/unlink", permission=Privilege("/vms/{vmid}", "VM.Config.Disk"), where=Where.NODE,

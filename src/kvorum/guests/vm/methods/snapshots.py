@@ -5,13 +5,9 @@ from __future__ import annotations
 from pydantic import Field
 
 from kvorum.guests.config import reading
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.lifecycle import power
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import VmPath
 from kvorum.guests.registry import Registry
-from kvorum.guests.rights import Request, check_rights
-from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots import requests, tree
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.vm.methods.configuration import shown_settings
 from kvorum.interface import (
@@ -20,7 +16,6 @@ from kvorum.interface import (
     Context,
     LoggedIn,
     Privilege,
-    TaskLog,
     Where,
     Work,
     method,
@@ -29,7 +24,6 @@ from kvorum.interface import (
 _BASE = "/nodes/{node}/qemu/{vmid}/snapshot"
 _SNAPSHOT = f"{_BASE}/{{snapname}}"
 _VM = "/vms/{vmid}"
-_NOTES_BYTES = 8 << 10
 
 
 class SnapshotPath(VmPath):
@@ -39,7 +33,7 @@ class SnapshotPath(VmPath):
 class TakeParameters(SnapshotPath):
     description: str | None = Field(
         None,
-        max_length=_NOTES_BYTES,
+        max_length=requests.NOTES_BYTES,
         description="Notes about the snapshot, which the list of snapshots shows.",
     )
     vmstate: Boolean = Field(False, description="Also save the memory of a running VM.")
@@ -65,7 +59,7 @@ class DeleteParameters(SnapshotPath):
 class DescribeParameters(SnapshotPath):
     description: str | None = Field(
         None,
-        max_length=_NOTES_BYTES,
+        max_length=requests.NOTES_BYTES,
         description="Notes about the snapshot, which the list of snapshots shows.",
     )
 
@@ -74,24 +68,14 @@ class DescribeParameters(SnapshotPath):
         commands=(Command("qm listsnapshot", "vmid"),))  # fmt: skip
 async def listed(ctx: Context, p: VmPath) -> list[tree.Row]:
     """List a VM's snapshots, oldest first. The last entry, ``current``, is the VM's present state."""
-    manager = ctx.service(GuestManager)
-    file = manager.registry.file(p.vmid)
-    return tree.rows(manager.registry.vm_config(p.vmid), file.digest, manager.qemu(p.vmid) is not None)
+    return requests.rows(ctx, p.vmid)
 
 
 @method("POST", _BASE, permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True, task=True,
         commands=(Command("qm snapshot", "vmid", "snapname"),))  # fmt: skip
 async def take(ctx: Context, p: TakeParameters) -> Work:
     """Take a snapshot of a VM's settings and disks, and with ``vmstate`` also of its memory."""
-    snapshots, who = ctx.service(Snapshots), ctx.identity.name
-    snapshots.check_taking(p.vmid, p.snapname)
-
-    async def run(log: TaskLog) -> None:
-        await snapshots.take(
-            p.vmid, p.snapname, description=p.description or "", with_memory=p.vmstate, who=who, log=log
-        )
-
-    return Work("qmsnapshot", str(p.vmid), run)
+    return requests.take(ctx, p.vmid, p.snapname, p.description or "", with_memory=p.vmstate)
 
 
 @method("GET", _SNAPSHOT, permission=LoggedIn())
@@ -104,13 +88,7 @@ async def directory(ctx: Context, p: SnapshotPath) -> list[dict[str, str]]:
         task=True, commands=(Command("qm delsnapshot", "vmid", "snapname"),))  # fmt: skip
 async def delete(ctx: Context, p: DeleteParameters) -> Work:
     """Delete a snapshot of a VM, with its saved disk states and memory."""
-    snapshots, who = ctx.service(Snapshots), ctx.identity.name
-    snapshots.check_deleting(p.vmid, p.snapname)
-
-    async def run(log: TaskLog) -> None:
-        await snapshots.delete(p.vmid, p.snapname, force=p.force, who=who, log=log)
-
-    return Work("qmdelsnapshot", str(p.vmid), run)
+    return requests.delete(ctx, p.vmid, p.snapname, force=p.force)
 
 
 @method("POST", f"{_SNAPSHOT}/rollback", where=Where.NODE, protected=True, task=True,
@@ -121,21 +99,7 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
 
     A running VM is stopped first. Disks that were added after the snapshot become unused disks.
     """
-    snapshots, who = ctx.service(Snapshots), ctx.identity.name
-    manager = ctx.service(GuestManager)
-    config, snapshot = await snapshots.check_rollback(p.vmid, p.snapname)
-    check_rights(ctx, Request(Kind.ROLLBACK, p.vmid, config, inherited=snapshot.settings))
-    starts = snapshot.resumes_guest and manager.qemu(p.vmid) is None
-    manager.gate.ask_participants(
-        Operation(Kind.ROLLBACK, p.vmid, Origin.USER, starts_from=p.snapname if starts else "")
-    )
-
-    async def run(log: TaskLog) -> None:
-        await snapshots.roll_back(p.vmid, p.snapname, who=who, log=log)
-        if p.start and not snapshot.resumes_guest:
-            await power.start(manager, p.vmid, who, log)
-
-    return Work("qmrollback", str(p.vmid), run)
+    return await requests.roll_back(ctx, p.vmid, p.snapname, start=p.start)
 
 
 @method("GET", f"{_SNAPSHOT}/config", where=Where.NODE,
