@@ -50,7 +50,9 @@ from kvorum.core.features import (
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.guests import GuestManager, config_path, owners
+from kvorum.core.guest_types import GuestType
+from kvorum.guests import GuestManager, owners
+from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.commandline import NodeFacts
@@ -60,6 +62,7 @@ from kvorum.ha.daemons import agent, watchdog_devices
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
+from kvorum.ha.model import sid_in
 from kvorum.ha.sentences import sentence
 from kvorum.ha.timing import Timing
 from kvorum.interface import Identity, Page, Peers, Where, plain, to_json
@@ -240,7 +243,8 @@ class Node(Peers):
         # A cancelled task cleans up, which a dead node can't. So put the files back afterwards.
         kept = self.root.with_suffix(".kept")
         shutil.rmtree(kept, ignore_errors=True)
-        subprocess.run(["cp", "--archive", self.root, kept], check=False)  # a temporary file may vanish
+        copy = ["cp", "--archive", "--one-file-system", self.root, kept]  # not into containers' volumes
+        subprocess.run(copy, check=False)  # a temporary file may vanish
         await self.close()
         shutil.rmtree(self.root)
         kept.rename(self.root)
@@ -254,6 +258,14 @@ class Node(Peers):
             await self._stop_daemon()
         finally:
             self._kill_processes()
+            await self._unmount()
+
+    async def _unmount(self) -> None:
+        """Release the containers' volumes, which would otherwise stay mounted on the test's machine."""
+        if hasattr(self, "daemon"):
+            volumes = self.service(ContainerVolumes)
+            for vmid in list(volumes.attachments()):
+                await volumes.release(vmid, force=True)
 
     async def _start_daemon(self) -> None:
         daemon = daemon_in(self.root, self.store, self._cluster.facts, self)
@@ -270,7 +282,7 @@ class Node(Peers):
 
     def _kill_processes(self) -> None:
         """Kill the node's guests, and this process's other descendants that use the node's files."""
-        guests = self.service(GuestManager).all_running() if self.is_up else []
+        guests = self.service(GuestManager).all_qemus() if self.is_up else []
         pids = {guest.process.pid for guest in guests if not guest.process.ended.is_set()}
         for child in psutil.Process().children(recursive=True):
             with contextlib.suppress(psutil.Error):
@@ -476,7 +488,7 @@ class ThreeNodes:
 
     def config(self, vmid: int) -> VmConfig:
         """Returns a guest's configuration."""
-        file = self.store.read(config_path(self.node_of(vmid), vmid))
+        file = self.store.read(GuestType.VM.config_path(self.node_of(vmid), vmid))
         assert file is not None
         return VmConfig.parse(vmid, file.text)
 
@@ -512,14 +524,18 @@ class ThreeNodes:
 
     async def manage(self, vmid: int, state: str = "started") -> None:
         """Put a guest under HA, and wait until it is in the requested state and HA protects it."""
-        await self.call("POST", "/cluster/ha/resources", {"sid": f"vm:{vmid}", "state": state})
+        await self.call("POST", "/cluster/ha/resources", {"sid": self.sid(vmid), "state": state})
         await until(lambda: self.ha_state(vmid) == state and bool(self.runs_on(vmid)) == (state == "started"))
         if state == "started":
-            await until(lambda: read_status(self.store).resources[f"vm:{vmid}"].seen)
+            await until(lambda: read_status(self.store).resources[self.sid(vmid)].seen)
+
+    def sid(self, vmid: int) -> str:
+        """Returns a guest's HA resource id."""
+        return sid_in(self.store.guests(), vmid)
 
     def ha_state(self, vmid: int) -> str:
         """Returns the state in which the HA manager sees a guest, or "" if it does not know the guest."""
-        status = read_status(self.store).resources.get(f"vm:{vmid}")
+        status = read_status(self.store).resources.get(self.sid(vmid))
         return str(status.state) if status is not None else ""
 
 

@@ -27,6 +27,10 @@ pytestmark = needs_mounts
 CT = "/nodes/n1/lxc/200"
 
 
+async def with_qcow2(cluster: ThreeNodes) -> None:
+    await cluster.call("PUT", "/storage/local", {"format": "qcow2"})
+
+
 def config(cluster: ThreeNodes, vmid: int = 200) -> ContainerConfig:
     file = Registry(cluster.store).find_file(vmid)
     return ContainerConfig.parse(vmid, file.text, file.path)
@@ -98,7 +102,8 @@ async def test_the_file_systems_are_thawed_when_the_daemon_dies_or_hangs(cluster
 
 
 async def test_a_rollback_restores_volumes_and_raw_lines_but_no_bind_mount(cluster: ThreeNodes) -> None:
-    await create(cluster, mp0="local:0.03125,mp=/data", mp1=f"{cluster.root},mp=/media", start=1)
+    await with_qcow2(cluster)
+    await create(cluster, mp0="local:0.03125,mp=/data", mp1="/srv,mp=/media", start=1)
     await add_line(cluster, "lxc.cap.drop: sys_time")
     await write(cluster, "before")
     await write(cluster, "data", key="mp0")
@@ -124,6 +129,7 @@ async def test_a_rollback_restores_volumes_and_raw_lines_but_no_bind_mount(clust
 
 
 async def test_clones_of_a_running_container_a_snapshot_and_a_template(cluster: ThreeNodes) -> None:
+    await with_qcow2(cluster)
     await create(cluster, net0="name=eth0,bridge=vmbr0", start=1)
     await asyncio.to_thread((root_of(cluster, "n1") / "etc/machine-id").write_text, f"{'1' * 32}\n")
     await write(cluster, "old")
@@ -165,6 +171,11 @@ async def test_a_running_container_migrates_by_a_restart(cluster: ThreeNodes, ki
     await create(cluster, storage="shared" if kind == "shared" else "local")
     if kind == "replica":
         await cluster.call("POST", "/cluster/replication", {"id": "200-0", "type": "local", "target": "n2"})
+    if kind == "snapshots":
+        with pytest.raises(KvorumError, match="pct move-volume 200 rootfs local --format qcow2 --delete 1"):
+            await cluster.run("POST", f"{CT}/snapshot", {"snapname": "one"})
+        conversion = {"volume": "rootfs", "storage": "local", "format": "qcow2", "delete": 1}
+        await cluster.run("POST", f"{CT}/move_volume", conversion)
     await cluster.run("POST", f"{CT}/status/start")
     if kind == "snapshots":
         await write(cluster, "old")
@@ -187,7 +198,7 @@ async def test_a_running_container_migrates_by_a_restart(cluster: ThreeNodes, ki
 async def test_a_container_that_cannot_migrate_keeps_running_or_starts_again(
     cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await create(cluster, mp0=f"{cluster.root},mp=/media", start=1)
+    await create(cluster, mp0="/srv,mp=/media", start=1)
     manager, request = cluster["n1"].service(GuestManager), {"target": "n2", "restart": 1}
     before = manager.running(200)
     assert (await cluster.call("GET", f"{CT}/migrate"))["allowed_nodes"] == []
@@ -199,7 +210,7 @@ async def test_a_container_that_cannot_migrate_keeps_running_or_starts_again(
         raise KvorumError("the disk is broken")
 
     await cluster.run("POST", f"{CT}/status/stop")
-    await cluster.call("PUT", f"{CT}/config", {"mp0": f"{cluster.root},mp=/media,shared=1"})
+    await cluster.call("PUT", f"{CT}/config", {"mp0": "/srv,mp=/media,shared=1"})
     await cluster.run("POST", f"{CT}/status/start")
     monkeypatch.setattr("kvorum.guests.migration.source.copy_disks", failing)
     with pytest.raises(KvorumError, match="CT 200 was not migrated: the disk is broken"):

@@ -1324,6 +1324,7 @@ export interface Answers {
           target?: string;
           reason?: string;
           copied?: number;
+          restarts?: 0 | 1;
         }>;
       }>;
       obstacles: Array<{ code: string; message: string; values: { [key: string]: string } }>;
@@ -1419,6 +1420,7 @@ export interface Answers {
   "GET /kvorum/nodes/{}/copies": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/copies/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/copies/{}/recover": { data: string };
+  "POST /kvorum/nodes/{}/extract-files": { data: string };
   "GET /kvorum/nodes/{}/ha": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/ha/enable": { data: null };
   "GET /kvorum/nodes/{}/ha/watchdogs": {
@@ -1833,7 +1835,7 @@ export interface Answers {
   "GET /nodes/{}/journal": { data: Array<string> };
   "POST /nodes/{}/lxc": { data: string };
   "DELETE /nodes/{}/lxc/{}": { data: string };
-  "POST /nodes/{}/lxc/{}/clone": { data: null };
+  "POST /nodes/{}/lxc/{}/clone": { data: string };
   "GET /nodes/{}/lxc/{}/config": {
     data: {
       digest: string;
@@ -1855,9 +1857,50 @@ export interface Answers {
       "ip-addresses": Array<{ "ip-address": string; "ip-address-type": string; prefix: number }>;
     }>;
   };
-  "GET /nodes/{}/lxc/{}/migrate": { data: null };
-  "POST /nodes/{}/lxc/{}/migrate": { data: null };
-  "POST /nodes/{}/lxc/{}/move_volume": { data: null };
+  "GET /nodes/{}/lxc/{}/migrate": {
+    data: {
+      running: 0 | 1;
+      local_disks: Array<{ volid: string; cdrom: 0 | 1; is_unused: 0 | 1; size: number }>;
+      local_resources: Array<string>;
+      "mapped-resources": Array<string>;
+      "mapped-resource-info": { [key: string]: { name: string } };
+      "has-dbus-vmstate": 0 | 1;
+      warnings?: {
+        [key: string]: Array<{
+          code: string;
+          message: string;
+          remedy: string;
+          key?: string;
+          value?: string;
+        }>;
+      };
+      unknown?: {
+        [key: string]: Array<{
+          code: string;
+          message: string;
+          remedy: string;
+          key?: string;
+          value?: string;
+        }>;
+      };
+      allowed_nodes: Array<string>;
+      not_allowed_nodes: {
+        [key: string]: {
+          unavailable_storages: Array<string>;
+          obstacles?: Array<{
+            code: string;
+            message: string;
+            remedy: string;
+            key?: string;
+            value?: string;
+          }>;
+          cpu_obstacles?: Array<string>;
+        };
+      };
+    };
+  };
+  "POST /nodes/{}/lxc/{}/migrate": { data: string };
+  "POST /nodes/{}/lxc/{}/move_volume": { data: string };
   "GET /nodes/{}/lxc/{}/pending": {
     data: Array<{
       key: string;
@@ -1883,13 +1926,23 @@ export interface Answers {
       time: number;
     }>;
   };
-  "GET /nodes/{}/lxc/{}/snapshot": { data: null };
-  "POST /nodes/{}/lxc/{}/snapshot": { data: null };
-  "DELETE /nodes/{}/lxc/{}/snapshot/{}": { data: null };
-  "GET /nodes/{}/lxc/{}/snapshot/{}": { data: Array<{ name: string; subdir: string }> };
-  "GET /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
+  "GET /nodes/{}/lxc/{}/snapshot": {
+    data: Array<{
+      name: string;
+      description: string;
+      vmstate?: 0 | 1;
+      snaptime?: number;
+      parent?: string;
+      snapstate?: string;
+      digest?: string;
+      running?: number;
+    }>;
+  };
+  "POST /nodes/{}/lxc/{}/snapshot": { data: string };
+  "DELETE /nodes/{}/lxc/{}/snapshot/{}": { data: string };
+  "GET /nodes/{}/lxc/{}/snapshot/{}": { data: Array<{ [key: string]: string }> };
   "PUT /nodes/{}/lxc/{}/snapshot/{}/config": { data: null };
-  "POST /nodes/{}/lxc/{}/snapshot/{}/rollback": { data: null };
+  "POST /nodes/{}/lxc/{}/snapshot/{}/rollback": { data: string };
   "GET /nodes/{}/lxc/{}/status/current": {
     data: {
       vmid: number;

@@ -151,7 +151,7 @@ class Mover:
                 f"storage '{options.storage}' can't store VM disks; choose another storage"
             ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=options.storage, content="images")
         if self._manager.type_of(options.vmid) is GuestType.CONTAINER:
-            return new_format(self._storages.get(options.storage))
+            return new_format(self._storages.get(options.storage), options.format)
         current = "raw" if options.key == "tpmstate0" else current
         return options.format or (current if current in formats else formats[0])
 

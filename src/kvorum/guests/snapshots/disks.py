@@ -55,10 +55,13 @@ class Disks:
             is_state_disk = key in STATE_DISKS
             if kind.capabilities.snapshots_of(kind.format(volume), small=is_state_disk) is None:
                 formats = ", ".join(sorted(kind.capabilities.snapshots))
+                remedy = f"use format {formats}" if formats else "use a storage that supports snapshots"
+                if formats and self._type is GuestType.CONTAINER:
+                    options = f"{kind.id} --format {formats} --delete 1"
+                    remedy = f"shut it down, and run: pct move-volume {self._vmid} {key} {options}"
                 raise GuestError(
                     f"{self._label}: can't create a snapshot: {key} is '{volume}', and storage "
-                    f"'{kind.id}' does not support snapshots of format {kind.format(volume)}; "
-                    + (f"use format {formats}" if formats else "use a storage that supports snapshots")
+                    f"'{kind.id}' does not support snapshots of format {kind.format(volume)}; {remedy}"
                 ).because(ErrorCode.SNAPSHOTS_UNSUPPORTED, vmid=self._vmid, drive=key, storage=kind.id)
 
     async def check_name(self, disks: Mapping[str, Disk], name: str) -> None:

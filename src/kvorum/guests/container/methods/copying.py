@@ -65,6 +65,9 @@ class MoveParameters(ContainerPath):
     storage: StorageName | None = Field(
         None, description="The storage that the volume is copied to. Give either this or 'target-vmid'."
     )
+    format: Literal["raw", "qcow2"] | None = Field(
+        None, description="The format of the copy. Default: the storage's. On files, snapshots need qcow2."
+    )
     delete: Boolean = Field(False, description="Delete the old volume, instead of keeping it as unused.")
     target_vmid: Vmid | None = Field(
         None, alias="target-vmid", description="Give the volume to this container, on the same node."
@@ -133,7 +136,7 @@ async def move_volume(ctx: Context, p: MoveParameters) -> Work:
         assert p.storage is not None
         storages = [*([disk.volume.storage] if disk.volume else []), p.storage]
         rate = rate_kib_s(ctx, "move", _whole(p.bwlimit), storages)
-        options = DiskMoveOptions(p.vmid, p.volume, p.storage, None, p.delete, p.digest or "", rate, who)
+        options = DiskMoveOptions(p.vmid, p.volume, p.storage, p.format, p.delete, p.digest or "", rate, who)
         return moves.move(ctx, options, "move_volume")
     key, target = p.target_volume or p.volume, registry.container_config(p.target_vmid)
     if p.volume == ROOT:
