@@ -64,6 +64,7 @@ from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.guests.container.volumes.views import Views
 from kvorum.guests.restoring import RestoreOptions
 
 MIB, THREADS = 1 << 20, 2
@@ -94,7 +95,8 @@ class Bench:
         self.node = node = world.nodes["n1"]
         self.points = node.points
         holds = Holds(node.manager, node.storages, node.paths.state / "backups")
-        backups = GuestBackups(node.manager, node.storages, self.points, holds)
+        views = Views(node.paths.run / "views", node.paths.state / "views")
+        backups = GuestBackups(node.manager, node.storages, self.points, holds, views)
         self.jobs = BackupJobs(node.manager, backups, News(), node.paths.state / "runs")  # type: ignore[arg-type]
         self.memory: dict[str, int] = {}
 

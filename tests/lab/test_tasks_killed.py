@@ -527,6 +527,7 @@ NOT_KILLED = {
     "POST /nodes/{node}/storage/{storage}/download-url": "works like the upload",
     "POST /nodes/{node}/storage/{storage}/oci-registry-pull": "works like the upload",
     "POST /nodes/{node}/aplinfo": "works like the upload",
+    "POST /kvorum/nodes/{node}/extract-files": "it copies files, like cp; its mounts end with the daemon",
     "POST /nodes/{node}/lxc": "a crash in tests/unit/guests/container/test_configuration.py",
     "DELETE /nodes/{node}/lxc/{vmid}": "the same task as for a VM, which is killed",
     "PUT /nodes/{node}/lxc/{vmid}/resize": "it can be repeated; not killed yet",

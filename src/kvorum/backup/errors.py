@@ -10,8 +10,6 @@ from __future__ import annotations
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 
-NO_CONTAINERS = "Kvorum can't back up containers yet; save its files from inside, and exclude it from the job"
-
 
 class BackupError(KvorumError):
     """A backup could not be made or restored. The message names the backup."""

@@ -145,6 +145,12 @@ def parse_backup_name(volid: str) -> tuple[str, int, datetime.datetime] | None:
     return None
 
 
+def is_of_container(volid: str) -> bool:
+    """Returns whether a backup has the standard name of a container's."""
+    parsed = parse_backup_name(volid)
+    return parsed is not None and parsed[0] == "lxc"
+
+
 def _unix_time(backup_time: datetime.datetime) -> int:
     """Converts the time in a backup's name, which is the node's local time, to Unix seconds."""
     return int(backup_time.timestamp())

@@ -8,6 +8,7 @@ import pytest
 
 from kvorum.backup.vzdump import turns
 from kvorum.backup.vzdump.turns import Turn, Turns
+from kvorum.core.guest_types import GuestType
 
 
 @pytest.mark.parametrize(
@@ -30,7 +31,7 @@ def test_a_job_passes_only_after_it_has_waited(running: Turn, waiting: Turn, pas
 
 async def test_a_tenants_slow_backup_holds_up_only_its_own_guest(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(turns, "PASS_AFTER_S", 0)
-    queue, said, order = Turns(), asyncio.Queue[str](), list[int]()
+    queue, said, order = Turns(GuestType.VM.label), asyncio.Queue[str](), list[int]()
     slow, nightly = Turn("ann", "nas", False, False), Turn("root", "nas", False, False)
 
     async def back_up_all(left: list[int]) -> None:

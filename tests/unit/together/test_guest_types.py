@@ -97,8 +97,10 @@ async def test_a_container_that_cannot_start_is_a_problem(three_nodes: ThreeNode
     assert [text in problem.message for text, problem in zip(named, problems, strict=True)] == [True] * 4
 
 
-async def test_a_backup_fails_for_a_container_and_goes_on(three_nodes: ThreeNodes) -> None:
-    await with_container(three_nodes)
+async def test_a_backup_fails_for_a_container_without_a_root_volume_and_goes_on(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.store.write("nodes/n1/lxc/200.conf", "rootfs: /srv/root\n")
     await three_nodes.create(201)
     await three_nodes.call("POST", "/cluster/backup", {"id": "j", "all": "1", "schedule": "2099-01-01"})
     container, _ = (await three_nodes.call("GET", "/cluster/backup/j/included_volumes"))["children"]
@@ -106,5 +108,5 @@ async def test_a_backup_fails_for_a_container_and_goes_on(three_nodes: ThreeNode
     log, job = Lines(), BackupJob([200, 201], BackupOptions.of({**BUILT_IN, "storage": "local"}, 1), "")
     with pytest.raises(KvorumError, match="job errors"):
         await three_nodes["n1"].service(BackupJobs).run(job, log, "root@pam")
-    assert "Backup of CT 200 failed - Kvorum can't back up containers" in str(log.lines)
-    assert "Finished Backup of VM 201" in str(log.lines) and "VM 200" not in str(log.lines)
+    assert "failed - the rootfs of CT 200 is the bind mount '/srv/root'" in str(log.lines)
+    assert "Finished Backup of VM 201" in str(log.lines)

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import replace
 
-from kvorum.backup.errors import NO_CONTAINERS
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, overdue, updated_states
+from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.sections import Section
 from kvorum.guests import owners, read_records
-from kvorum.guests.registry import containers
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
 from kvorum.store import Edit, Store, edit_files
@@ -54,37 +52,32 @@ async def find_problems(store: Store) -> list[Problem]:
         return []
     states, late = last_backups(store), overdue_now(store, time.time())
     failed = {vmid for vmid, state in states.items() if state.last_failure}
-    refused = containers(store.guests())
+    guests = store.guests()
     return [
-        _refused(vmid) if vmid in refused else _failed(vmid) if vmid in failed else _overdue(vmid)
+        (_failed if vmid in failed else _overdue)(vmid, GuestType.of_id(guests, vmid).noun)
         for vmid in sorted((failed | late) & set(vmids))
     ]
 
 
-def _refused(vmid: int) -> Problem:
-    return replace(
-        _failed(vmid), message=f"CT {vmid} has a backup job, but no backup.", remedy=f"{NO_CONTAINERS}."
-    )
-
-
-def _failed(vmid: int) -> Problem:
+def _failed(vmid: int, noun: str) -> Problem:
     return Problem(
         code="backup-failed",
         severity=Severity.ERROR,
         object=Object.guest(vmid),
-        message=f"The last backup of VM {vmid} failed.",
-        remedy="Read the log of the backup's task, and check the job's storage. Then back the VM up again.",
+        message=f"The last backup of {noun} {vmid} failed.",
+        remedy=f"Read the log of the backup's task, and check the job's storage. Then back the {noun} up "
+        "again.",
         values={"vmid": vmid},
     )
 
 
-def _overdue(vmid: int) -> Problem:
+def _overdue(vmid: int, noun: str) -> Problem:
     return Problem(
         code="backup-overdue",
         severity=Severity.WARNING,
         object=Object.guest(vmid),
-        message=f"VM {vmid} has no recent backup, although it has a backup job.",
-        remedy="Back the VM up now, and check that its node is on at the job's time.",
+        message=f"{noun} {vmid} has no recent backup, although it has a backup job.",
+        remedy=f"Back the {noun} up now, and check that its node is on at the job's time.",
         values={"vmid": vmid},
     )
 

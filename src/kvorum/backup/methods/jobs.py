@@ -22,7 +22,8 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, owners
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, config_file, containers
+from kvorum.guests.container.config import Mount
+from kvorum.guests.registry import Registry, config_file
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
@@ -243,7 +244,6 @@ async def not_backed_up(ctx: Context, p: NoParameters) -> list[Uncovered]:
     broken = ctx.service(FileChecks).without_effect(FILE)
     working = [job for job in backup_jobs(ctx.store).values() if job.id not in broken]
     covered = coverage.actually_backed_up(working, owner_of, users.text if users else "")
-    covered -= containers(ctx.store.guests())  # a job fails for them
     type_of = Registry(ctx.store).type_of
     return [
         {"vmid": vmid, "type": type_of(vmid).api, "name": names[vmid]}
@@ -257,12 +257,12 @@ async def not_backed_up(ctx: Context, p: NoParameters) -> list[Uncovered]:
 def _disks(config: GuestConfig) -> list[Row]:
     rows: list[Row] = []
     for key, disk in config.disks.items():
+        if config.type is GuestType.CONTAINER and disk.volume is None:
+            rows.append({"id": key, "name": disk.file, "included": False, "reason": "not a volume"})
         if disk.volume is None or disk.is_cdrom or is_cloudinit(disk):
             continue
-        included = disk.flag("backup", True)
+        included = disk.flag("backup", True) if config.type is GuestType.VM else Mount(key, disk).backup
         reason = "included" if included else "backup=0"
-        if config.type is GuestType.CONTAINER:
-            included, reason = False, "containers can't be backed up yet"
         rows.append({"id": key, "name": disk.file, "included": included, "reason": reason})
     return rows
 

@@ -36,7 +36,7 @@ def _check_prune_rules(text: str) -> str:
 
 
 Vmids = Annotated[TextList, AfterValidator(_check_vmids), SchemaPattern(list_of(ids.VMID))]
-CONTAINERS = "Has no effect: it applies only to containers."
+CONTAINERS = "Has no effect: Kvorum reads a container's volumes from a point in time."
 CHOOSE_GUESTS = "choose the guests in exactly one way: by their ids, by 'pool' or by 'all' (with 'exclude')"
 """The error for a backup that does not select its guests in exactly one way."""
 MAXFILES = "'maxfiles' has no effect and removes no backup; use 'prune-backups keep-last={}' instead"
@@ -52,7 +52,7 @@ def format_value(value: object) -> str:
 class BackupParameters(Parameters):
     """The options that ``vzdump`` and backup jobs share.
 
-    Options that apply only to containers are accepted, but have no effect.
+    Some options for containers are accepted, but have no effect.
     """
 
     vmid: Vmids | None = Field(None, description="The VMIDs of the guests to back up, separated by commas.")
@@ -178,8 +178,17 @@ class BackupParameters(Parameters):
     quiet: Boolean | None = Field(
         None, description="Print only errors on the command line. Has no effect in jobs and the API."
     )
-    stdexcludes: Boolean | None = Field(None, description=CONTAINERS)
-    exclude_path: TextList | None = Field(None, alias="exclude-path", description=CONTAINERS)
+    stdexcludes: Boolean | None = Field(
+        None, description="Leave temporary files out of a container's tar archive. Default: yes."
+    )
+    exclude_path: TextList | None = Field(
+        None,
+        alias="exclude-path",
+        description=(
+            "Shell patterns of files to leave out of a container's tar archive. A pattern without a "
+            "leading slash matches in every folder."
+        ),
+    )
     tmpdir: str | None = Field(None, description=CONTAINERS)
     pbs_change_detection_mode: Literal["legacy", "data", "metadata"] | None = Field(
         None, alias="pbs-change-detection-mode", description=CONTAINERS

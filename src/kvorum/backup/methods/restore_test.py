@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from dataclasses import replace
 
 from pydantic import Field
 
@@ -10,14 +11,18 @@ from kvorum.backup.restore.requests import find_archive
 from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
+from kvorum.guests.container.creation import Creation
+from kvorum.guests.container.inside.backups import is_tar
 from kvorum.guests.gate import Kind
 from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.rights import Request, check_rights
 from kvorum.interface import (
     Command,
     Context,
+    Identity,
     LoggedIn,
     NodeName,
     Parameters,
@@ -28,7 +33,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.storage import Storages
-from kvorum.storage.prune import parse_backup_name
+from kvorum.storage.prune import is_of_container, parse_backup_name
 from kvorum.tasks import TaskRunner
 
 
@@ -43,9 +48,11 @@ class RestoreTestParameters(Parameters):
 @method("POST", "/kvorum/nodes/{node}/restore-test", permission=LoggedIn(), where=Where.NODE,
         protected=True, task=True, commands=(Command("pvesm test-backup", "volume"),))  # fmt: skip
 async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
-    """Test a backup by restoring it to a temporary VM. The VM boots without a network."""
+    """Test a backup by restoring it to a temporary guest. The guest boots without a network."""
     if p.volume.startswith("/"):
         raise ParameterError({"volume": f"'{p.volume}' is a path; write STORAGE:backup/FILE"})
+    if is_of_container(p.volume) or is_tar(p.volume):
+        return await _test_container(ctx, p)
     archive = await find_archive(ctx, p.volume)
     volume, tests = VolumeId.parse(p.volume), ctx.service(RestoreTests)
     prepared = await tests.prepare(archive, p.storage or "")
@@ -61,6 +68,25 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
 
     async def run(task_log: TaskLog) -> None:
         await tests.run(prepared, volume, rate_kib_s=rate, who=ctx.identity.name, log=task_log)
+
+    return Work("restoretest", str(vmid), run)
+
+
+async def _test_container(ctx: Context, p: RestoreTestParameters) -> Work:
+    tests = ctx.service(RestoreTests)
+    plan = await tests.prepare_container(ctx, p.volume, p.storage or "")
+    parsed = parse_backup_name(p.volume)
+    vmid = parsed[1] if parsed is not None else plan.config.vmid
+    storages = {mount.volume.storage for mount in plan.config.mounts.values() if mount.volume is not None}
+    request = Request(
+        Kind.RESTORE, vmid, inherited=plan.config.settings, storages=storages, is_test=True,
+        type=GuestType.CONTAINER,
+    )  # fmt: skip
+    check_rights(ctx, request)
+    creation = Creation(replace(ctx, identity=Identity("root@pam")))  # nobody has rights on a temporary id
+
+    async def run(task_log: TaskLog) -> None:
+        await tests.run_container(creation, plan, VolumeId.parse(p.volume), task_log)
 
     return Work("restoretest", str(vmid), run)
 

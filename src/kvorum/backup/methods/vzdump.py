@@ -185,6 +185,8 @@ async def extract_config(ctx: Context, p: ExtractParameters) -> str:
     if isinstance(archive, str) and backups.is_tar(archive):
         return plain_text.readable((await backups.read_saved(Path(archive))).config)
     content = await client.inspect_backup(archive)
+    if backups.CONFIG in content.configs:
+        return content.configs[backups.CONFIG]
     text = content.configs.get(CONFIG, "")
     return text if ctx.identity.is_root else _PASSWORD.sub(rf"\g<1>{MASK}", text)
 

@@ -34,7 +34,10 @@ BLOB_HEAD_BYTES = 12
 DIGEST_BYTES = 32
 INDEX_HEAD_BYTES = 4096
 DISK_SUFFIX = ".img.fidx"
-CONFIG_FILES = {"qemu-server.conf": "qemu-server.conf.blob", "qemu-server.fw": "fw.conf.blob"}
+CONFIG_FILES = {
+    "vm": {"qemu-server.conf": "qemu-server.conf.blob", "qemu-server.fw": "fw.conf.blob"},
+    "ct": {"pct.conf": "pct.conf.blob", "pct.fw": "fw.conf.blob"},
+}
 """The file on the server for each configuration file of a backup."""
 WRAPPED_KEY = "rsa-encrypted.key.blob"
 _PLAIN, _ZSTD = bytes.fromhex("42ab3807be8370a1"), bytes.fromhex("31b958426fb6a37f")

@@ -145,7 +145,7 @@ class ServerBackup(PiecedBackup):
     def configs(self) -> dict[str, str]:
         """Returns the guest's configuration files, by the names that they have in a VMA archive."""
         configs = {}
-        for name, file_name in CONFIG_FILES.items():
+        for name, file_name in CONFIG_FILES[self._snapshot.name.type].items():
             if (entry := self.manifest.file(file_name)) is not None:
                 with self.reading(f"'{file_name}'"):
                     blob = self._session.get("/download", {"file-name": file_name})

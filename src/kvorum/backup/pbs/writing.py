@@ -122,7 +122,8 @@ class _Writer:
     def write(self) -> list[File]:
         """Send everything, and complete the snapshot. Returns the files of its manifest."""
         job, name = self._job, self._job.snapshot.name
-        files = [self._send_file(CONFIG_FILES[key], text.encode()) for key, text in job.configs.items()]
+        file_names = CONFIG_FILES[name.type]
+        files = [self._send_file(file_names[key], text.encode()) for key, text in job.configs.items()]
         files += map(self._send_disk, self.plans)
         files.append(self._send_file(job.label.file, _LABEL_TEXT))
         if job.wrapped_key:  # a plain blob, which counts as encrypted

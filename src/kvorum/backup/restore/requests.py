@@ -19,6 +19,7 @@ from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.prune import is_of_container
 
 
 class RestoreWork(Restoring):
@@ -40,7 +41,7 @@ class RestoreWork(Restoring):
                 registry.file(vmid)  # the error names the VM's node
             options = replace(options, force=False)  # the rights are checked for a new VM only
         archive = await find_archive(ctx, options.archive)
-        if isinstance(archive, str) and is_tar(archive):
+        if is_tar(archive) if isinstance(archive, str) else is_of_container(options.archive):
             message = f"'{options.archive}' is the backup of a container; restore it with 'pct restore'"
             raise ParameterError({"archive": message})
         prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))

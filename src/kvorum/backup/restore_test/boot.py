@@ -17,6 +17,7 @@ import psutil
 
 from kvorum.backup.errors import BackupError
 from kvorum.core import durable
+from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import DaemonLog, Pending
 from kvorum.guests import GuestError, GuestManager
@@ -87,7 +88,7 @@ class TestVms:
 
     async def _remove(self, record: Record) -> None:
         registry = self._manager.registry
-        if not registry.exists(record.vmid) or registry.vm_config(record.vmid).name != record.name:
+        if not registry.exists(record.vmid) or registry.config(record.vmid).name != record.name:
             return
         await self._manager.stop(record.vmid, origin=self._origin, skiplock=True)
         await self._removal.destroy(
@@ -101,6 +102,8 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
     Raises ``BackupError`` if the VM does not boot.
     """
     started_at = time.monotonic()
+    if manager.type_of(vmid) is GuestType.CONTAINER:
+        return await _keeps_running(manager, vmid)
     if manager.require_qemu(vmid).config.agent.enabled:
         while not await _agent_answers(manager, vmid):
             if await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
@@ -124,6 +127,18 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
         f"the VM read {read_bytes >> 20} MiB from its disks and was still running after {elapsed:.0f} s; "
         "it has no guest agent that could confirm more"
     )
+
+
+async def _keeps_running(manager: GuestManager, vmid: int) -> str:
+    """A container counts as booted if its first process still runs after ``SETTLE_S``."""
+    started_at = time.monotonic()
+    while True:
+        elapsed, guest = time.monotonic() - started_at, manager.running(vmid)
+        if guest is None or guest.status != "running":
+            raise BackupError(f"the container stopped by itself {elapsed:.0f} s after its start")
+        if elapsed >= SETTLE_S:
+            return f"the container was still running {elapsed:.0f} s after its start"
+        await asyncio.sleep(min(_POLL_EVERY_S, SETTLE_S))
 
 
 def _check_reads(manager: GuestManager, vmid: int, started_at: float) -> None:

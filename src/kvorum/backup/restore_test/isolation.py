@@ -72,8 +72,8 @@ def memory_shortage(config: GuestConfig, free: int) -> str:
     if free >= (config.memory_mib << 20) + RESERVE_BYTES:
         return ""
     return (
-        f"the VM needs {config.memory_mib} MiB of memory plus a reserve of {RESERVE_BYTES >> 20} MiB, "
-        f"but this node has only {free >> 20} MiB free"
+        f"the {config.type.noun} needs {config.memory_mib} MiB of memory plus a reserve of "
+        f"{RESERVE_BYTES >> 20} MiB, but this node has only {free >> 20} MiB free"
     )
 
 
@@ -86,7 +86,7 @@ def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | N
     tested: dict[int, int] = {}
     for volume in volumes:
         parsed = prune.parse_backup_name(volume.volid)
-        if parsed is None or parsed[0] != "qemu" or parsed[1] not in vmids or volume.earlier:
+        if parsed is None or parsed[1] not in vmids or volume.earlier:
             continue
         vmid = parsed[1]
         if vmid not in newest or _age_key(newest[vmid]) < _age_key(volume):

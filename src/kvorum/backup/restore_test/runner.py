@@ -5,23 +5,25 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Prepared, Restores
-from kvorum.backup.restore_test import boot
+from kvorum.backup.restore_test import boot, containers
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, memory_shortage
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestError, GuestManager
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.container.creation import Creation, Plan
 from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
 from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.vm.config import VmConfig
-from kvorum.interface import TaskLog
+from kvorum.interface import Context, TaskLog
 from kvorum.storage import Storages, Verification
 from kvorum.storage.roles.backups import Backups
 
@@ -60,13 +62,38 @@ class RestoreTests:
 
         Raises ``KvorumError`` if the test fails.
         """
+        config = VmConfig.parse(prepared.options.vmid, "").edit(prepared.plan.settings)
+
+        async def restore() -> None:
+            await self._restores.restore(
+                prepared, origin=Origin.BACKUP, rate_kib_s=rate_kib_s, who=who, log=log
+            )
+
+        await self._test(config, restore, volume, log)
+
+    async def prepare_container(self, ctx: Context, volume: str, storage: str = "") -> Plan:
+        """Like ``prepare``, for a container's backup. Checks that the caller may read the backup."""
+        vmid = FIRST_ID + secrets.randbelow(IDS)
+        return await containers.planned(ctx, RestoreOptions(vmid, volume, storage), f"{_NAME}-{vmid}")
+
+    async def run_container(self, creation: Creation, plan: Plan, volume: VolumeId, log: TaskLog) -> None:
+        """Like ``run``, for a container's backup."""
+
+        async def restore() -> None:
+            await (await creation.work(plan)).run(log)
+
+        await self._test(plan.config, restore, volume, log)
+
+    async def _test(
+        self, config: GuestConfig, restore: Callable[[], Awaitable[None]], volume: VolumeId, log: TaskLog
+    ) -> None:
         if self._lock.locked():
             log.line("another restore test is running on this node; waiting until it has ended")
         async with self._lock:
-            self._check_memory(prepared)
+            self._check_memory(config)
             failed = False
             try:
-                text = await self._boot(prepared, rate_kib_s, who, log)
+                text = await self._boot(config, restore, log)
             except (BackupError, GuestError) as error:
                 failed, text = True, str(error)
             result = Verification(state="failed" if failed else "ok", time=int(time.time()), text=text)
@@ -79,23 +106,20 @@ class RestoreTests:
             raise BackupError(f"restore test of '{volume}' failed: {text}")
         log.line(f"restore test passed: {text}")
 
-    def _check_memory(self, prepared: Prepared) -> None:
-        config = VmConfig.parse(prepared.options.vmid, "").edit(prepared.plan.settings)
+    def _check_memory(self, config: GuestConfig) -> None:
         if reason := memory_shortage(config, self._free_memory()):
             raise BackupError(f"not enough resources for a restore test: {reason}")
 
-    async def _boot(self, prepared: Prepared, rate_kib_s: int, who: str, log: TaskLog) -> str:
+    async def _boot(self, config: GuestConfig, restore: Callable[[], Awaitable[None]], log: TaskLog) -> str:
         """Restore, boot and remove the test VM. Returns a message that says how the boot was detected."""
 
         async def create() -> None:
             try:
-                await self._restores.restore(
-                    prepared, origin=Origin.BACKUP, rate_kib_s=rate_kib_s, who=who, log=log
-                )
+                await restore()
             except GuestError as error:
                 # The node or the target disk has failed. A fault in the backup raises ``BackupError``.
                 raise KvorumError(
-                    f"can't create the test VM, so the backup was not tested: {error}"
+                    f"can't create the test {config.type.noun}, so the backup was not tested: {error}"
                 ) from error
 
-        return await self._vms.boot(prepared.options.vmid, prepared.plan.settings["name"], create, log)
+        return await self._vms.boot(config.vmid, config.name, create, log)

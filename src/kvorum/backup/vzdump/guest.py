@@ -9,24 +9,30 @@ import time
 import uuid
 
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
+from kvorum.backup.vzdump import containers
 from kvorum.backup.vzdump.hold import Hold, Holds
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.options import BackupOptions, notes
 from kvorum.backup.vzdump.report import InfoLog, ProgressLines, duration
-from kvorum.backup.vzdump.targets import Target, backup_storage, directory_of, target_of
+from kvorum.backup.vzdump.targets import File, Target, backup_storage, directory_of, target_of
 from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
-from kvorum.backup.worker.jobs import Packed
+from kvorum.backup.worker.jobs import Packed, Writing
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
+from kvorum.guests.container.config import ContainerConfig, Mount
+from kvorum.guests.container.inside import archives, backups
+from kvorum.guests.container.volumes.views import Export, Views
 from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.nbd import NbdError
 from kvorum.guests.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import StorageError, Storages, identities, prune
 from kvorum.storage.kinds.pbs.storage import PbsStorage
@@ -46,11 +52,14 @@ If a backup's ``ionice`` is 7 or more, the backup is paused whenever it slows do
 class GuestBackups:
     """Backs up guests of this node, one at a time."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, points: PointsInTime, holds: Holds) -> None:
+    def __init__(
+        self, manager: GuestManager, storages: Storages, points: PointsInTime, holds: Holds, views: Views
+    ) -> None:
         self._manager = manager
         self._storages = storages
         self._points = points
         self._holds = holds
+        self._views = views
 
     def hook_environment(self, options: BackupOptions) -> dict[str, str]:
         """Returns ``STOREID`` and ``DUMPDIR`` for the hook script's environment.
@@ -77,7 +86,7 @@ class GuestBackups:
 
     async def target(self, vmid: int, options: BackupOptions) -> Target:
         """Returns the destination of a backup that starts now. Raises ``KvorumError``."""
-        return await target_of(self._storages, vmid, options)
+        return await target_of(self._storages, self._manager.type_of(vmid), vmid, options)
 
     async def back_up(self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str) -> int:
         """Back up a guest, and return the number of bytes written. Raises ``KvorumError``."""
@@ -85,8 +94,7 @@ class GuestBackups:
         running = self._manager.running(vmid) is not None
         config = self._manager.registry.config(vmid)
         log.line(f"status = {'running' if running else 'stopped'}")
-        log.line(f"VM Name: {config.name}")
-        _log_disks(config, log)
+        _describe(config, target, log)
         log.line(f"backup mode: {options.mode if running else 'stop'}")
         log.line(f"ionice priority: {options.ionice}")
         hook_args = options.mode, str(vmid)
@@ -108,7 +116,7 @@ class GuestBackups:
                 "backup",
                 log,
                 origin=Origin.BACKUP,
-                wanted=_is_included,
+                wanted=_is_included if config.type is GuestType.VM else _is_included_mount,
                 tracker=target.tracker,
                 base=target.base,
             ) as point:
@@ -121,7 +129,7 @@ class GuestBackups:
                         if options.mode != "snapshot"
                         else ""
                     )
-                    log.line(f"resuming VM again{pause}")
+                    log.line(f"resuming {config.type.noun} again{pause}")
                 await hook.run("post-restart", *hook_args)
                 progress = ProgressLines(log)
                 packed = await self._pack(point, target, progress)
@@ -138,10 +146,10 @@ class GuestBackups:
             return
         rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
         log.line(f"prune older backups with retention: {rules}")
-        removed = 0
+        removed, type = 0, self._manager.type_of(vmid)
         volumes = await self._storages.content(options.storage, vmid, ("backup",))
         for backup in prune.mark_backups((each for each in volumes if not each.earlier), options.rules):
-            if (backup.type, backup.vmid, backup.mark) == ("qemu", vmid, "remove"):
+            if (backup.type, backup.vmid, backup.mark) == (type.api, vmid, "remove"):
                 log.line(f"removing backup '{backup.volid}'")
                 try:
                     await self._storages.volumes.remove(VolumeId.parse(backup.volid))
@@ -186,12 +194,29 @@ class GuestBackups:
 
     async def _run_worker(self, point: PointInTime, target: Target, progress: ProgressLines) -> Packed:
         identity = identities.token_of(self._manager.store, point.vmid)
-        job = target.job(point.id, identity, *self._content(point))
+        configs, disks = self._content(point)
+        if not (isinstance(point.config, ContainerConfig) and isinstance(target, File)):
+            return await self._run_job(target.job(point.id, identity, configs, disks), point, progress)
+        exports = {key: Export(disk.socket, disk.export) for key, disk in point.disks.items()}
+        try:
+            async with self._views.mounted(point.config, exports) as view:
+                # A container's devices are made at its start. Proxmox VE can't unpack those in an archive.
+                patterns = ("/dev/?*", *containers.excluded(target.options))
+                command = archives.packing(view.tree, [backups.FOLDER], patterns)
+                job = target.tar_job(identity, configs, command, view.used_bytes)
+                return await self._run_job(job, point, progress)
+        except KvorumError as error:
+            if point.lost_reason:  # tar knows only that a read has failed
+                raise NbdError(point.lost_reason) from error
+            raise
+
+    async def _run_job(self, job: Writing, point: PointInTime, progress: ProgressLines) -> Packed:
         throttle, throttle_tasks = Throttle(), list[asyncio.Task[None]]()
 
         async def on_start(pid: int) -> None:
             await self._lower_priority(pid)
-            if job.ionice >= _LOW_PRIORITY and (guest := self._manager.qemu(point.vmid)) is not None:
+            is_throttled = job.ionice >= _LOW_PRIORITY and point.config.type is GuestType.VM
+            if is_throttled and (guest := self._manager.qemu(point.vmid)) is not None:
                 throttle_tasks.append(asyncio.create_task(regulate(throttle, guest.monitor, pid, point)))
 
         try:
@@ -229,9 +254,12 @@ class GuestBackups:
         """
         firewall = self._manager.store.read(FIREWALL_FILE.format(vmid=point.vmid))
         devices = {key: f"drive-{key}{'-backup' if key == 'tpmstate0' else ''}" for key in point.disks}
-        configs = {CONFIG: self._config_text(point.config, devices)}
+        if isinstance(point.config, ContainerConfig):
+            configs = {backups.CONFIG: containers.config_text(point.config, _OMITTED_KEYS)}
+        else:
+            configs = {CONFIG: self._config_text(point.config, devices)}
         if firewall is not None:
-            configs[FIREWALL] = firewall.text
+            configs[FIREWALL if CONFIG in configs else backups.FIREWALL] = firewall.text
         return configs, [
             PackedDisk(
                 device=devices[key],
@@ -261,6 +289,22 @@ class GuestBackups:
 
 def _is_included(key: str, disk: Disk) -> bool:
     return disk.flag("backup", True)
+
+
+def _is_included_mount(key: str, disk: Disk) -> bool:
+    return Mount(key, disk).backup
+
+
+def _describe(config: GuestConfig, target: Target, log: InfoLog) -> None:
+    """Log what the backup will have. Raises ``BackupError`` for a container that can't be backed up."""
+    log.line(f"{config.type.noun} Name: {config.name}")
+    if not isinstance(config, ContainerConfig):
+        _log_disks(config, log)
+        return
+    containers.check(config)
+    containers.log_mounts(config, log)
+    if target.options.excluded and not isinstance(target, File):
+        log.line("exclude-path has no effect, because this storage keeps whole volumes")
 
 
 def _log_disks(config: GuestConfig, log: InfoLog) -> None:

@@ -16,6 +16,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import Conflict
+from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import Intent, IntentLog
 from kvorum.core.recovery import DaemonLog, Pending, Urgency
 from kvorum.guests import GuestManager
@@ -38,10 +39,11 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The storage that the backup goes to; empty for a backup to ``dumpdir``."""
     needs_start: bool = msgspec.field(default=False, name="start")
     """Whether the guest was shut down for the backup, and has to be started again."""
+    noun: str = GuestType.VM.noun
 
 
 def _describe(record: Record) -> Pending:
-    return Pending(f"the backup of VM {record.vmid} was not completed", record.vmid, record.file)
+    return Pending(f"the backup of {record.noun} {record.vmid} was not completed", record.vmid, record.file)
 
 
 class Hold:
@@ -84,11 +86,14 @@ class Holds:
         with self._intents.operation(f"{vmid}") as intent, contextlib.ExitStack() as stack:
             async with gate.hold(operation):
                 stack.enter_context(gate.job(operation))
-                if self._manager.qemu(vmid) is None:  # a backup does not contain the cloud-init drive
+                type = self._manager.type_of(vmid)
+                # A backup does not contain the cloud-init drive.
+                if type is GuestType.VM and self._manager.running(vmid) is None:
                     await next_start.with_instance_id(
                         registry, self._manager.storages, registry.vm_config(vmid)
                     )
-                await durable.in_thread(intent.write, Record(vmid=vmid, file=file, storage=storage))
+                record = Record(vmid=vmid, file=file, storage=storage, noun=type.noun)
+                await durable.in_thread(intent.write, record)
                 try:
                     await registry.edit(vmid, {"lock": BACKUP_LOCK}, who=who)
                 except BaseException:
@@ -106,7 +111,7 @@ class Holds:
     async def _finish(self, record: Record) -> None:
         await self._unlock(record.vmid)
         if record.needs_start and self._manager.registry.exists(record.vmid):
-            if self._manager.qemu(record.vmid) is None:
+            if self._manager.running(record.vmid) is None:
                 await self._start(record.vmid)
             else:
                 await self._manager.resume(record.vmid, origin=Origin.BACKUP)
@@ -121,7 +126,8 @@ class Holds:
         """Start a guest again. After an interruption, HA may be about to start it on another node."""
         gate = self._manager.gate
         if not gate.runs(vmid, Kind.BACKUP) and await gate.started_by_others([vmid]):
-            DaemonLog().line(f"VM {vmid} was shut down for its backup; HA decides about its start")
+            label = self._manager.label(vmid)
+            DaemonLog().line(f"{label} was shut down for its backup; HA decides about its start")
         else:
             await self._manager.start(vmid, origin=Origin.BACKUP)
 

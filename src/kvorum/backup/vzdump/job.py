@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.backup.errors import NO_CONTAINERS, BackupError
+from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.notice import Recipients, Result
@@ -23,7 +23,6 @@ from kvorum.backup.vzdump.turns import Turn, Turns
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager
 from kvorum.interface import TaskLog
 from kvorum.storage.host import programs
@@ -55,7 +54,7 @@ class BackupJobs:
         self._manager = manager
         self._backups = backups
         self._reporter = reporter
-        self._turns = Turns()
+        self._turns = Turns(manager.label)
         self._runs = Runs(reporter, directory)
         self.finisher = self._runs.finisher
 
@@ -134,12 +133,10 @@ class BackupJobs:
         """
         log, started, target = InfoLog(task_log), time.monotonic(), None
         name, start_time, succeeded, cause = "", time.time(), False, None
-        if self._manager.type_of(vmid) is GuestType.CONTAINER:
-            log.error(f"Backup of CT {vmid} failed - {NO_CONTAINERS}")
-            return Result(vmid, name, 0.0, tuple(log.lines), "", 0, None)
-        log.line(f"Starting Backup of VM {vmid} (qemu)")
+        type = self._manager.type_of(vmid)  # programs parse these lines, which say "VM" for containers too
+        log.line(f"Starting Backup of VM {vmid} ({type.api})")
         log.line(f"Backup started at {_now()}")
-        environment = {"VMTYPE": "qemu", "HOSTNAME": "", **self._backups.hook_environment(options)}
+        environment = {"VMTYPE": type.api, "HOSTNAME": "", **self._backups.hook_environment(options)}
         hook = HookScript(options.script, log.line, environment)
         hook_args = options.mode, str(vmid)
         try:

@@ -39,6 +39,9 @@ class BackupOptions:
     protected: bool
     rules: Mapping[str, int]
     """The retention rules for the guest's backups. Empty if all backups are kept."""
+    excluded: tuple[str, ...] = ()
+    """The patterns of the files that a container's tar archive leaves out."""
+    standard_excludes: bool = True
 
     @classmethod
     def of(cls, merged: Mapping[str, object], processors: int) -> BackupOptions:
@@ -69,6 +72,8 @@ class BackupOptions:
             notes_template=template,
             protected=bool(merged.get("protected")),
             rules=_rules(str(merged["prune-backups"])) if storage and merged["remove"] else {},
+            excluded=tuple(cast(list[str], merged.get("exclude-path") or ())),
+            standard_excludes=bool(merged.get("stdexcludes", True)),
         )
 
 

@@ -13,7 +13,9 @@ from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import Recipients, Result, event
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import named
 from kvorum.core.sections import Section
+from kvorum.guests.registry import containers
 from kvorum.notifications.notifier import Notifier
 from kvorum.store import Edit, Store, edit_files
 
@@ -78,7 +80,7 @@ class BackupReporter:
         missed = [vmid for vmid in vmids if states.get(vmid, BackupState()).last_success < started]
         reason = "interrupted by a restart of the node or of pvedaemon"
         if missed:
-            reason += f"; not backed up: VM {', '.join(map(str, missed))}"
+            reason += f"; not backed up: {named(missed, containers(self._store.guests()))}"
         await self.record_failure(missed)
         await self.notify_ended(recipients, [], command, reason)
 

@@ -10,11 +10,14 @@ from collections import deque
 from dataclasses import dataclass
 from pathlib import Path
 
+from msgspec.structs import asdict
+
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.backup.worker.jobs import Disk, Pack, Packed, Save, Send, Writing
+from kvorum.backup.worker.jobs import Disk, Pack, Packed, PackFiles, Save, Send, Writing
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages, Verification
@@ -84,7 +87,10 @@ class Target(ABC):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _File(Target):
+class File(Target):
+    """A VM's VMA archive, or a container's tar archive."""
+
+    type: GuestType
     stored: tuple[StorageKind, VolumeId] | None
     """The backup's storage and volume, or ``None`` if the directory belongs to no storage."""
 
@@ -96,6 +102,10 @@ class _File(Target):
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
         )  # fmt: skip
 
+    def tar_job(self, identity: str, configs: dict[str, str], command: list[str], size: int) -> PackFiles:
+        """Returns the job that archives the tar stream of ``command``, which has about ``size`` bytes."""
+        return PackFiles(**asdict(self.job("", identity, configs, [])), command=command, expected_bytes=size)
+
     async def complete(self, point: str, packed: Packed, notes: str, identity: str, log: TaskLog) -> None:
         if self.stored is not None and (notes or self.options.protected):
             kind, volume = self.stored
@@ -103,7 +113,7 @@ class _File(Target):
 
     async def remove_old_logs(self, vmid: int) -> None:
         if self.stored is not None:
-            prefix, failure = f"vzdump-qemu-{vmid}-", f" ERROR: Backup of VM {vmid} failed"
+            prefix, failure = f"vzdump-{self.type.api}-{vmid}-", f" ERROR: Backup of VM {vmid} failed"
             await self.stored[0].access(
                 remove_failure_logs, self.log.parent, prefix, failure, KEPT_FAILURE_LOGS
             )
@@ -180,7 +190,7 @@ class _Server(Target):
         """Remove the snapshot, or else mark it. The server lists it before it can be read back."""
         name, volume = self.snapshot.name, VolumeId.parse(self.name)
         try:
-            row = (await self.kind.rows(name.vmid)).get(name)
+            row = (await self.kind.rows(name.vmid, name.type)).get(name)
         except StorageError:
             log.line(f"if the backup server lists '{volume}' later, it is complete, but was not read back")
             return
@@ -195,34 +205,34 @@ class _Server(Target):
                 await self.kind.save_verification(volume, result)
 
 
-async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Target:
+async def target_of(storages: Storages, type: GuestType, vmid: int, options: BackupOptions) -> Target:
     """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``."""
     if options.storage and isinstance(kind := backup_storage(storages, options.storage), PbsStorage):
-        return await _on_server(storages, kind, vmid, options)
+        return await _on_server(storages, kind, type, vmid, options)
     while True:
         now = time.time()  # the clock of strftime lags behind this one
-        stem = f"vzdump-qemu-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.localtime(now))}"
-        target = await _named(stem, storages, vmid, options)
+        stem = f"vzdump-{type.api}-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.localtime(now))}"
+        target = await _named(stem, storages, type, vmid, options)
         if (place := target.name.rpartition(stem)[0] + stem) not in _recent:
             _recent.append(place)
             return target
         await asyncio.sleep(1 - now % 1)  # or this backup would replace the previous one
 
 
-async def _named(stem: str, storages: Storages, vmid: int, options: BackupOptions) -> Target:
-    name = f"{stem}.vma.{options.compress}" if options.compress else f"{stem}.vma"
+async def _named(stem: str, storages: Storages, type: GuestType, vmid: int, options: BackupOptions) -> Target:
+    name = ".".join(filter(None, (stem, "vma" if type is GuestType.VM else "tar", options.compress)))
     if not options.storage:
         path, stored = Path(options.dumpdir, name), None
         if not await asyncio.to_thread(path.parent.is_dir):
             raise BackupError(f"dumpdir: the directory '{path.parent}' does not exist")
     elif isinstance(kind := backup_storage(storages, options.storage), ResticStorage):
-        return await _in_repository(kind, vmid, VolumeId(kind.id, f"backup/{stem}.{FORMAT}"), options)
+        return await _in_repository(kind, type, vmid, VolumeId(kind.id, f"backup/{stem}.{FORMAT}"), options)
     else:
         await kind.activate()
         volume = VolumeId(kind.id, f"backup/{name}")
         path, stored = kind.file(volume), (kind, volume)
     log = path.with_name(f"{stem}.log")
-    return _File(options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored)
+    return File(options=options, type=type, name=str(path), log=log, unfinished=f"{path}.part", stored=stored)
 
 
 def directory_of(storages: Storages, options: BackupOptions) -> str:
@@ -244,12 +254,14 @@ def backup_storage(storages: Storages, name: str) -> StorageKind:
     return kind
 
 
-async def _in_repository(kind: ResticStorage, vmid: int, volume: VolumeId, options: BackupOptions) -> Target:
+async def _in_repository(
+    kind: ResticStorage, type: GuestType, vmid: int, volume: VolumeId, options: BackupOptions
+) -> Target:
     previous = (await kind.catalog(create=True)).newest(vmid)
     return _Repository(
         options=options,
         name=str(volume),
-        log=Path(kind.repository.folder, f"qemu-{vmid}.log"),
+        log=Path(kind.repository.folder, f"{type.api}-{vmid}.log"),
         tracker=_tracker(kind),
         base=previous.state.key if previous is not None else "",
         base_snapshot=previous.snapshot.id if previous is not None else "",
@@ -258,8 +270,10 @@ async def _in_repository(kind: ResticStorage, vmid: int, volume: VolumeId, optio
     )
 
 
-async def _on_server(storages: Storages, kind: PbsStorage, vmid: int, options: BackupOptions) -> Target:
-    rows = list((await kind.rows(vmid)).values())
+async def _on_server(
+    storages: Storages, kind: PbsStorage, type: GuestType, vmid: int, options: BackupOptions
+) -> Target:
+    rows = list((await kind.rows(vmid, type.prefix)).values())
     previous = rows[-1] if rows else None
     # The server accepts only a backup that is newer than the guest's last one.
     while previous is not None and (ahead_s := previous.backup_time + 1 - time.time()) > 0:
@@ -274,12 +288,12 @@ async def _on_server(storages: Storages, kind: PbsStorage, vmid: int, options: B
         (previous.result is not None and previous.result.state == "failed")
         or any(row.found_damaged_since(previous.backup_time) for row in rows)  # they share chunks
     )
-    snapshot = Snapshot(server=kind.server, name=Name("vm", vmid, int(time.time())))
+    snapshot = Snapshot(server=kind.server, name=Name(type.prefix, vmid, int(time.time())))
     folder = Path(kind.server.folder)
     with contextlib.suppress(OSError):  # the worker reports it
         await asyncio.to_thread(folder.mkdir, 0o700, True, True)
     return _Server(
-        options=options, name=str(snapshot), log=folder / f"qemu-{vmid}.log", tracker=_tracker(kind),
+        options=options, name=str(snapshot), log=folder / f"{type.api}-{vmid}.log", tracker=_tracker(kind),
         base=label.point if label is not None and not is_damaged else "", kind=kind, snapshot=snapshot,
         number=label.number + 1 if label is not None else 1, trusts_chunks=not is_damaged,
         storages=storages,

@@ -42,7 +42,9 @@ class Turn:
 class Turns:
     """The queue of a node's backup jobs."""
 
-    def __init__(self) -> None:
+    def __init__(self, label: Callable[[int], str]) -> None:
+        """``label`` returns a guest's name in messages."""
+        self._label = label
         self._queue: list[Turn] = []
         self._guest_is_done = asyncio.Event()
 
@@ -84,7 +86,7 @@ class Turns:
             return next((vmid for vmid in vmids if vmid not in taken), None)
 
         if free() is None:
-            say(f"another job is backing up VM {vmids[0]}; waiting for it")
+            say(f"another job is backing up {self._label(vmids[0])}; waiting for it")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while free() is None:

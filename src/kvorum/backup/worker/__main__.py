@@ -26,6 +26,7 @@ from kvorum.backup.worker.jobs import (
     Inspect,
     Job,
     Pack,
+    PackFiles,
     Report,
     Save,
     Send,
@@ -67,6 +68,10 @@ def _run_job(job: Job) -> Report:
                 return serving.serve(job, archive, _send_report)
             with _opened(archive) as backup:
                 return pieced.serve(job, backup, _send_report)
+        case PackFiles():
+            from kvorum.backup.worker.tar_packing import pack
+
+            return pack(job, _send_report)
         case Pack():
             return packing.pack(job, _send_report)
         case Save():

@@ -68,6 +68,8 @@ class Serve(msgspec.Struct, frozen=True, kw_only=True, tag="serve"):
 
     archive: Archive
     socket: str
+    cached_pieces: int = 0
+    """How many pieces to keep in memory, if not the usual number."""
 
 
 class _Writing(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,6 +93,14 @@ class Pack(_Writing, frozen=True, kw_only=True, tag="pack"):
     def unfinished(self) -> str:
         """The path that the archive has while it is being written."""
         return f"{self.archive}.part"
+
+
+class PackFiles(Pack, frozen=True, kw_only=True, tag="pack-files"):
+    """Like ``Pack``, for a container's tar archive. It has no ``disks``."""
+
+    command: list[str]
+    """The program that writes the container's files as a tar stream."""
+    expected_bytes: int
 
 
 class Save(_Writing, frozen=True, kw_only=True, tag="save"):
@@ -120,7 +130,7 @@ class Send(_Writing, frozen=True, kw_only=True, tag="send"):
     """The key's file, encrypted with the storage's master key. It is stored in the backup."""
 
 
-Writing = Pack | Save | Send
+Writing = Pack | PackFiles | Save | Send
 Job = Inspect | Extract | Serve | Writing
 
 

@@ -41,7 +41,7 @@ def pack(job: Pack, report: SendReport) -> Packed:
     try:
         with contextlib.ExitStack() as stack:
             clients = [stack.enter_context(disk.open()) for disk in job.disks]
-            with _create_private_file(partial) as file:
+            with create_private_file(partial) as file:
                 pace = _write(job, clients, file, report)
                 check = Step("reading the archive back to check it", pace.total, report)
                 file.flush()
@@ -50,7 +50,7 @@ def pack(job: Pack, report: SendReport) -> Packed:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         _read_back(partial, check)
         size = partial.stat().st_size
-        _publish(job)
+        publish(job)
     except OSError as error:
         partial.unlink(missing_ok=True)
         raise BackupError(f"can't write '{archive}': {error.strerror}") from None
@@ -60,7 +60,7 @@ def pack(job: Pack, report: SendReport) -> Packed:
     return Packed(total=pace.total, zero=min(pace.zero, pace.total), file_bytes=size)
 
 
-def _publish(job: Pack) -> None:
+def publish(job: Pack) -> None:
     """Write the archive's sidecars, and only then give the archive its name."""
     archive = Path(job.archive)
     try:
@@ -171,6 +171,6 @@ def _read_back(path: Path, step: Step) -> None:
             raise BackupError(f"'{path}' was written, but data of {', '.join(missing)} is missing")
 
 
-def _create_private_file(path: Path) -> BinaryIO:
+def create_private_file(path: Path) -> BinaryIO:
     """Open a new file that only root can read, because a backup contains the guest's secrets."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")

@@ -84,7 +84,7 @@ def serve(job: Serve, backup: PiecedBackup, report: SendReport) -> Serving:
     """Serve the disks of a backup until the process is ended. The first failed read is reported."""
     first_failure = threading.Lock()
 
-    @functools.lru_cache(maxsize=CACHED_PIECES)
+    @functools.lru_cache(maxsize=job.cached_pieces or CACHED_PIECES)
     def read(device: str, number: int) -> bytes:
         try:
             return backup.read_piece(device, number)

@@ -1,12 +1,14 @@
-"""Restores a container from a tar backup. ``creation`` makes the volumes and commits."""
+"""Restores a container from a backup. ``creation`` makes the volumes and commits."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.container import inside
 from kvorum.guests.container.config import ContainerConfig
@@ -22,6 +24,49 @@ from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import StorageEntry, Storages, identities
 
 
+class Backup(ABC):
+    """A container's backup."""
+
+    saved: backups.Saved
+
+    @abstractmethod
+    async def unpack(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
+        """Write the backup's files into a tree. Raises ``KvorumError``."""
+
+
+class BlockBackups(ABC):
+    """The interface of the service that reads restic and backup servers. ``kvorum.backup`` implements it."""
+
+    @abstractmethod
+    async def open(self, volume: VolumeId) -> Backup:
+        """Read a backup's configuration. Raises ``KvorumError``, also for the backup of a VM."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Tar(Backup):
+    saved: backups.Saved
+    path: Path
+
+    async def unpack(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
+        await inside.unpack(
+            tree, self.path, log, ignore_errors=selection.ignore_errors, without=selection.without,
+            pace=selection.pace, only=selection.only,
+        )  # fmt: skip
+
+
+async def open_backup(ctx: Context, name: str, parameter: str) -> Backup:
+    """Check that the caller may read a backup, and read its configuration. Raises ``KvorumError``."""
+    found = await locate_archive(ctx, name, parameter)
+    if isinstance(found, Path):  # a user may have uploaded a file, so it is only ever read as a tar archive
+        return _Tar(await backups.read_saved(found), found)
+    return await ctx.service(BlockBackups).open(found)
+
+
+def usable_storages(ctx: Context) -> set[str]:
+    """Returns the storages that can have containers' volumes on this node."""
+    return {entry.id for entry in ctx.service(Storages).config().entries if _takes_containers(ctx, entry)}
+
+
 async def work(
     ctx: Context, options: RestoreOptions, ignore_errors: bool, password: str, ssh_keys: str
 ) -> Work:
@@ -34,10 +79,8 @@ async def work(
     present = registry.container_config(vmid) if options.force and registry.owner(vmid) else None
     request = Request(Kind.RESTORE, vmid, present, source=vmid, pool=options.pool, type=GuestType.CONTAINER)
     check_target(ctx, request)
-    archive = await _archive(ctx, options.archive)
-    saved = await backups.read_saved(archive)
-    usable = {entry.id for entry in ctx.service(Storages).config().entries if _takes_containers(ctx, entry)}
-    restored = plan_of(saved.config, options, present, usable.__contains__)
+    backup = await open_backup(ctx, options.archive, "ostemplate")
+    restored = plan_of(backup.saved.config, options, present, usable_storages(ctx).__contains__)
     config, warnings = restored.config, list(restored.warnings)
     if present is not None and (kept := kept_for_root(ctx, config.settings, present)):
         warnings += [
@@ -52,9 +95,7 @@ async def work(
         for warning in warnings:
             log.warn(warning)
         without, pace = (backups.FOLDER, *restored.untouched.values()), RateLimiter(rate * 1024).wait
-        await inside.unpack(
-            tree, archive, log, ignore_errors=ignore_errors, without=without, pace=pace if rate else None
-        )
+        await backup.unpack(tree, log, inside.Selection(".", without, ignore_errors, pace if rate else None))
         if password or ssh_keys:
             await inside.personalise(
                 tree, log, password=password, ssh_keys=ssh_keys, ostype=config.ostype, is_new=False
@@ -66,7 +107,7 @@ async def work(
     plan = Plan(
         config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
         is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
-        firewall=saved.firewall,
+        firewall=backup.saved.firewall,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
 
@@ -77,14 +118,3 @@ def _takes_containers(ctx: Context, entry: StorageEntry) -> bool:
         and not entry.disabled
         and ctx.store.node in (entry.nodes or {ctx.store.node})
     )
-
-
-async def _archive(ctx: Context, name: str) -> Path:
-    found = await locate_archive(ctx, name, "ostemplate")
-    if not isinstance(found, Path):
-        message = (
-            f"'{name}' is not a tar archive, and Kvorum can't read a backup server's format for containers; "
-            "back the container up to a directory, NFS or SMB storage, and restore that file"
-        )
-        raise ParameterError({"ostemplate": message})
-    return found

@@ -12,6 +12,7 @@ import os
 import shutil
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 
@@ -57,8 +58,38 @@ _REPORT_S = 0.5
 START_DEADLINE_S = 30.0
 
 
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """Says which of a backup's files to take, and how. ``unpack`` describes the fields."""
+
+    only: str = "."
+    without: Sequence[str] = ()
+    ignore_errors: bool = False
+    pace: Callable[[int], None] | None = None
+
+
 def _tar(*arguments: str) -> list[str]:
     return [shutil.which("tar", path="/usr/bin:/bin") or "/usr/bin/tar", *arguments]
+
+
+def _excluding(folders: Sequence[str]) -> list[str]:
+    excluded = (f"--exclude={start}{path.strip('/')}" for path in folders for start in ("./", ""))
+    return ["--anchored", "--no-wildcards", *excluded]
+
+
+def packing(tree: Tree, without: Sequence[str], patterns: Sequence[str] = (), only: str = ".") -> list[str]:
+    """Returns the command that writes a tree's files as a tar stream, except for the folders ``without``.
+
+    ``patterns`` are shell patterns of further files to leave out. One without a leading slash matches in
+    every folder.
+    """
+    # In a volume with shifted owners, lost+found belongs to none of the container's users.
+    unreadable = [f"{path}/lost+found" for path in ("", *tree.others)]
+    words = [*_excluding([*without, *unreadable]), "--wildcards"]
+    for pattern in patterns:
+        anchor, start = ("--anchored", ".") if pattern.startswith("/") else ("--no-anchored", "")
+        words += [anchor, f"--exclude={start}{pattern.rstrip('/')}"]
+    return jail.command(tree, _tar(*_CREATE, *words, "--no-unquote", only), read_only=True)
 
 
 async def unpack(
@@ -69,20 +100,21 @@ async def unpack(
     ignore_errors: bool = False,
     without: Sequence[str] = (),
     pace: Callable[[int], None] | None = None,
+    only: str = ".",
 ) -> None:
     """Unpack a tar archive into a tree. Device nodes are skipped. Raises ``GuestError``.
 
     ``without`` lists folders to leave out, such as ``/etc/vzdump``. With ``ignore_errors``, a damaged archive
     gives warnings. A full volume is always an error. ``pace`` gets the size of each piece that is read, and
-    may block to limit the speed.
+    may block to limit the speed. ``only`` selects one file or folder, such as ``./etc/hosts``.
     """
     what = f"'{archive.name}' can't be unpacked"
-    excluded = [f"--exclude={start}{path.strip('/')}" for path in without for start in ("./", "")]
+    selected = [] if only == "." else ["--no-unquote", only]
     async with _opened(archive, what) as (descriptor, size_bytes, decompressor):
         # A small archive can unpack to the same file again and again, and never fill the volume.
         processor_s = 3600 + size_bytes // (256 << 10)
         reader = _sandboxed(decompressor, processor_s, what)
-        program = _tar(*_EXTRACT, "--anchored", "--no-wildcards", *excluded)
+        program = _tar(*_EXTRACT, *_excluding(without), *selected)
         writer = jail.command(tree, program, processor_s=processor_s)
         with _paced(descriptor, pace) as source:
             messages, failure = await _run(
@@ -97,14 +129,23 @@ async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0) -> Non
     ``size_bytes`` is the expected size, for the progress.
     """
     reader = jail.command(source, _tar(*_CREATE, "."), read_only=True)
+    await _copy(reader, target, log, Selection(), size_bytes)
+
+
+async def copy_selected(source: Tree, target: Tree, log: Log, selection: Selection, size_bytes: int) -> None:
+    """Like ``copy``, for a mounted backup."""
+    await _copy(packing(source, selection.without, only=selection.only), target, log, selection, size_bytes)
+
+
+async def _copy(reader: Sequence[str], target: Tree, log: Log, how: Selection, size_bytes: int) -> None:
     before = await asyncio.to_thread(shutil.disk_usage, target.root.path)
 
     def report() -> None:
         if size_bytes:
             log.progress(min((shutil.disk_usage(target.root.path).used - before.used) / size_bytes, 1.0))
 
-    messages, failure = await _run(DEVNULL, reader, jail.command(target, _tar(*_EXTRACT)), report)
-    _conclude(messages, failure, "the files can't be copied", log, ignore_errors=False)
+    messages, failure = await _run(DEVNULL, reader, jail.command(target, _tar(*_EXTRACT)), report, how.pace)
+    _conclude(messages, failure, "the files can't be copied", log, how.ignore_errors)
 
 
 async def used_bytes(tree: Tree) -> int:
@@ -196,7 +237,11 @@ def _position(descriptor: int) -> int:
 
 
 async def _run(
-    source: int, reader: Sequence[str], writer: Sequence[str], report: Callable[[], None]
+    source: int,
+    reader: Sequence[str],
+    writer: Sequence[str],
+    report: Callable[[], None],
+    pace: Callable[[int], None] | None = None,
 ) -> tuple[Messages, str]:
     """Run ``reader < source | writer``, or only the writer. Returns its messages, and why either failed."""
     async with contextlib.AsyncExitStack() as stack:
@@ -209,7 +254,7 @@ async def _run(
                 with contextlib.suppress(OSError):
                     fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, 1 << 20)
                 processes.append(await stack.enter_async_context(jail.started(reader, source, into)))
-                source = output
+                source = pipe.enter_context(_paced(output, pace))
             processes.append(await stack.enter_async_context(jail.started(writer, source, DEVNULL)))
         said = [Messages() for _ in processes]
         listeners = [asyncio.create_task(_listen(*each)) for each in zip(processes, said, strict=True)]

@@ -1,4 +1,4 @@
-"""Reads the configuration at the start of a container's tar backup, as Proxmox VE's vzdump writes it."""
+"""Reads and writes the configuration at the start of a container's tar backup, in vzdump's format."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import itertools
 import posixpath
 import re
 import tarfile
+import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,7 +21,8 @@ from kvorum.guests.errors import GuestError
 
 FOLDER = "/etc/vzdump"
 MAX_TEXT_BYTES = 256 << 10
-_CONFIG, _FIREWALL = f"{FOLDER}/pct.conf", f"{FOLDER}/pct.fw"
+CONFIG, FIREWALL = "pct.conf", "pct.fw"
+_CONFIG, _FIREWALL = f"{FOLDER}/{CONFIG}", f"{FOLDER}/{FIREWALL}"
 _MAX_MEMBERS = 8
 
 
@@ -29,6 +32,26 @@ class Saved:
 
     config: str
     firewall: str = ""
+
+    @classmethod
+    def of(cls, files: Mapping[str, str]) -> Saved:
+        """Takes the texts by their files' names."""
+        return cls(files[CONFIG], files.get(FIREWALL, ""))
+
+
+def first_members(saved: Saved) -> bytes:
+    """Returns the start of a backup's tar stream. Raises ``GuestError`` if no restore could read it."""
+    start = b""
+    for path, text in ((_CONFIG, saved.config), (_FIREWALL, saved.firewall)):
+        if len(data := text.encode(errors="surrogateescape")) > MAX_TEXT_BYTES:
+            raise GuestError(
+                f"the backup's .{path} would have more than {MAX_TEXT_BYTES >> 10} KiB; shorten it"
+            )
+        if data:
+            member = tarfile.TarInfo(f".{path}")
+            member.size, member.mtime = len(data), int(time.time())
+            start += member.tobuf(tarfile.USTAR_FORMAT) + data + bytes(-len(data) % tarfile.BLOCKSIZE)
+    return start
 
 
 def is_tar(name: str) -> bool:

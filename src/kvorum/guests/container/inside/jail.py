@@ -68,6 +68,8 @@ class Tree:
 
     root: Volume
     others: Mapping[str, Volume] = field(default_factory=dict)
+    holder: int = 0
+    """The id of the process in whose mount namespace the volumes are; 0 for the node's."""
 
 
 class Mounted(Protocol):
@@ -110,6 +112,7 @@ def command(
             for path, each in volumes.items()
         ],
         "pid": 0 if isinstance(place, Tree) else place,
+        "holder": place.holder if isinstance(place, Tree) else 0,
         "command": program,
         "read_only": read_only,
         "memory_bytes": _MEMORY_BYTES,

@@ -100,6 +100,8 @@ def _become_root(users: int | None) -> None:
 
 
 def _enter_volumes(order: dict[str, Any]) -> None:
+    if order["holder"]:
+        call("setns", os.open(f"/proc/{order['holder']}/ns/mnt", os.O_RDONLY), _NEW_MOUNTS)
     users, mounts = _mounts(order["volumes"], order["read_only"])
     shown = (*launcher.SYSTEM, *_ACL_NAMES) if order["command"] else ()
     launcher.enter_empty_root(dict.fromkeys(filter(os.path.exists, shown), False), [_TREE])

@@ -103,12 +103,12 @@ class PbsStorage(BackupStorage[Snapshot]):
         return (await self._row(volume)).size or 0
 
     async def snapshot_of(self, volume: VolumeId) -> Snapshot:
-        if (name := self._name(volume)).type != "vm":
+        name, row = self._name(volume), await self._row(volume)
+        if name.type != "vm" and row.label is None:
             raise StorageError(
-                f"'{volume}' is the backup of a container, which Kvorum can't read from a backup server; "
-                "back the container up to a directory or a share, and restore that file"
+                f"'{volume}' is the backup of a container in Proxmox VE's format (pxar), which Kvorum can't "
+                "read; on Proxmox VE, back the container up to a directory or a share, and restore that file"
             )
-        await self._row(volume)
         return Snapshot(server=self.server, name=name, trust=self.keyring.trust_at(name.time))
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:

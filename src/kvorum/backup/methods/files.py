@@ -1,0 +1,66 @@
+"""Defines the API method that takes single files from a container's backup."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+
+from pydantic import Field
+
+from kvorum.backup.errors import BackupError
+from kvorum.core.errors import ParameterError
+from kvorum.guests.container import inside
+from kvorum.guests.container.restore import open_backup
+from kvorum.interface import Command, Context, NodeName, Parameters, RootOnly, TaskLog, Where, Work, method
+
+FILES = "files"
+"""The backup decides the mode of the folder that it is unpacked into. So a private folder is above that."""
+
+
+class ExtractFilesParameters(Parameters):
+    node: NodeName
+    archive: str = Field(description="The volume ID of a container's backup, or the path of its file.")
+    path: str = Field(pattern=r"^/[^\x00]*$", description="The path of a file or a folder in the container.")
+    folder: str = Field(
+        pattern=r"^/[^\x00]*$", description="A new folder on the node. The copy goes to FOLDER/files/PATH."
+    )
+
+
+@method("POST", "/kvorum/nodes/{node}/extract-files", permission=RootOnly(), where=Where.NODE,
+        protected=True, task=True,
+        commands=(Command("pct extract", "archive", "path", "folder"),))  # fmt: skip
+async def extract_files(ctx: Context, p: ExtractFilesParameters) -> Work:
+    """Copy a file or a folder from a container's backup into a new folder on the node."""
+    parts = [part for part in p.path.split("/") if part not in ("", ".")]
+    if ".." in parts:
+        raise ParameterError({"path": f"'{p.path}' has a part that is '..'; write it without"})
+    backup, files = await open_backup(ctx, p.archive, "archive"), Path(p.folder, FILES)
+
+    async def run(log: TaskLog) -> None:
+        await asyncio.to_thread(_make, files)
+        try:
+            selection = inside.Selection(only="/".join([".", *parts]))
+            await backup.unpack(inside.Tree(inside.Volume(files)), log, selection)
+        except BaseException:
+            await asyncio.shield(asyncio.to_thread(_remove_if_empty, files))
+            raise
+        log.line(f"extracted '{p.path}' to '{files.joinpath(*parts)}'")
+
+    return Work("vzextract", "", run)
+
+
+def _make(files: Path) -> None:
+    try:
+        files.parent.mkdir(0o700)
+        files.mkdir(0o700)
+    except OSError as error:
+        raise BackupError(
+            f"can't create the folder '{files.parent}': {error.strerror}; name a new folder"
+        ) from None
+
+
+def _remove_if_empty(files: Path) -> None:
+    with contextlib.suppress(OSError):
+        files.rmdir()
+        files.parent.rmdir()

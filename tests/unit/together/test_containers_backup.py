@@ -1,0 +1,221 @@
+"""Tests containers' backups: tar archives, restic and a backup server, single files, and restore tests."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import psutil
+import pytest
+from backup_server import PASSWORD, USER, backup_server
+from plain_containers import cluster, create, needs_mounts, plain_runner, root_of  # noqa: F401
+from restic_repository import PASSWORD as RESTIC_PASSWORD
+from restic_repository import create_repository, needs_restic
+from three_nodes import TaskFailed, ThreeNodes, until
+
+from kvorum.backup.restore_test import boot
+from kvorum.backup.restore_test.containers import isolated
+from kvorum.core.errors import KvorumError
+from kvorum.guests import GuestManager
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.volumes import devices
+
+pytestmark = needs_mounts
+CT, CONFIG, DUMP = "/nodes/n1/lxc/200", "nodes/n1/lxc/200.conf", "/nodes/n1/vzdump"
+EXTRACT = "/kvorum/nodes/n1/extract-files"
+
+
+def leftovers(root: Path) -> list[object]:
+    """Returns the processes, devices and files of the views below ``root``."""
+    views = (f"{root}/", "/views/")
+    commands = (" ".join(each.info["cmdline"] or ()) for each in psutil.process_iter(["cmdline"]))
+    loops = (devices.attribute(path.name, "loop/backing_file") for path in devices.SYS_BLOCK.glob("loop*"))
+    files = [path for path in root.glob("**/views/*") if not path.is_dir()]
+    return [*(text for text in (*commands, *loops) if all(each in text for each in views)), *files]
+
+
+async def backups(nodes: ThreeNodes, storage: str) -> list[dict]:
+    return await nodes.call("GET", f"/nodes/n1/storage/{storage}/content", {"content": "backup"})
+
+
+async def add_lines(nodes: ThreeNodes, lines: str) -> None:
+    await nodes.store.write(CONFIG, nodes.store.read(CONFIG).text + lines)
+
+
+async def restored(nodes: ThreeNodes, volume: str) -> Path:
+    await nodes.run("POST", "/nodes/n1/lxc", {"vmid": 201, "ostemplate": volume, "restore": 1, "start": 1})
+    return root_of(nodes, "n1", 201)
+
+
+async def test_a_running_container_gets_a_tar_archive_that_restores(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster, mp0="local:0.02,mp=/srv/a,backup=1", mp1="local:0.02,mp=/srv/b")
+    await add_lines(cluster, "mp2: /usr/share,mp=/host\nlxc.cap.drop: sys_time\n")
+    await cluster.store.write("firewall/200.fw", "[OPTIONS]\nenable: 0\n")
+    await cluster.run("POST", f"{CT}/status/start")
+    root = root_of(cluster, "n1")
+    for name in ("etc/vzdump/pct.conf", "tmp/junk", "etc/a.log", "etc/owned"):
+        (root / name).parent.mkdir(exist_ok=True)
+        (root / name).write_text("x")
+    os.chown(root / "etc/owned", 33, 34)
+    for key in ("mp0", "mp1"):
+        (root_of(cluster, "n1", key=key) / "data").write_text(key)
+    task = await cluster.run("POST", DUMP, {"vmid": 200, "compress": "gzip", "exclude-path": "*.log"})
+    assert "Starting Backup of VM 200 (lxc)" in task.log
+    assert "excluding volume mp1" in task.log and "excluding bind mount mp2" in task.log
+    assert leftovers(cluster.root) == []
+    (backup,) = await backups(cluster, "local")
+    with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar.gz"))) as archive:
+        names, owned = archive.getnames(), archive.getmember("./etc/owned")
+    assert names[:3] == ["./etc/vzdump/pct.conf", "./etc/vzdump/pct.fw", "."] and len({*names}) == len(names)
+    assert not {"./tmp/junk", "./etc/a.log", "./srv/b/data"} & {*names} and (owned.uid, owned.gid) == (33, 34)
+    text = await cluster.call("GET", f"{DUMP}/extractconfig", {"volume": backup["volid"]})
+    assert "lxc.cap.drop: sys_time" in text and "lock" not in text + cluster.store.read(CONFIG).text
+    assert (await restored(cluster, backup["volid"]) / "etc/owned").stat().st_uid == 33
+    assert (root_of(cluster, "n1", 201, "mp0") / "data").read_text() == "mp0"
+
+    wanted = {"archive": backup["volid"], "path": "/srv/a", "folder": str(folder := cluster.root / "out")}
+    with pytest.raises(TaskFailed, match="Not found in archive"):
+        await cluster.run("POST", EXTRACT, {**wanted, "path": "/none"})
+    await cluster.run("POST", EXTRACT, wanted)
+    assert folder.stat().st_mode & 0o777 == 0o700 and not (folder / "files/etc").exists()
+    assert (folder / "files/srv/a/data").read_text() == "mp0"
+    with pytest.raises(TaskFailed, match="File exists"):
+        await cluster.run("POST", EXTRACT, wanted)
+
+
+async def test_a_stopped_container_is_backed_up_pruned_and_tested(
+    cluster: ThreeNodes,  # noqa: F811
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(boot, "SETTLE_S", 0.1)
+    monkeypatch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)
+    await create(cluster, memory=16)
+    await cluster.run("POST", f"{CT}/status/start")
+    for path in (root := root_of(cluster, "n1"), *root.rglob("*")):  # as on Proxmox VE's volumes
+        if path.name != "lost+found":
+            os.chown(path, 100_000, 100_000, follow_symlinks=False)
+    await cluster.run("POST", f"{CT}/status/stop")
+    await cluster.call("PUT", f"{CT}/config", {"mp0": "local:0.02,mp=/new/folder,backup=1"})
+    for more in ({"compress": "zstd"}, {"restore-test": 1}):
+        await cluster.run("POST", DUMP, {"vmid": 200, "prune-backups": "keep-last=1", **more})
+    (test,) = await cluster.tasks("n1", "restoretest")
+    assert "restore test passed: the container was still running" in test.log
+    (backup,) = await backups(cluster, "local")
+    assert backup["verification"]["state"] == "ok" and list(cluster.store.guests()) == ["200"]
+    with tarfile.open(file := next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
+        first = archive.getmember("./etc/first")
+    assert first.uid == 0
+    os.truncate(file, first.offset_data)
+    with pytest.raises(TaskFailed, match=r"restore test of .* failed"):
+        await cluster.run("POST", "/kvorum/nodes/n1/restore-test", {"volume": backup["volid"]})
+
+
+async def test_the_mode_stop_restarts_the_container(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster)
+    await cluster.run("POST", f"{CT}/status/start")
+    task = await cluster.run("POST", DUMP, {"vmid": 200, "mode": "stop", "compress": "lzo"})
+    assert "stopping virtual guest" in task.log
+    assert cluster["n1"].service(GuestManager).running(200).status == "running"
+
+
+async def test_a_stopped_backup_leaves_nothing(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster)
+    upid = await cluster.call("POST", DUMP, {"vmid": 200, "bwlimit": 1})
+    await until(lambda: list(cluster.root.glob("**/*.tar.part")))
+    assert leftovers(cluster.root)
+    await cluster.call("DELETE", f"/nodes/n1/tasks/{upid}")
+    assert not (await cluster.wait(upid)).succeeded
+    await until(lambda: not leftovers(cluster.root) and "lock" not in cluster.store.read(CONFIG).text)
+    await until(lambda: not list(cluster.root.glob("**/vzdump-lxc-*.tar*")))
+
+
+_DAEMON = """
+import asyncio, sys
+from pathlib import Path
+from kvorum.guests import storage_daemon
+from kvorum.guests.container import inside
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.volumes.views import Export, Views
+
+async def main(root):
+    config = ContainerConfig.parse(200, "rootfs: local:200/vm-200-disk-0.raw\\n")
+    node = {"driver": "file", "filename": str(root / "dirty"), "read-only": True}
+    with storage_daemon.listening(root / "nbd") as server:
+        async with storage_daemon.serving(server, {"disk": node}):
+            views = Views(root / "views", root / "views")
+            async with views.mounted(config, {"rootfs": Export(root / "nbd", "disk")}) as view:
+                print(await inside.used_bytes(view.tree), flush=True)
+                await asyncio.sleep(600)
+
+asyncio.run(main(Path(sys.argv[1])))
+"""
+
+
+async def test_a_view_replays_the_journal_and_ends_with_a_killed_daemon(tmp_path: Path) -> None:
+    subprocess.run(["mke2fs", "-qt", "ext4", image := tmp_path / "dirty", "16M"], check=True)
+    subprocess.run(["debugfs", "-wR", "feature needs_recovery", image], check=True, capture_output=True)
+    before = image.read_bytes()
+    daemon = await asyncio.create_subprocess_exec(
+        sys.executable, "-c", _DAEMON, tmp_path, stdout=subprocess.PIPE
+    )
+    try:
+        assert int(await daemon.stdout.readline()) and leftovers(tmp_path)
+    finally:
+        daemon.send_signal(signal.SIGKILL)
+        await daemon.wait()
+    await until(lambda: not leftovers(tmp_path))
+    assert image.read_bytes() == before
+
+
+async def blocks_restore(nodes: ThreeNodes, storage: str, name: str) -> None:
+    await create(nodes, mp0="local:0.02,mp=/srv,backup=1")
+    await nodes.run("POST", f"{CT}/status/start")
+    for text in ("one", "two"):
+        (root_of(nodes, "n1", key="mp0") / "data").write_text(text)
+        task = await nodes.run(
+            "POST", DUMP, {"vmid": 200, "storage": storage, "prune-backups": "keep-last=1"}
+        )
+    assert "backup is incremental" in task.log
+    (volume,) = (each["volid"] for each in await backups(nodes, storage))
+    assert name in volume and "mp=/srv" in await nodes.call(
+        "GET", f"{DUMP}/extractconfig", {"volume": volume}
+    )
+    assert (await restored(nodes, volume) / "etc/first").read_text() == "1"
+    assert (root_of(nodes, "n1", 201, "mp0") / "data").read_text() == "two"
+    await nodes.run("POST", EXTRACT, {"archive": volume, "path": "/srv/data", "folder": f"{nodes.root}/out"})
+    assert (nodes.root / "out/files/srv/data").read_text() == "two"
+    await until(lambda: not leftovers(nodes.root))
+    with pytest.raises(KvorumError, match="pct restore"):
+        await nodes.call("POST", "/nodes/n1/qemu", {"vmid": 300, "archive": volume})
+    of_vm = volume.replace("/ct/", "/vm/").replace("-lxc-", "-qemu-")
+    with pytest.raises(KvorumError, match="qmrestore"):
+        await nodes.call("POST", "/nodes/n1/lxc", {"vmid": 300, "ostemplate": of_vm, "restore": 1})
+
+
+async def test_a_backup_server_gets_blocks(cluster: ThreeNodes, tmp_path: Path) -> None:  # noqa: F811
+    with backup_server(tmp_path / "server") as server:
+        await cluster.call("POST", "/storage", server.settings(username=USER, password=PASSWORD))
+        await blocks_restore(cluster, "pbs", "backup/ct/200/")
+
+
+@needs_restic
+async def test_restic_gets_blocks(cluster: ThreeNodes, tmp_path: Path) -> None:  # noqa: F811
+    create_repository(path := tmp_path / "repository")
+    settings = {"storage": "vault", "type": "restic", "repository": str(path), "password": RESTIC_PASSWORD}
+    await cluster.call("POST", "/storage", settings)
+    await blocks_restore(cluster, "vault", "backup/vzdump-lxc-200-")
+
+
+def test_a_test_container_has_nothing_that_reaches_the_node() -> None:
+    text = (
+        "rootfs: local:1\nmp0: /srv,mp=/a\nmp1: local:1,mp=/b,backup=1\nnet0: name=eth0,bridge=vmbr0\n"
+        "dev0: /dev/kvm\nhookscript: local:snippets/a\nonboot: 1\nfeatures: mknod=1\nlxc.cap.drop:\n"
+    )
+    config = isolated(ContainerConfig.parse(200, text), "test")
+    assert {*config.settings} == {"rootfs", "mp1", "hostname", "unprivileged", "features"}
+    assert config.unprivileged and not config.raw and config.settings["features"] == "nesting=1"
