@@ -26,7 +26,7 @@ NO_SETTINGS = {
     "/nodes/{node}/qemu/{vmid}/resize", "/nodes/{node}/qemu/{vmid}/sendkey",
     "/nodes/{node}/qemu/{vmid}/unlink",
     "/nodes/{node}/lxc/{vmid}/resize",
-    # Containers have no snapshots yet.
+    # This sets only the notes, by the same code as for a VM.
     "/nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config",
     # This method has no 'delete', so clients remove a name server by leaving it out.
     "/nodes/{node}/dns",

@@ -33,8 +33,8 @@ OUT_OF_REACH = re.compile(
     r"|.*/scan/(zfs|lvmthin)|.*/disks/zfs/.*|/kvorum/cluster/adopt"
     # This needs a move that waits for its confirmation. test_move_in.py calls it.
     r"|/kvorum/move-in/confirm"
-    # Containers don't have these yet.
-    r"|.*/lxc/{vmid}/(snapshot.*|migrate)"
+    # A container's snapshot needs a real volume. test_containers_move.py reads one.
+    r"|.*/lxc/{vmid}/snapshot/.*"
     # These need a guest with an agent, or answer with something other than JSON.
     r"|.*/agent/.*|.*/(vncwebsocket|spicesocket|screenshot|rrd)|/kvorum/metrics"
 )

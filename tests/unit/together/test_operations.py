@@ -242,12 +242,13 @@ async def test_the_gate_decides_alike_for_every_kind_and_origin(guest: Guest) ->
     assert guest.is_idle()
 
 
-OF_CONTAINERS = {
-    Kind.START, Kind.STOP, Kind.SHUTDOWN, Kind.REBOOT, Kind.SUSPEND, Kind.RESUME, Kind.UNFREEZE, Kind.CREATE,
-    Kind.RESTORE, Kind.TEMPLATE, Kind.DESTROY, Kind.CONFIGURE, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS,
-    Kind.RESIZE, Kind.RESCAN, Kind.CLEAN_UP, Kind.FILE_SYSTEMS,
+OF_CONTAINERS = {*Kind} - {
+    Kind.RESET, Kind.HIBERNATE, Kind.CLOUDINIT, Kind.IMPORT_DISK, Kind.TRIM, Kind.REPLUG, Kind.DEPART,
 }  # fmt: skip
-PASS_ANY_LOCK = {Kind.CREATE, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS, Kind.CLEAN_UP, Kind.UNFREEZE}
+PASS_ANY_LOCK = {
+    Kind.CREATE, Kind.UNLOCK, Kind.BREAK_DISK_LOCKS, Kind.CLEAN_UP, Kind.UNFREEZE, Kind.DESCRIBE_SNAPSHOT,
+    Kind.READ_DISKS, Kind.TAKE_OVER,
+}  # fmt: skip
 
 
 @pytest.mark.parametrize("guest", [Is.PLAIN], indirect=True, ids=["PLAIN"])

@@ -17,12 +17,12 @@ from guests_world import Lines
 from tenants import Rights, Tenants
 
 from kvorum.access import read_users
-from kvorum.cli.missing_commands import unsupported_message
 from kvorum.cli.output import guests as output
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.pending import Pending
+from kvorum.guests.configs import parse_config
 from kvorum.guests.container import inside
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.creation import Creation, Plan
@@ -359,7 +359,13 @@ def test_pct_prints_raw_lines_last_and_no_nul() -> None:
     assert output.pending([{"key": "env", "pending": "A=1\0B=2"}], Mock()) == "new env: A=1\\0B=2\n"
 
 
-async def test_what_containers_lack_is_said_in_one_sentence(world: World) -> None:
-    with pytest.raises(KvorumError, match="Containers don't have clones yet"):
-        await world.ask(f"POST {ONE}/clone", newid=501, hostname="a", full=1)
-    assert unsupported_message("pct", ["snapshot", "500", "a"]).startswith("Containers don't have snapshots")
+@pytest.mark.parametrize(
+    ("text", "is_container"),
+    [
+        ("rootfs: a:b\n", True), ("\ufeffrootfs: a:b", True), ("arch: amd64\r rootfs : a:b\r", True),
+        ("#rootfs: a:b\nscsi0: a:b\n", False), ("name: rootfs: a\n", False),
+    ],
+)  # fmt: skip
+def test_a_text_without_a_path_is_a_containers_if_it_has_a_root(text: str, is_container: bool) -> None:
+    assert (parse_config(200, text).label == "CT 200") == is_container
+    assert parse_config(200, text, "nodes/n1/qemu-server/200.conf").label == "VM 200"

@@ -98,8 +98,8 @@ class ContainerCreateBase(WithSettings):
     )
     unique: Boolean = Field(False, description="Give the container new MAC addresses. Only with 'restore'.")
     bwlimit: float | None = Field(None, ge=0, description="The speed limit for a restore, in KiB/s.")
-    ha_managed: Annotated[Boolean, refused("containers don't have high availability yet")] = Field(
-        False, alias="ha-managed", description="Not supported yet."
+    ha_managed: Annotated[Boolean, refused("create the container, then run 'ha-manager add ct:VMID'")] = (
+        Field(False, alias="ha-managed", description="Not supported here: use 'ha-manager add ct:VMID'.")
     )
 
 
