@@ -48,7 +48,8 @@ async def add_lines(nodes: ThreeNodes, lines: str) -> None:
 
 
 async def restored(nodes: ThreeNodes, volume: str) -> Path:
-    await nodes.run("POST", "/nodes/n1/lxc", {"vmid": 201, "ostemplate": volume, "restore": 1, "start": 1})
+    wanted = {"vmid": 201, "ostemplate": volume, "restore": 1, "start": 1, "bwlimit": 100_000}
+    await nodes.run("POST", "/nodes/n1/lxc", wanted)
     return root_of(nodes, "n1", 201)
 
 
