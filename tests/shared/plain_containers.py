@@ -21,7 +21,6 @@ from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.runner import ContainerRunner
 from kvorum.guests.container.volumes import ContainerVolumes, Mounted
 from kvorum.guests.lifecycle import next_start
-from kvorum.server import build
 
 needs_mounts = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("nbdfuse"),
@@ -81,7 +80,9 @@ class PlainRunner(ContainerRunner):
 
 @pytest.fixture
 async def plain_runner(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(build, "ContainerRunner", PlainRunner)
+    for name, method in vars(PlainRunner).items():  # methods ask for the service by its class
+        if callable(method):
+            monkeypatch.setattr(ContainerRunner, name, method)
 
 
 @pytest.fixture

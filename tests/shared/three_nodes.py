@@ -47,12 +47,14 @@ from kvorum.core.features import (
     render_version_file,
     version_file_path,
 )
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager, owners
-from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.container.volumes import mounts
+from kvorum.guests.container.volumes.model import Record
+from kvorum.guests.qemu.process import start_time
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.commandline import NodeFacts
@@ -258,14 +260,12 @@ class Node(Peers):
             await self._stop_daemon()
         finally:
             self._kill_processes()
-            await self._unmount()
+            self._unmount()
 
-    async def _unmount(self) -> None:
-        """Release the containers' volumes, which would otherwise stay mounted on the test's machine."""
-        if hasattr(self, "daemon"):
-            volumes = self.service(ContainerVolumes)
-            for vmid in list(volumes.attachments()):
-                await volumes.release(vmid, force=True)
+    def _unmount(self) -> None:
+        """End the mounts of the node's containers. A daemon leaves them for its successor."""
+        for path in mounts.below(self.paths.run.resolve()):
+            subprocess.run(["umount", "--lazy", path], check=False, capture_output=True)
 
     async def _start_daemon(self) -> None:
         daemon = daemon_in(self.root, self.store, self._cluster.facts, self)
@@ -284,6 +284,11 @@ class Node(Peers):
         """Kill the node's guests, and this process's other descendants that use the node's files."""
         guests = self.service(GuestManager).all_qemus() if self.is_up else []
         pids = {guest.process.pid for guest in guests if not guest.process.ended.is_set()}
+        for path in self.paths.run.glob("kvorum-volumes/*.json"):  # these processes are no descendants
+            record = msgspec.json.decode(path.read_bytes(), type=Record)
+            for pid, started in (record.server, *(entry.helper for entry in record.entries)):
+                with contextlib.suppress(OSError):
+                    pids |= {pid} if pid and start_time(pid) == started else set()
         for child in psutil.Process().children(recursive=True):
             with contextlib.suppress(psutil.Error):
                 if f"{self.root}/" in " ".join(child.cmdline()):

@@ -66,8 +66,7 @@ def rebalance(round: Round) -> None:
 
 def _order(round: Round, best: _Candidate) -> None:
     for sid in _bundle(round, best.leader):
-        move_state = State.MIGRATE if round.resources[sid].can_migrate_live else State.RELOCATE
-        round.amend(sid, order=Move(move_state, best.target))
+        round.amend(sid, order=Move(State.MIGRATE, best.target))
         round.log_event("auto_rebalance", service=sid, target=best.target)
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from kvorum.core.entry_checks import Known, Named, check_layout, missing, words
 from kvorum.core.features import NEGATIVE_NODE_RULES
+from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Problem, Section
 from kvorum.ha import config
 from kvorum.ha.changes import Draft
@@ -32,11 +33,13 @@ def problems(path: str, text: str, known: Known) -> Iterator[Problem]:
 
 
 def _resource(resource: Section, known: Known) -> Iterator[Problem]:
-    if resource.type == "ct":
-        yield Problem(resource.line, "Kvorum has no containers", fatal=True)
-    else:
-        for problem in missing(resource.line, resource.type, Named.GUEST, [resource.id], known):
-            yield replace(problem, fatal=True)
+    for problem in missing(resource.line, resource.type, Named.GUEST, [resource.id], known):
+        yield replace(problem, fatal=True)
+    for other in (type for type in GuestType if type.prefix != resource.type and resource.id.isdecimal()):
+        vmid = int(resource.id)
+        if any(known.text(other.config_path(node, vmid)) for node in known.names(Named.NODE)):
+            cause = f"the guest with this id is {other.label(vmid)}; write '{other.prefix}: {vmid}'"
+            yield Problem(resource.line, cause, fatal=True)
     groups = words(resource.options.get("group", ""))
     yield from missing(resource.line_of("group"), "group", Named.HA_GROUP, groups, known)
 

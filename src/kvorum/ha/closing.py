@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping
 
 from kvorum.core.errors import Conflict
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.registry import Registry
 from kvorum.ha.ballots import Ballot, Ballots
 from kvorum.store import Store
 
@@ -67,6 +68,5 @@ class Closing(Participant):
         starts = operation.kind is Kind.START and operation.origin not in (Origin.HA, Origin.RECOVERY)
         if (starts or operation.kind is Kind.BACKUP) and self.is_under_way:
             action = "start" if starts else "back up"
-            raise Conflict(
-                f"Can't {action} VM {operation.vmid}, because node '{self._store.node}' is shutting down."
-            )
+            label = Registry(self._store).label(operation.vmid)
+            raise Conflict(f"Can't {action} {label}, because node '{self._store.node}' is shutting down.")

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from kvorum.core.entry_checks import Named
+from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import lines
 from kvorum.core.sections import Section, SectionFile
 from kvorum.ha import checks, closing, config, failures, status_file
@@ -15,7 +16,7 @@ from kvorum.ha.changes import COMMANDS
 from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
 from kvorum.ha.daemons import late_resets, records, waivers
 from kvorum.ha.daemons.fence_agents import secret_path
-from kvorum.ha.model import Move
+from kvorum.ha.model import Move, sid_of
 from kvorum.ha.orders import MaintenanceOrder, OffOrder, ResourceOrder, parse_order
 from kvorum.store.cluster_files import (
     ClusterFile,
@@ -40,19 +41,22 @@ _FENCED_NODE = NodeOptions(
 )
 
 
-def _sid(guest: RemovedGuest) -> str:
-    return f"vm:{guest.vmid}"
+def _sids(guest: RemovedGuest) -> list[str]:
+    """Returns the resource ids of both types, so that no later guest with this id inherits an entry."""
+    return [sid_of(guest.vmid, type) for type in GuestType]
 
 
 def _remove_resource(text: str, guest: RemovedGuest) -> str:
     def change(resource: Section) -> Section | None:
-        return None if f"{resource.type}:{resource.id}" == _sid(guest) else resource
+        return None if f"{resource.type}:{resource.id}" in _sids(guest) else resource
 
     return change_sections(text, change, _parser(RESOURCES))
 
 
 def _remove_from_rules(text: str, guest: RemovedGuest) -> str:
-    return change_sections(text, lambda rule: config.without_member(rule, _sid(guest)), _parser(RULES))
+    for sid in _sids(guest):
+        text = change_sections(text, partial(config.without_member, sid=sid), _parser(RULES))
+    return text
 
 
 def _remove_fence_devices(text: str, node: RemovedNode) -> str:
@@ -108,7 +112,7 @@ def _remove_node_orders(text: str, node: RemovedNode) -> str:
 
 
 def _remove_guest_orders(text: str, guest: RemovedGuest) -> str:
-    return "".join(line for line in lines(text) if _subjects(line)[0] != _sid(guest))
+    return "".join(line for line in lines(text) if _subjects(line)[0] not in _sids(guest))
 
 
 FILES = (

@@ -135,7 +135,7 @@ class FailureHistory:
         """Record a line that HA's manager writes to the cluster log."""
         text = line.removeprefix(_HA_PREFIX)
         if text != line and not _HA_LOST.match(text):  # ``watch`` records the loss itself
-            guests = tuple(int(vmid) for vmid in re.findall(r"\bvm:(\d+)", text))
+            guests = tuple(int(vmid) for vmid in re.findall(r"\b(?:vm|ct):(\d+)", text))
             self._reports.append(Entry(time.time(), HA, guests=guests, text=text))
             self._woken.set()
 

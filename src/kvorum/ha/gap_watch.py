@@ -65,7 +65,7 @@ class GapWatch:
 
         def sentence(gap: Gap) -> str:
             """The reason may describe another guest, with which a rule keeps this one together."""
-            others = re.findall(r"\bvm:(\d+)", gap.reason)
+            others = re.findall(r"\b(?:vm|ct):(\d+)", gap.reason)
             is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
             return (replace(gap, reason="The cause is another guest.") if is_hidden else gap).warning
 

@@ -20,6 +20,7 @@ from kvorum.core.errors import Conflict, Failure, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests import running_hooks
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.registry import Registry
 from kvorum.ha import config, status_file
 from kvorum.ha.agent import Action
 from kvorum.ha.changes import (
@@ -34,7 +35,20 @@ from kvorum.ha.changes import (
 )
 from kvorum.ha.config import RESOURCES, HaFile
 from kvorum.ha.followers import Follower, Followers
-from kvorum.ha.model import ManagerStatus, Move, Request, Resource, State, Status, Stop, sid_of, vmid_of
+from kvorum.ha.model import (
+    ManagerStatus,
+    Move,
+    Request,
+    Resource,
+    State,
+    Status,
+    Stop,
+    label_of,
+    names_other_type,
+    sid_in,
+    sid_of,
+    vmid_of,
+)
 from kvorum.ha.moves import ask_to_move, refuse_in_error
 from kvorum.ha.orders import ResourceOrder, render_order
 from kvorum.ha.overview import shown_state
@@ -82,15 +96,17 @@ class ManagedGuests(Participant, Fencing):
         concerns_ha = kind in (Kind.DESTROY, Kind.TEMPLATE) or operation.starts_from
         if not concerns_ha or operation.origin not in _USERS or self._resource(vmid) is None:
             return
+        sid = self._sid(vmid)
+        label = label_of(sid)
         if kind is Kind.DESTROY and not operation.purge:
             raise Conflict(
-                f"VM {vmid} is managed by HA. Remove it from HA first (ha-manager remove vm:{vmid}), or "
+                f"{label} is managed by HA. Remove it from HA first (ha-manager remove {sid}), or "
                 "destroy it with --purge."
             ).because(ErrorCode.HA_MANAGES_GUEST, vmid=vmid)
         if kind is Kind.TEMPLATE:
             raise Conflict(
-                f"VM {vmid} is managed by HA, so it can't become a template; remove it from HA first "
-                f"(ha-manager remove vm:{vmid})"
+                f"{label} is managed by HA, so it can't become a template; remove it from HA first "
+                f"(ha-manager remove {sid})"
             ).because(ErrorCode.HA_MANAGES_GUEST, vmid=vmid)
         if operation.starts_from and self._record_if_managed(vmid) is not None:
             raise Conflict(
@@ -100,24 +116,25 @@ class ManagedGuests(Participant, Fencing):
 
     def take_over(self, operation: Operation) -> Work | None:
         """Returns the task that asks HA to carry out a user's operation, and waits for the result."""
-        vmid, sid, kind = operation.vmid, sid_of(operation.vmid), operation.kind
+        vmid, kind = operation.vmid, operation.kind
         is_for_ha = kind in _REQUESTS or kind is Kind.REBOOT
         if not is_for_ha or operation.origin not in _USERS or operation.without_quorum:
             return None
         if (record := self._record_if_managed(vmid)) is None:
             return None
-        status = record.resources.get(sid)
+        sid = self._sid(vmid)
+        status, label = record.resources.get(sid), label_of(sid)
         if kind is Kind.REBOOT:
-            self._check_restarts(vmid, status)
+            self._check_restarts(sid, status)
             return None  # the guest shuts down as usual, and HA takes over the start that follows
         command, action = _REQUESTS[kind]
         if kind is not Kind.START:  # a start needs no check, because it is kept until HA is armed
-            require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} VM {vmid}")
+            require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} {label}")
         if kind in (Kind.START, Kind.MIGRATE):
             refuse_in_error(sid, record)
 
         async def run(log: TaskLog) -> None:
-            log.line(f"Requesting HA {command} for VM {vmid}")
+            log.line(f"Requesting HA {command} for {label}")
             with self._followers.follow(sid, log) as follower:
                 order = await self._submit_request(operation, log)
                 await self._wait(follower, action, operation, order)
@@ -126,7 +143,7 @@ class ManagedGuests(Participant, Fencing):
 
     def describe(self, vmid: int) -> dict[str, object]:
         """Returns the field ``ha`` of a guest's status."""
-        state = self._states.all().get(vmid)
+        state = self._states.of(self._sid(vmid))
         return {"ha": {"managed": 0} if state is None else {"managed": 1, "state": state}}
 
     def max_replica_age(self, vmid: int) -> int | None:
@@ -161,15 +178,20 @@ class ManagedGuests(Participant, Fencing):
         except KvorumError:
             return frozenset()
         resources = self._resources.of(self._store.read(RESOURCES))
-        managed = frozenset(vmid for vmid in vmids if sid_of(vmid) in statuses and sid_of(vmid) in resources)
+        guests, sids = self._store.guests(), statuses.keys() & resources.keys()
+        managed = frozenset(vmid for vmid in vmids if sid_in(guests, vmid) in sids)
         for _ in range(round(TTL_S / POLL_S) if managed else 0):
             if daemons_run(self._store):
                 return managed
             await asyncio.sleep(POLL_S)  # poll, because the store has no event for new reports
         return frozenset()
 
+    def _sid(self, vmid: int) -> str:
+        return sid_of(vmid, Registry(self._store).type_of(vmid))
+
     def _resource(self, vmid: int) -> Resource | None:
-        return self._resources.of(self._store.read(RESOURCES)).get(sid_of(vmid))
+        resources = self._resources.of(self._store.read(RESOURCES))
+        return resources.get(self._sid(vmid)) if resources else None
 
     def _record_if_managed(self, vmid: int) -> ManagerStatus | None:
         """Returns the HA manager's record if commands for the guest must go through HA."""
@@ -178,18 +200,20 @@ class ManagedGuests(Participant, Fencing):
         record = read_status(self._store)
         return record if is_ha_managed(resource, record) else None
 
-    def _check_restarts(self, vmid: int, status: Status | None) -> None:
+    def _check_restarts(self, sid: str, status: Status | None) -> None:
         """Raise ``KvorumError`` unless HA would start the running guest again after a shutdown."""
-        require_armed(self._store, f"reboot VM {vmid}")
+        require_armed(self._store, f"reboot {label_of(sid)}")
         is_started = status is not None and status.state is State.STARTED
-        if self._runs_here(vmid) and not (is_started and self._store.node in lrm_reports(self._store)):
+        if self._runs_here(vmid_of(sid)) and not (
+            is_started and self._store.node in lrm_reports(self._store)
+        ):
             raise Conflict(
-                f"Can't reboot VM {vmid} now, because HA would not start it; see 'ha-manager status'."
+                f"Can't reboot {label_of(sid)} now, because HA would not start it; see 'ha-manager status'."
             )
 
     async def _submit_request(self, operation: Operation, log: TaskLog) -> ResourceOrder | None:
         """Pass a request to the HA manager. Returns its order, or ``None`` for a start, which needs none."""
-        store, sid, who = self._store, sid_of(operation.vmid), operation.who
+        store, sid, who = self._store, self._sid(operation.vmid), operation.who
         if operation.kind is Kind.START:
 
             def edit(files: Draft) -> None:
@@ -224,7 +248,7 @@ class ManagedGuests(Participant, Fencing):
             async for _ in self._store.watch("ha"):
                 follower.changed.set()
 
-        before, since = None, time.monotonic()
+        before, since, label = None, time.monotonic(), label_of(follower.sid)
         earlier_hooks, hook_deadline = running_hooks(operation.vmid), since + HOOK_S
         async with cancelled_on_exit(asyncio.create_task(watch())):
             while True:
@@ -234,7 +258,7 @@ class ManagedGuests(Participant, Fencing):
                 if is_done(action, operation.target, progress):
                     break
                 if record.disarm is not None and action is Action.START and not is_arm_pending(self._store):
-                    follower.log.warn(f"HA is disarmed, so VM {operation.vmid} starts only when HA is armed")
+                    follower.log.warn(f"HA is disarmed, so {label} starts only when HA is armed")
                     return
                 if earlier_hooks & running_hooks(operation.vmid) and time.monotonic() > hook_deadline:
                     follower.log.warn("HA carries out the request after the guest's hookscript has ended")
@@ -247,7 +271,7 @@ class ManagedGuests(Participant, Fencing):
                     async with asyncio.timeout(1.0):  # no event signals that a guest has started
                         await follower.changed.wait()
         if action is Action.START and progress.status and progress.status.node != self._store.node:
-            follower.log.line(f"HA has started VM {operation.vmid} on node '{progress.status.node}'")
+            follower.log.line(f"HA has started {label} on node '{progress.status.node}'")
 
     def _progress(self, follower: Follower, record: ManagerStatus, order: ResourceOrder | None) -> Progress:
         store, sid = self._store, follower.sid
@@ -286,21 +310,30 @@ class GuestStates:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._cache = Memo(_states)
+        self._by_sid = Memo(_states)
+        self._by_vmid = Memo(self._of_guests)
 
     def all(self) -> Mapping[int, str]:
-        """Returns the states of the VMs that HA manages, by their ids."""
-        return self._cache.of((self._store.read(RESOURCES), self._store.read(status_file.FILE)))
+        """Returns the states of the guests that HA manages, by their ids."""
+        return self._by_vmid.of(self._store.version)
+
+    def of(self, sid: str) -> str | None:
+        """Returns the state of a resource, or ``None`` if HA does not have it."""
+        return self._states().get(sid)
+
+    def _states(self) -> Mapping[str, str]:
+        return self._by_sid.of((self._store.read(RESOURCES), self._store.read(status_file.FILE)))
+
+    def _of_guests(self, version: int) -> dict[int, str]:
+        states = self._states()
+        guests = self._store.guests() if states else {}
+        return {vmid_of(sid): state for sid, state in states.items() if not names_other_type(guests, sid)}
 
 
-def _states(files: tuple[File | None, File | None]) -> dict[int, str]:
+def _states(files: tuple[File | None, File | None]) -> dict[str, str]:
     configured, record = files
     try:
         statuses = status_file.parse_status(record.text if record is not None else "").resources
     except ValueError:
         statuses = {}  # the HA status API reports this error
-    return {
-        vmid_of(sid): shown_state(resource, statuses.get(sid))
-        for sid, resource in _resources(configured).items()
-        if sid.startswith("vm:")
-    }
+    return {sid: shown_state(resource, statuses.get(sid)) for sid, resource in _resources(configured).items()}

@@ -7,17 +7,43 @@ starts, stops and moves that node's guests. All objects in this module are immut
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
+from kvorum.core.guest_types import GuestType
 from kvorum.replication.jobs.age_limit import is_too_old
 
 
-def sid_of(vmid: int) -> str:
-    """Returns a VM's HA resource id, such as ``vm:100``."""
-    return f"vm:{vmid}"
+def sid_of(vmid: int, type: GuestType) -> str:
+    """Returns a guest's HA resource id, such as ``vm:100`` or ``ct:200``."""
+    return f"{type.prefix}:{vmid}"
+
+
+def sid_in(guests: Mapping[str, str], vmid: int, known: Container[str] = ()) -> str:
+    """Returns the resource id of the guest that has ``vmid``. ``guests`` is the result of ``Store.guests``.
+
+    An id without a configuration is a VM's, unless the resource ids in ``known`` have it as a container's.
+    """
+    if str(vmid) not in guests and (sid := sid_of(vmid, GuestType.CONTAINER)) in known:
+        return sid
+    return sid_of(vmid, GuestType.of_id(guests, vmid))
+
+
+def names_other_type(guests: Mapping[str, str], sid: str) -> bool:
+    """Returns whether a guest of the other type has a resource's number. HA leaves that guest alone."""
+    return sid_in(guests, vmid_of(sid), (sid,)) != sid
+
+
+def type_of(sid: str) -> GuestType:
+    """Returns the type of guest that a resource id names."""
+    return GuestType.CONTAINER if sid.partition(":")[0] == GuestType.CONTAINER.prefix else GuestType.VM
+
+
+def label_of(sid: str) -> str:
+    """Returns the name of a resource's guest in messages, such as ``CT 200``."""
+    return type_of(sid).label(vmid_of(sid))
 
 
 def vmid_of(sid: str) -> int:
@@ -183,11 +209,6 @@ class Resource:
         if self.is_intact or self.request is not Request.STARTED:
             return frozenset(self.lags)
         return frozenset(node for node, lag in self.lags.items() if is_too_old(lag, self.max_replica_age))
-
-    @property
-    def can_migrate_live(self) -> bool:
-        """Whether the guest supports live migration."""
-        return self.sid.startswith("vm:")
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from kvorum.cluster.quorum import Rules, Shape, has_quorum
+from kvorum.core.guest_types import GuestType
 from kvorum.ha.admission import Outlook
 from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status, sid_of, vmid_of
@@ -111,6 +112,11 @@ class Situation:
     """The nodes whose watchdog is armed."""
     running: Mapping[str, Collection[int]] = field(default_factory=dict)
     """The guests that run on each node."""
+    containers: frozenset[int] = frozenset()
+
+    def sid(self, vmid: int) -> str:
+        """Returns the resource id that a guest has, or would have under HA."""
+        return sid_of(vmid, GuestType.CONTAINER if vmid in self.containers else GuestType.VM)
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +166,7 @@ def node_loss(
     ``vmids`` are all guests of the node. ``Loss.guests`` has those that run or that HA is about to start. A
     guest whose requested state is ``stopped`` or ``disabled`` counts as off.
     """
-    running_sids = {sid_of(vmid) for vmid in situation.running.get(node, ())}
+    running_sids = {situation.sid(vmid) for vmid in situation.running.get(node, ())}
     resources = situation.resources
     sids = {sid for sid in running_sids if sid not in resources or resources[sid].request not in _KEPT_OFF}
     sids |= {
@@ -170,7 +176,7 @@ def node_loss(
     }
     outlook = outlook or Outlook(node, {}, {})
     guests = tuple(_fate(sid, outlook, situation, others) for sid in sorted(sids, key=vmid_of))
-    off = (sid for sid in map(sid_of, sorted(vmids)) if sid not in sids)
+    off = (sid for sid in map(situation.sid, sorted(vmids)) if sid not in sids)
     stopped = tuple(_fate(sid, outlook, situation, others) for sid in off)
     recovers = others.quorate and others.can_recover
     shutdown, reboot = _POLICY_OUTCOMES[situation.policy]

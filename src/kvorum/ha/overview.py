@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Literal, NotRequired, TypedDict
 
 from kvorum.ha.admission import Shortage
-from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status, sid_of
+from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status
 from kvorum.ha.protection import Gap, Kind
 from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport, Waiver
 from kvorum.ha.timing import Timing
@@ -148,7 +148,7 @@ def overview(facts: Facts) -> list[Row]:
     rows += [_service(sid, facts) for sid in sids]
     by_id = {row["id"]: row for row in rows}
     for gap in facts.gaps:
-        row = by_id.get(f"service:{sid_of(gap.vmid)}" if gap.vmid else f"lrm:{gap.node}")
+        row = by_id.get(f"service:{gap.sid}" if gap.vmid else f"lrm:{gap.node}")
         if row is None:
             continue
         if gap.kind is Kind.IMMOVABLE:

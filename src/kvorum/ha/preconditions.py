@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.fit import Code, Finding, Verdict
+from kvorum.ha.model import type_of
 from kvorum.ha.rules import Constraints
 
 _DISKS = frozenset({Code.REPLICA, Code.EXCLUDED, Code.PATH})
@@ -32,22 +34,27 @@ def obstacles(sid: str, verdicts: Mapping[str, Verdict], owner: str) -> list[str
     if not verdicts:
         return []
     vmid, targets, reasons = sid.partition(":")[2], list(verdicts), []
+    type = type_of(sid)
+    move = f"qm disk move {vmid}" if type is GuestType.VM else f"pct move-volume {vmid}"
+    if type is GuestType.CONTAINER and (bound := _on_every_node(verdicts, Code.PATH)):
+        return bound  # neither a replica nor another storage helps a bind mount
+    codes = _DISKS if type is GuestType.VM else _DISKS - {Code.PATH}
     # HA can't know what a path leads to on another node, so it counts as a local disk.
     lacking = [
-        [found for found in (*verdict.obstacles, *verdict.unknown) if found.code in _DISKS]
+        [found for found in (*verdict.obstacles, *verdict.unknown) if found.code in codes]
         for verdict in verdicts.values()
     ]
     disks = min(lacking, key=len)
     if excluded := [found for found in disks if found.code is Code.EXCLUDED]:
         reasons.append(
             f"Replication leaves out {_listed(excluded)}. Remove replicate=0 from it, or move it to a shared "
-            f"storage (qm disk move {vmid} {excluded[0].key} STORAGE)."
+            f"storage ({move} {excluded[0].key} STORAGE)."
         )
     elif disks:
         reasons.append(
-            f"No other node has a replica of {_listed(disks)}. Replicate the VM (pvesr "
+            f"No other node has a replica of {_listed(disks)}. Replicate the {type.noun} (pvesr "
             f"create-local-job {vmid}-0 {targets[0]}), or move the disks to a shared storage "
-            f"(qm disk move {vmid} {disks[0].key} STORAGE)."
+            f"({move} {disks[0].key} STORAGE)."
         )
     if discs := [found for verdict in verdicts.values() for found in verdict.lost if found.code is Code.CD]:
         reasons.append(
@@ -64,7 +71,7 @@ def obstacles(sid: str, verdicts: Mapping[str, Verdict], owner: str) -> list[str
         usable = ",".join(sorted({owner, *targets}.difference(missing)))
         reasons.append(
             f"Storage '{storage}' is not available on {', '.join(missing)}. Make it available there, or "
-            f"restrict the VM to nodes that have it (ha-manager rules add node-affinity NAME "
+            f"restrict the {type.noun} to nodes that have it (ha-manager rules add node-affinity NAME "
             f"--resources {sid} --nodes {usable} --strict)."
         )
     if not reasons and all(verdict.obstacles for verdict in candidates.values()):
@@ -88,6 +95,12 @@ def contradictions(sid: str, constraints: Constraints, members: Mapping[str, Col
     ``members`` maps each rule's id to its resources.
     """
     return [f"Rule '{id}': {reason}" for id, reason in constraints.conflicts if sid in members.get(id, ())]
+
+
+def _on_every_node(verdicts: Mapping[str, Verdict], code: Code) -> list[str]:
+    """Returns one node's obstacles with this code, if each node has such an obstacle."""
+    by_node = ([found for found in verdict.obstacles if found.code is code] for verdict in verdicts.values())
+    return [found.sentence for found in min(by_node, key=len)]
 
 
 def _listed(findings: list[Finding]) -> str:

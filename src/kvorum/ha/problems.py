@@ -8,7 +8,7 @@ from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.config import FENCING, RESOURCES, fence_devices, resources
 from kvorum.ha.daemons import fence_agents, late_resets
 from kvorum.ha.fence_devices import FenceDevice, is_secret
-from kvorum.ha.model import Request, State, Status, vmid_of
+from kvorum.ha.model import Request, State, Status, label_of, type_of, vmid_of
 from kvorum.ha.protection import Gap, Gaps, Kind
 from kvorum.ha.reports import crm_reports, lrm_reports
 from kvorum.ha.timing import Timing
@@ -34,18 +34,19 @@ async def guest_problems(store: Store, gaps: Gaps) -> list[Problem]:
         problem
         for sid, status in read_status(store).resources.items()
         if status.node not in elsewhere
-        and (problem := _not_running(vmid_of(sid), status, waits.get(sid), shall_run=sid in started))
+        and (problem := _not_running(sid, status, waits.get(sid), shall_run=sid in started))
     ]
     return problems + [
         _of_gap(gap) for gap in gaps.find() if gap.is_started and (gap.node == store.node or not gap.vmid)
     ]
 
 
-def _not_running(vmid: int, status: Status, wait: Wait | None, *, shall_run: bool) -> Problem | None:
+def _not_running(sid: str, status: Status, wait: Wait | None, *, shall_run: bool) -> Problem | None:
+    vmid, label, noun = vmid_of(sid), label_of(sid), type_of(sid).noun
     if status.state is State.ERROR:
-        reason = status.error.rstrip(".") or "see the VM's tasks"
+        reason = status.error.rstrip(".") or f"see the {noun}'s tasks"
         if wait is not None and wait.cause == Cause.DAMAGED:
-            message = f"VM {vmid} is unavailable, because HA can't recover it from node {status.node}."
+            message = f"{label} is unavailable, because HA can't recover it from node {status.node}."
             reason = f"{wait.sentence} The last error was: {reason}."
             values: dict[str, str | int] = {"vmid": vmid, "node": status.node, "reason": reason}
             return Problem("ha-waiting", Severity.ERROR, Object.guest(vmid), message, reason, values)
@@ -53,8 +54,8 @@ def _not_running(vmid: int, status: Status, wait: Wait | None, *, shall_run: boo
             "ha-error",
             Severity.ERROR,
             Object.guest(vmid),
-            f"HA has given up on VM {vmid} after an error: {reason}.",
-            f"Mend the cause. Then run 'ha-manager set vm:{vmid} --state disabled', and start the VM again.",
+            f"HA has given up on {label} after an error: {reason}.",
+            f"Mend the cause. Then run 'ha-manager set {sid} --state disabled', and start the {noun} again.",
             {"vmid": vmid, "reason": reason},
         )
     if wait is not None and wait.cause == Cause.TOO_OLD and not shall_run:
@@ -67,7 +68,7 @@ def _not_running(vmid: int, status: Status, wait: Wait | None, *, shall_run: boo
         "ha-waiting",
         Severity.ERROR,
         Object.guest(vmid),
-        f"VM {vmid} is unavailable, because HA can't recover it from node {status.node}.",
+        f"{label} is unavailable, because HA can't recover it from node {status.node}.",
         reason,
         {"vmid": vmid, "node": status.node, "reason": reason},
     )
@@ -75,6 +76,7 @@ def _not_running(vmid: int, status: Status, wait: Wait | None, *, shall_run: boo
 
 def _of_gap(gap: Gap) -> Problem:
     vmid, node, guest = gap.vmid, gap.node, Object.guest(gap.vmid)
+    label, noun = gap.type.label(vmid), gap.type.noun
     values: dict[str, str | int] = {"vmid": vmid, "node": node, "reason": gap.reason}
     match gap.kind:
         case Kind.MAJORITY:
@@ -83,20 +85,20 @@ def _of_gap(gap: Gap) -> Problem:
             values = {"node": node, "reason": gap.reason}
             return Problem("ha-no-majority", Severity.WARNING, Object.cluster(), message, remedy, values)
         case Kind.IMMOVABLE:
-            message = f"VM {vmid} can't migrate, so a maintenance does not move it off node {node}."
+            message = f"{label} can't migrate, so a maintenance does not move it off node {node}."
             return Problem("ha-immovable", Severity.NOTICE, guest, message, gap.reason, values)
         case Kind.NEGLECTED:
-            message = f"If node {node} fails, VM {vmid} starts from a replica that no job keeps fresh."
-            remedy = f"{gap.reason} Enable or create a replication job for the VM."
+            message = f"If node {node} fails, {label} starts from a replica that no job keeps fresh."
+            remedy = f"{gap.reason} Enable or create a replication job for the {noun}."
             return Problem("ha-old-replica", Severity.WARNING, guest, message, remedy, values)
         case Kind.NO_ROOM:
-            message = f"If node {node} fails, no other node has enough free memory for VM {vmid}."
-            remedy = "Free memory on another node, or relax the VM's rules."
+            message = f"If node {node} fails, no other node has enough free memory for {label}."
+            remedy = f"Free memory on another node, or relax the {noun}'s rules."
             return Problem(
                 "ha-no-room", Severity.WARNING, guest, message, remedy, {"vmid": vmid, "node": node}
             )
         case _:
-            message = f"If node {node} fails, HA can't start VM {vmid} on another node."
+            message = f"If node {node} fails, HA can't start {label} on another node."
             values["cause"] = str(gap.cause)
             return Problem("ha-unprotected", Severity.WARNING, guest, message, gap.reason, values)
 

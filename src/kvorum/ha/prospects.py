@@ -17,6 +17,7 @@ from kvorum.cluster.current import configuration_of
 from kvorum.cluster.quorum import Device, Shape, Voter
 from kvorum.guests import owners
 from kvorum.guests.fit import Code
+from kvorum.guests.registry import containers
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import changes, reports
 from kvorum.ha.admission import Cause, Outlook, Shortage, outlooks
@@ -123,6 +124,7 @@ class Prospects:
             crms=frozenset(reports.crm_reports(self._store)),
             armed=frozenset(armed).difference(waived),
             running=self._running(),
+            containers=containers(self._store.guests()),
         )
 
     def shape(self) -> Shape:
@@ -197,7 +199,7 @@ class Prospects:
         return by_resource
 
     def _running(self) -> dict[str, list[int]]:
-        """Returns a mapping from each online node to the ids of its running VMs."""
+        """Returns a mapping from each online node to the ids of its running guests."""
         by_node = read_records(self._store)
         return {
             node: [record.vmid for record in records if record.status == "running"]

@@ -13,10 +13,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.guest_types import GuestType
 from kvorum.ha import reports
 from kvorum.ha.admission import Cause, Outlook
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.model import sid_of, vmid_of
+from kvorum.ha.model import sid_in, sid_of, type_of, vmid_of
 from kvorum.ha.node_loss import Loss
 from kvorum.ha.prospects import Prospects
 from kvorum.replication.jobs.freshness import Neglect
@@ -50,6 +51,17 @@ class Gap:
     """The cause as sentences."""
     is_started: bool = field(default=True, compare=False)
     """Whether HA is to keep the guest running."""
+    type: GuestType = GuestType.VM
+
+    @classmethod
+    def of(cls, kind: Kind, sid: str, cause: str, node: str, reason: str, *, is_started: bool = True) -> Gap:
+        """Returns a gap of a resource."""
+        return cls(kind, vmid_of(sid), cause, node, reason, is_started, type_of(sid))
+
+    @property
+    def sid(self) -> str:
+        """The guest's resource id."""
+        return sid_of(self.vmid, self.type)
 
     @property
     def warning(self) -> CodedWarning:
@@ -68,7 +80,7 @@ class Gap:
     @property
     def sentence(self) -> str:
         """Says what would go wrong, and why."""
-        return f"{self.kind.format(node=self.node, sid=sid_of(self.vmid))} {self.reason}"
+        return f"{self.kind.format(node=self.node, sid=self.sid)} {self.reason}"
 
 
 class Gaps:
@@ -89,7 +101,7 @@ class Gaps:
 
     def of_guest(self, vmid: int) -> list[Gap]:
         """Returns the gaps of one guest, including what a failover would leave behind."""
-        sid, gaps = sid_of(vmid), list[Gap]()
+        sid, gaps = sid_in(self._store.guests(), vmid), list[Gap]()
         for outlook in self._prospects.outlooks() if self.is_used() else ():
             gaps += [gap for gap in self._of_guests(outlook) if gap.vmid == vmid]
             for reason in (
@@ -97,7 +109,7 @@ class Gaps:
             ):
                 # The sentence may name the target, which is no part of the cause.
                 cause = reason.replace(f"'{outlook.moves[sid]}'", "").replace(f"'{outlook.node}'", "")
-                gaps.append(Gap(Kind.LEAVES_BEHIND, vmid, cause, outlook.node, reason))
+                gaps.append(Gap.of(Kind.LEAVES_BEHIND, sid, cause, outlook.node, reason))
         return gaps
 
     def is_used(self) -> bool:
@@ -113,14 +125,14 @@ class Gaps:
             if cause is Cause.TOO_OLD and sid in outlook.left_behind:
                 continue  # after each stop, this lasts until the replication run that follows
             kind = Kind.NO_ROOM if cause is Cause.MEMORY else Kind.STAYS_OFF
-            yield Gap(kind, vmid_of(sid), cause, node, message, is_started=sid in outlook.shortages)
+            yield Gap.of(kind, sid, cause, node, message, is_started=sid in outlook.shortages)
         for sid, reason in outlook.immovable.items():
-            yield Gap(Kind.IMMOVABLE, vmid_of(sid), "", node, reason)
+            yield Gap.of(Kind.IMMOVABLE, sid, "", node, reason)
         for sid, target in outlook.moves.items():
             replica = self._prospects.replica_on(vmid_of(sid), target)
             if replica is not None and replica.neglect in _ABANDONED:
                 reason = f"{replica.neglect_text[0].upper()}{replica.neglect_text[1:]}."
-                yield Gap(Kind.NEGLECTED, vmid_of(sid), str(replica.neglect), node, reason)
+                yield Gap.of(Kind.NEGLECTED, sid, str(replica.neglect), node, reason)
 
 
 def _of_node(loss: Loss) -> Gap | None:

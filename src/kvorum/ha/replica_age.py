@@ -14,7 +14,7 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests import owners
 from kvorum.ha import config
 from kvorum.ha.changes import read_file
-from kvorum.ha.model import Request, Resource, vmid_of
+from kvorum.ha.model import Request, Resource, label_of, vmid_of
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import Store
@@ -66,7 +66,7 @@ async def find_problems(store: Store) -> list[Problem]:
         is_protected_here = resource.request is Request.STARTED and owner_of.get(vmid_of(sid)) == store.node
         if is_protected_here and (warning := schedule_warning(store, resource)):
             vmid = vmid_of(sid)
-            message = f"VM {vmid} is replicated too seldom for HA's limit on the age of its replica."
+            message = f"{label_of(sid)} is replicated too seldom for HA's limit on the age of its replica."
             guest = Object.guest(vmid)
             problems.append(
                 Problem("ha-replica-age", Severity.WARNING, guest, message, warning, {"vmid": vmid})

@@ -215,12 +215,11 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
     maintenance_node = status.maintenance_node
     if node == maintenance_node:
         round.log_event("maintenance_return", service=sid, target=node)
-    move_state = State.MIGRATE if round.resources[sid].can_migrate_live else State.RELOCATE
-    round.log_event("move_decided", service=sid, mode=str(move_state), target=node, cause="scheduler")
+    round.log_event("move_decided", service=sid, mode=str(State.MIGRATE), target=node, cause="scheduler")
     leaves_for_maintenance = maintenance_node == status.node
     round.change(
         sid,
-        move_state,
+        State.MIGRATE,
         node=status.node,
         target=node,
         maintenance_node=maintenance_node if leaves_for_maintenance else "",

@@ -146,7 +146,7 @@ class Collector:
             outlook = next((each for each in prospects.outlooks() if each.node == node), None)
         except KvorumError:
             return None  # the list of problems has the cause
-        resources = situation.resources.items()
+        resources = ((sid, each) for sid, each in situation.resources.items() if each.node)
         managed = frozenset(vmid_of(sid) for sid, each in resources if each.request is not Request.IGNORED)
         if shape is None:
             return tables.Ha(managed, {})

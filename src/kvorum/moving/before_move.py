@@ -473,8 +473,6 @@ def check_others(server: Server) -> Iterator[Finding]:
     for name, pattern, feature in features:
         if re.search(pattern, server.text(name)):
             yield WONT_START, f"/{name}: Kvorum can't use {feature}"
-    if server.guests("lxc"):
-        yield DIFFERS, "containers have no snapshots, backups, replication, migration or HA in Kvorum yet"
     if re.search(r"(?m)^local:", server.text("etc/pve/replication.cfg")):
         yield DIFFERS, "replication copies each disk anew, and does not use the old replicas"
     others = sorted(

@@ -11,8 +11,10 @@ from collections.abc import Callable, Collection, Mapping
 from kvorum.access.files import domains_cfg
 from kvorum.backup.jobs import JOB_TYPE, checks
 from kvorum.core.entry_checks import words
+from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
 from kvorum.ha import config as ha
+from kvorum.ha.model import sid_of, vmid_of
 from kvorum.moving.plan import Move, Part, free_name, joined, renamed
 from kvorum.replication.jobs import config as replication
 from kvorum.tasks import scheduler
@@ -34,14 +36,16 @@ class _Jobs:
     def __init__(self, move: Move, part: Part) -> None:
         self._move, self._part = move, part
         self._paths = move.edit.store.guests()
-        self._vms = {
-            str(vmid)
+        self._sids = {
+            sid_of(vmid, type)
             for vmid in move.arriving | move.present
-            if move.edit.exists(f"nodes/{move.node}/qemu-server/{vmid}.conf")
-            or "/qemu-server/" in self._paths.get(str(vmid), "")
+            for type in GuestType
+            if move.edit.exists(type.config_path(move.node, vmid))
+            or f"/{type.folder}/" in self._paths.get(str(vmid), "")
         }
-        """The old cluster's VMs that are here."""
-        self._arriving = self._vms & {*map(str, move.arriving)}
+        self._guests = {str(vmid_of(sid)) for sid in self._sids}
+        """The old cluster's guests that are here."""
+        self._arriving = self._guests & {*map(str, move.arriving)}
 
     def adopt(self) -> None:
         move = self._move
@@ -66,9 +70,9 @@ class _Jobs:
             self._rule(rule, managed)
 
     def _managed(self) -> set[str]:
-        """Returns the old cluster's VMs that are under HA here."""
+        """Returns the old cluster's guests that are under HA here."""
         file = ha.HaFile.parse(ha.RESOURCES, self._move.edit.text(ha.RESOURCES))
-        return ha.resources(file).entries.keys() & {f"vm:{vmid}" for vmid in self._vms}
+        return ha.resources(file).entries.keys() & self._sids
 
     def _leave_out(self, label: str, name: str) -> None:
         self._move.plan.add(Part.LEFT_OUT, label, name)
@@ -144,10 +148,8 @@ class _Jobs:
         elif "vmid" in job.options:
             named = words(job.options["vmid"])
             vmids = sorted(self._arriving & {*named}, key=int)
-            for vmid in (each for each in named if each not in self._vms):
-                self._leave_out(
-                    f"guests of backup job {job.id} that are containers, or don't move in now", vmid
-                )
+            for vmid in (each for each in named if each not in self._guests):
+                self._leave_out(f"guests of backup job {job.id} that don't move in now", vmid)
         else:
             return job, {}
         return job.changed({"vmid": ",".join(vmids)}, ("all", "exclude")), {"vmid": vmids}
@@ -159,7 +161,7 @@ class _Jobs:
         home = move.node if vmid in self._arriving else self._paths.get(vmid, "/").split("/")[1]
         if job.id in taken:
             move.plan.add(Part.PRESENT, "replication jobs", job.id)
-        elif vmid not in self._vms or "remove_job" in job.options:
+        elif vmid not in self._guests or "remove_job" in job.options:
             self._leave_out(
                 "replication jobs of guests that don't move in, or that were being removed", job.id
             )
@@ -183,13 +185,13 @@ class _Jobs:
         move, sid = self._move, f"{resource.type}:{resource.id}"
         if sid in managed:
             move.plan.add(Part.PRESENT, "HA resources", sid)
-        elif resource.type == "vm" and resource.id in self._arriving:
+        elif sid in self._sids and resource.id in self._arriving:
             group = groups.get(resource.options.get("group", ""))
             move.append(ha.RESOURCES, resource.changed({"group": [group] if group else []}))
             state = resource.options.get("state", "started")
             move.plan.add(self._part, f"HA resources with the state '{state}'", sid)
         else:
-            self._leave_out("HA resources of containers, and of VMs that don't move in now", sid)
+            self._leave_out("HA resources of guests that don't move in now", sid)
 
     def _rule(self, rule: Section, managed: Collection[str]) -> None:
         members = [sid for sid in ha.members(rule) if sid in managed]

@@ -127,8 +127,8 @@ class ClusterShutdown:
             state = reader.of_job(job) if nodes.get(job.vmid) in self._nodes else None
             if state is not None and not state.loses_nothing:
                 log.warn(
-                    f"The replica of VM {job.vmid} on node '{job.target}' is not up to date, so only node "
-                    f"'{nodes[job.vmid]}' has all of the VM's data."
+                    f"The replica of {state.label} on node '{job.target}' is not up to date, so only node "
+                    f"'{nodes[job.vmid]}' has all of the {state.type.noun}'s data."
                 )
 
     async def _on_nodes(self, step: Step, vmids: Mapping[str, list[int]], log: TaskLog) -> None:

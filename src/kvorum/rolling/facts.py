@@ -13,7 +13,6 @@ import msgspec
 from kvorum.cluster.quorum import Shape
 
 OLD_LISTS_S = 2 * 86400
-CONTAINERS_STAY = "containers can't migrate, so it must be shut down for the reboot and started again"
 
 
 class GuestReport(msgspec.Struct, frozen=True):

@@ -17,7 +17,7 @@ from kvorum.guests.fit.model import local_disks
 from kvorum.guests.migration.fit import verdicts
 from kvorum.ha.closing import Closing
 from kvorum.node.services import HA, ServiceControl
-from kvorum.rolling.facts import CONTAINERS_STAY, GuestReport, NodeReport
+from kvorum.rolling.facts import GuestReport, NodeReport
 from kvorum.rolling.packages import NodePackages
 from kvorum.storage import Storages, statistics
 from kvorum.storage.problems import unsettled_ceph
@@ -122,11 +122,9 @@ class LocalNode:
             lock = manager.registry.lock(vmid)
         is_container = manager.type_of(vmid) is GuestType.CONTAINER
         others = [node for node in self._store.membership.online if node != self._store.node]
-        if is_container:
-            obstacles = dict.fromkeys(others if full else (), CONTAINERS_STAY)  # for a planner of 0.3
-        elif guest is not None and full:
+        if guest is not None and full:
             try:
-                record, config = manager.record(vmid), manager.registry.vm_config(vmid)
+                record, config = manager.record(vmid), manager.registry.config(vmid)
                 memory = record.mem or record.maxmem
                 judged = await verdicts(manager, self._storages, config, others)
                 obstacles = {node: str(one.obstacles[0]) for node, one in judged.items() if one.obstacles}

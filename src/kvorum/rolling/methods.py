@@ -101,6 +101,8 @@ class GuestRow(TypedDict):
     """Why the guest can't move."""
     copied: NotRequired[int]
     """The bytes of local disks that are copied whole, there and back."""
+    restarts: NotRequired[bool]
+    """Whether the guest is a container that moves. It restarts when it leaves, and when it returns."""
 
 
 class NodeRow(TypedDict):
@@ -307,6 +309,8 @@ def _node_row(plan: Plan, node: NodePlan) -> NodeRow:
         entry = GuestRow(vmid=guest.vmid, ha=guest.by_ha, fate="moves")
         if guest.target and not guest.overloads:
             entry["target"], entry["copied"] = guest.target, guest.copied
+            if guest.is_container:
+                entry["restarts"] = True
         else:
             stays = plan.options.reboot is Reboot.NEVER and not guest.overloads
             entry["fate"] = (

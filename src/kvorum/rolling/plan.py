@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from kvorum.cluster.quorum.shape import Rules, Shape, has_quorum
 from kvorum.core.features import version_key
 from kvorum.core.guest_types import GuestType, named
-from kvorum.rolling.facts import CONTAINERS_STAY, Cluster, GuestReport, Packages
+from kvorum.rolling.facts import Cluster, GuestReport, Packages
 from kvorum.rolling.record import Immovable, Options, Reboot
 
 RESERVE = 0.05
@@ -72,6 +72,12 @@ class NodePlan:
         """The guests that can't move."""
         return tuple(guest for guest in self.guests if not guest.target)
 
+    @property
+    def restarted(self) -> tuple[int, ...]:
+        """The containers that migrate. Each one restarts when it leaves, and again when it returns."""
+        moving = (guest for guest in self.guests if guest.target and not self.skipped)
+        return tuple(guest.vmid for guest in moving if guest.is_container)
+
 
 @dataclass(frozen=True, slots=True)
 class Plan:
@@ -92,8 +98,9 @@ class Plan:
 
     @property
     def digest(self) -> str:
-        """A checksum of what the administrator agrees to: the nodes, and the guests that may be shut down."""
-        agreed = sorted((node.node, sorted(self.may_stop(node))) for node in self.nodes if not node.skipped)
+        """A checksum of what the administrator agrees to: the nodes, and the guests that are interrupted."""
+        due = (node for node in self.nodes if not node.skipped)
+        agreed = sorted((node.node, sorted((*self.may_stop(node), *node.restarted))) for node in due)
         return hashlib.sha1(repr(agreed).encode(), usedforsecurity=False).hexdigest()
 
 
@@ -205,9 +212,7 @@ def place(
     running = [guest for guest in cluster.reports[node].guests if guest.running]
     placements = []
     for guest in sorted(running, key=lambda guest: (guest.vmid not in cluster.ha.guests, -guest.memory)):
-        if guest.is_container:
-            placement = Placement(guest.vmid, False, reason=CONTAINERS_STAY, is_container=True)
-        elif (managed := cluster.ha.guests.get(guest.vmid)) is not None:
+        if (managed := cluster.ha.guests.get(guest.vmid)) is not None:
             placement = Placement(guest.vmid, True, managed.target, managed.reason)
             if managed.target in room.memory and (lack := room.lacks_memory(guest, managed.target)):
                 placement = replace(placement, reason=f"HA would move it, but {lack}", overloads=True)
@@ -217,7 +222,7 @@ def place(
             reason = f"it runs the QDevice, so it must not be shut down; {placement.reason}"
             placement = replace(placement, reason=reason, must_run=True)
         room.take(guest, placement.target)
-        placements.append(placement)
+        placements.append(replace(placement, is_container=guest.is_container))
     return tuple(sorted(placements, key=lambda placement: placement.vmid))
 
 
@@ -325,6 +330,10 @@ def _warnings(cluster: Cluster, plan: Plan) -> Iterator[Remark]:
         if reason := node.packages.boot_obstacle:
             message = f"The update will not reboot {name} as it is now: {reason}."
             yield Remark("kernel-incomplete", message, {"node": name, "reason": reason})
+        if vmids := node.restarted:
+            guests = named(vmids, vmids)
+            message = f"The update restarts {guests} twice: to leave {name}, and to return."
+            yield Remark("containers-restart", message, {"node": name, "guests": guests})
         if not node.skipped and name in cluster.ha.maintenance:
             yield Remark("in-maintenance", f"{name} is in maintenance, and stays so.", {"node": name})
         if plan.options.reboot is Reboot.NEVER and (

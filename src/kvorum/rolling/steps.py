@@ -218,11 +218,12 @@ class _Step:
             record = record.with_turn(boot="", stopped=(), off=())
         count = record.failures.get(key, 0) + 1
         record = replace(record, failures={**failures, key: count})
+        label = self._named(order.vmid)
         text = {
-            Action.MIGRATE: f"VM {order.vmid} could not migrate from {order.node} to {order.target}",
+            Action.MIGRATE: f"{label} could not migrate from {order.node} to {order.target}",
             Action.INSTALL: f"{order.node} could not install its updates",
             Action.REBOOT: f"{order.node} could not reboot",
-            Action.START: f"{self._named(order.vmid)} could not start on {order.node}",
+            Action.START: f"{label} could not start on {order.node}",
         }[order.action]
         if count < ATTEMPTS and (order.vmid or order.result is Result.REFUSED):
             return Outcome(record.noting(f"{text} yet: {error}.", self.now))
@@ -249,7 +250,7 @@ class _Step:
     def _stop_for_failed_guest(self) -> Outcome | None:
         for vmid in self.turn.ha_guests:
             if (guest := self.cluster.ha.guests.get(vmid)) is not None and guest.failed:
-                fault = f"HA has given up on VM {vmid}" + f" ({guest.error})" * bool(guest.error)
+                fault = f"HA has given up on {self._named(vmid)}" + f" ({guest.error})" * bool(guest.error)
                 text = f"{fault}; see 'ha-manager status', and continue the update."
                 return _stopped(self.record, text, self.now)
         return None
@@ -293,7 +294,7 @@ class _Step:
         return plan.place(self.cluster, self.node, set(self.cluster.nodes) - pending, planned)
 
     def _await_blocker(self, guest: plan.Placement) -> Outcome:
-        remedy = "shut it down" if guest.is_container else "mend that or shut the VM down"
+        remedy = f"mend that or shut the {'container' if guest.is_container else 'VM'} down"
         return self._wait(plan.cannot_leave(self.node, guest), remedy, GRACE_S)
 
     def _clear(self) -> Outcome | None:
@@ -308,14 +309,14 @@ class _Step:
                 move = Move(guest.vmid, guest.target)
                 others = (other for other in self.turn.moved if other.vmid != move.vmid)
                 record = self.record.with_turn(moved=(*others, move))
-                text = f"Migrating VM {move.vmid} from {self.node} to {move.target}."
+                text = f"Migrating {self._named(move.vmid)} from {self.node} to {move.target}."
                 return self._order(record, text, self.node, Action.MIGRATE, move)
         blocking = plan.blockers(guests, self.record.options, self.turn.may_stop)
         return self._await_work() or (self._await_blocker(blocking[0]) if blocking else None)
 
     def _await_ha_moves(self) -> Outcome | None:
         moving = sorted(vmid for vmid, guest in self.cluster.ha.guests.items() if guest.moving)
-        return self._bide(f"HA is migrating {plan.named_vms(moving)}") if moving else None
+        return self._bide(f"HA is migrating {self._named(*moving)}") if moving else None
 
     def _await_ha_departures(self) -> Outcome | None:
         guests = self.cluster.ha.guests
@@ -324,7 +325,7 @@ class _Step:
         for vmid, guest in sorted(guests.items()):
             here = self.report.guest(vmid)
             if guest.target and ((guest.node == self.node and guest.started) or (here and here.running)):
-                fault = f"HA has not moved VM {vmid} off {self.node}" + f" ({guest.error})" * bool(
+                fault = f"HA has not moved {self._named(vmid)} off {self.node}" + f" ({guest.error})" * bool(
                     guest.error
                 )
                 return (here and self._await_guest(here)) or self._wait(fault, "see 'ha-manager status'")
@@ -425,7 +426,7 @@ class _Step:
         if guest is None or guest.running or (managed is not None and not managed.started):
             return Outcome(self.record.with_turn(stopped=tuple(v for v in self.turn.stopped if v != vmid)))
         if managed is not None:
-            return self._wait(f"HA has not started VM {vmid} again", "see 'ha-manager status'")
+            return self._wait(f"HA has not started {self._named(vmid)} again", "see 'ha-manager status'")
         text = f"Starting {self._named(vmid)} on {self.node}."
         return self._await_guest(guest) or self._order(
             self.record, text, self.node, Action.START, Move(vmid, "")
@@ -438,19 +439,19 @@ class _Step:
             if move.target in self.cluster.nodes and (absent := self._await_node(move.target)):
                 waiting = waiting or absent
                 continue
-            host = self.cluster.reports.get(move.target)
+            host, label = self.cluster.reports.get(move.target), self._named(move.vmid)
             guest = host.guest(move.vmid) if host is not None else None
             if guest is None and self.report.guest(move.vmid) is not None:
                 return Outcome(record)
             is_asleep = guest is not None and guest.lock and not (guest.running or guest.busy)
             if guest is None or is_asleep or move.vmid in self.cluster.ha.guests:
-                text = f"VM {move.vmid} is not brought back, because somebody has changed it meanwhile."
+                text = f"{label} is not brought back, because somebody has changed it meanwhile."
                 return Outcome(record.noting(text, self.now))
             if busy := self._await_guest(guest):
                 waiting = waiting or busy
                 continue
-            text = f"Migrating VM {move.vmid} from {move.target} back to {self.node}."
-            record, off = self.record, f"VM {move.vmid} was off when it came back to {self.node}."
+            text = f"Migrating {label} from {move.target} back to {self.node}."
+            record, off = self.record, f"{label} was off when it came back to {self.node}."
             if not guest.running and off not in self.turn.note:
                 record = record.with_turn(note=f"{self.turn.note} {off}".strip())
             return self._order(record, text, move.target, Action.MIGRATE, Move(move.vmid, self.node))
@@ -469,12 +470,12 @@ class _Step:
             v for v in self._away() if guests[v].started and (guests[v].home == self.node or guests[v].error)
         ]
         if due and self.node not in self.cluster.ha.maintenance and not self._is_grace_over():
-            return self._wait(f"HA has not brought {plan.named_vms(due)} back", "")
+            return self._wait(f"HA has not brought {self._named(*due)} back", "")
         return None
 
     def _finish(self) -> Outcome:
         away = self._away()
-        kept = f" HA has not brought {plan.named_vms(away)} back to {self.node}." * bool(away)
+        kept = f" HA has not brought {self._named(*away)} back to {self.node}." * bool(away)
         note = (self.turn.note + kept).strip()
         return self._go(self.record, f"{self.node} is updated.{kept}", phase=Phase.DONE, note=note)
 

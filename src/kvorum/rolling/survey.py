@@ -23,6 +23,7 @@ from kvorum.ha.model import (
     Request,
     State,
     Status,
+    names_other_type,
     vmid_of,
 )
 from kvorum.ha.prospects import Prospects
@@ -110,13 +111,14 @@ class Survey:
 
     def _ha_guests(self, record: ManagerStatus, nodes: Collection[str]) -> Iterator[tuple[int, HaGuest]]:
         outlooks: dict[str, Outlook] = {}
+        guests = self._store.guests()
         with contextlib.suppress(KvorumError):
             outlooks = {outlook.node: outlook for outlook in self._prospects.outlooks()}
         for sid, resource in config.resources(
             changes.read_file(self._store, config.RESOURCES)
         ).entries.items():
             status = record.resources.get(sid)
-            if status is None or not sid.startswith("vm:") or not is_ha_managed(resource, record):
+            if status is None or names_other_type(guests, sid) or not is_ha_managed(resource, record):
                 continue
             outlook = outlooks.get(status.node) or Outlook(status.node, {}, {})
             started = resource.request is Request.STARTED and status.state is not State.ERROR

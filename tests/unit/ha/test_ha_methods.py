@@ -132,7 +132,7 @@ async def test_a_resource_is_added_changed_and_removed(api: Api, sid: str) -> No
     ("parameters", "message"),
     [
         ({"sid": "vm:999"}, "sid: VM 999 does not exist in the cluster"),
-        ({"sid": "ct:100"}, "sid: 'ct:100' is a container; only VMs are supported"),
+        ({"sid": "ct:100"}, "sid: 'ct:100' has the id of VM 100; write vm:100"),
         ({"sid": "web"}, "sid: 'web' is not a VM id"),
         ({"sid": "vm:100", "type": "ct"}, "type: 'vm:100' is not a resource of type 'ct'"),
         ({"sid": "vm:100", "group": "rack"}, "group: HA group 'rack' does not exist"),

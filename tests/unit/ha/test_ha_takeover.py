@@ -159,4 +159,4 @@ async def test_a_restore_point_from_after_the_last_heartbeat_is_not_called_compl
     decision = Takeover("vm:100", "n1", "n2", Lock.SETTLE, 100.0)
     _, record = ReplicaFacts(store).takeover(file, decision, last_heartbeat)
     assert record is not None
-    assert "the last 1 s before node n1 failed are lost" in sentence(replica_used(record))
+    assert "the last 1 s before node n1 failed are lost" in sentence(replica_used("vm:100", record))

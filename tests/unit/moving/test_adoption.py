@@ -128,7 +128,6 @@ async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_key
         "cluster.fw",
         "zones.cfg",
         "migration",
-        "ct:200",
         "acme",
     ):
         assert name in plan[Part.LEFT_OUT]
@@ -160,7 +159,9 @@ async def test_jobs_and_ha_come_only_with_the_confirmation() -> None:
     assert later.isdisjoint(new.files()) and "nightly" in plan[Part.LATER]
     await new.confirm()
     assert later <= new.files().keys() and new.errors() == {}
-    assert new.entries("jobs.cfg")["nightly"]["vmid"] == "100"
+    assert new.entries("jobs.cfg")["nightly"]["vmid"] == "100,200" and "ct: 200" in new.text(
+        "ha/resources.cfg"
+    )
     assert new.entries("ha/groups.cfg") == {"fast": {"nodes": "n1:2"}}
     with pytest.raises(Conflict, match="no move"):
         await new.confirm()
@@ -210,7 +211,7 @@ async def test_a_job_names_the_guests_that_it_loses_and_keeps_its_comment() -> N
     new, jobs = Cluster("n1"), STORE["jobs.cfg"].replace("\tall 1", "\tall 1\n\tcomment 50%ab or 5%")
     jobs = jobs.replace("\tenabled 1", "\tcomment N%C3%A4chtlich%3A%0Aalle")
     plan = await new.start(STORE | {"jobs.cfg": jobs})
-    assert "backup job nightly that are containers, or don't move in now: 110, 200" in plan[Part.LEFT_OUT]
+    assert "backup job nightly that don't move in now: 110" in plan[Part.LEFT_OUT]
     await new.confirm()
     assert [job["comment"] for job in new.entries("jobs.cfg").values()] == ["Nächtlich: alle", "50%ab or 5%"]
 
@@ -227,7 +228,7 @@ async def test_a_cluster_moves_node_by_node() -> None:
     await new.confirm("n2")
     storages, jobs = new.entries("storage.cfg"), new.entries("jobs.cfg")
     assert (storages["local-lvm"]["nodes"], storages["tank"]["nodes"]) == ("n1,n2", "n2")
-    assert list(jobs) == ["nightly", "weekly"] and jobs["nightly"]["vmid"] == "100,110"
+    assert list(jobs) == ["nightly", "weekly"] and jobs["nightly"]["vmid"] == "100,200,110"
     assert new.entries("replication.cfg") == {"100-0": {"target": "n2", "schedule": "*/15", "source": "n1"}}
     assert new.entries("ha/groups.cfg") == {"fast": {"nodes": "n1:2,n2:1"}}
     assert new.entries("ha/rules.cfg")["apart"]["resources"] == "vm:101,vm:110"
@@ -268,7 +269,8 @@ async def test_what_the_cluster_has_under_the_same_names_stays_as_it_is() -> Non
     assert "path" not in new.entries("storage.cfg")["nas-moved"] and new.text("priv/storage/nas-moved.pw")
     assert new.grants() == {("/vms/101", "anna@pve", "Power-moved")}
     assert "bob@corp" not in new.text("user.cfg") and "anna" not in new.text("priv/token.cfg")
-    assert list(new.entries("jobs.cfg")) == ["weekly"], "no job may take the cluster's own VM 100"
+    taken = {id: job["vmid"] for id, job in new.entries("jobs.cfg").items() if id != "weekly"}
+    assert taken == {"nightly": "200", "weekly-moved": "200"}, "no job may take the cluster's own VM 100"
     assert "firewall/100.fw" in plan[Part.LEFT_OUT]
     assert not new.text("firewall/100.fw") and not new.text("datacenter.cfg")
 

@@ -161,13 +161,14 @@ def test_an_unfinished_installation_is_the_reason_for_a_turn_without_updates() -
     ]
 
 
-def test_a_container_never_moves_but_is_shut_down_with_consent() -> None:
+def test_the_plan_names_the_containers_that_it_restarts() -> None:
     cluster = World.of(3, {1: Vm("n2"), 2: Vm("n2")}).cluster()
-    vm, other = cluster.reports["n2"].guests
+    before, (vm, other) = make_plan(cluster, Options(), last="n1"), cluster.reports["n2"].guests
     report = structs.replace(cluster.reports["n2"], guests=(vm, structs.replace(other, is_container=True)))
     cluster = replace(cluster, reports={**cluster.reports, "n2": report})
-    (obstacle,) = make_plan(cluster, Options(), last="n1").obstacles
-    assert obstacle.message.startswith("CT 2 can't leave n2: containers can't migrate, so it must be shut")
-    plan = make_plan(cluster, Options(immovable=Immovable.SHUTDOWN), last="n1")
-    assert not plan.obstacles and plan.may_stop(plan.nodes[0]) == (2,) and not targets(plan)[2]
+    plan = make_plan(cluster, Options(), last="n1")
+    assert not plan.obstacles and targets(plan)[2] and plan.digest != before.digest
+    assert [warning.message for warning in plan.warnings] == [
+        "The update restarts CT 2 twice: to leave n2, and to return."
+    ]
     assert named_vms([1, 2, 3], cluster.containers) == "VM 1, 3 and CT 2"

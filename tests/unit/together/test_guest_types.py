@@ -60,14 +60,8 @@ async def test_what_only_vms_have_refuses_a_container_and_changes_nothing(three_
         if method.verb != "GET" and method.path.startswith("/nodes/{node}/qemu/{vmid}"):
             with pytest.raises(KvorumError, match="200 is a container"):
                 method.parameters.model_construct(vmid=200).check_objects(three_nodes.store)
-    for path, parameters in (
-        ("/nodes/n1/qemu/200/status/start", {}),
-        ("/cluster/ha/resources", {"sid": "vm:200"}),
-        ("/cluster/replication", {"id": "200-0", "target": "n2"}),
-    ):
-        with pytest.raises(KvorumError) as refusal:
-            await three_nodes.call("POST", path, parameters)
-        assert "is a container" in f"{refusal.value} {getattr(refusal.value, 'errors', '')}"
+    with pytest.raises(KvorumError, match="is a container"):
+        await three_nodes.call("POST", "/nodes/n1/qemu/200/status/start", {})
     with pytest.raises(KvorumError, match="CT 200 already exists"):
         await three_nodes.create(200)
     assert manager.registry.file(200).text == TEXT

@@ -21,6 +21,7 @@ import psutil
 
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.features import DAMAGED_DISKS
+from kvorum.core.guest_types import GuestType
 from kvorum.core.waiting import until_first
 from kvorum.guests.errors import DiskDamaged
 from kvorum.guests.gate import Participant
@@ -31,7 +32,18 @@ from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
 from kvorum.ha.followers import Followers, SharedLog
-from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, State, Usage, sid_of, vmid_of
+from kvorum.ha.model import (
+    ManagerStatus,
+    Mode,
+    Request,
+    Resource,
+    State,
+    Usage,
+    label_of,
+    sid_in,
+    type_of,
+    vmid_of,
+)
 from kvorum.ha.reports import FailedJob, LrmReport
 from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
@@ -52,13 +64,14 @@ GRANT_S, GRANT_POLL_S = 3.0, 0.01
 """How long a start that has just been planned waits for the renewal of the grant."""
 START_SLOTS = max(4, psutil.cpu_count() or 1)
 """How many guests start at once. With more, each start would be slower, and some would time out."""
+_MIGRATION_TASKS = {GuestType.VM: "qmigrate", GuestType.CONTAINER: "vzmigrate"}
 
 
 class Guests(Protocol):
     """This node's guests."""
 
     def running(self) -> frozenset[int]:
-        """Returns the guests whose QEMU runs here."""
+        """Returns the guests that run here."""
 
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count."""
@@ -76,7 +89,7 @@ class Guests(Protocol):
         """
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
-        """Move a running or stopped guest to another node."""
+        """Move a running or stopped guest to another node. A container is off afterwards."""
 
     def announce_shutdown(self, *, going: bool) -> None:
         """Note whether the node is shutting down or rebooting. Tasks that would delay it are cancelled."""
@@ -136,14 +149,15 @@ class GuestAgent(Participant):
         The source checks this node's report first, but the node may begin to go down right afterwards. Once
         the guest has passed this check, its waiting QEMU keeps the watchdog armed (``_busy_guests``).
         """
-        if sid_of(vmid) not in self._facts.resources(placed=False):
+        sid = sid_in(self._store.guests(), vmid)
+        if sid not in self._facts.resources(placed=False):
             return
-        entry = read_status(self._store).resources.get(sid_of(vmid))
+        entry = read_status(self._store).resources.get(sid)
         is_leaving = self._is_going_down() or self._grant.leaving or self._grant.has_waiver
         if entry is not None and entry.target == self._store.node and (is_leaving or self._released):
             raise KvorumError(
                 f"node '{self._store.node}' or its HA service is shutting down, so its watchdog would not "
-                f"protect VM {vmid}"
+                f"protect {label_of(sid)}"
             ).meaning(Failure.TRY_AGAIN)
 
     async def _watch(self, changes: AsyncIterator[object]) -> None:
@@ -195,7 +209,8 @@ class GuestAgent(Participant):
             log.error("%s", error)
             return
         resources = self._facts.resources(placed=False)
-        running = {sid_of(vmid) for vmid in self._guests.running()}
+        paths = self._store.guests()
+        running = {sid_in(paths, vmid, status.resources) for vmid in self._guests.running()}
         self._note_departures()
         if self._is_going_down():
             running |= self._jobs.keys()  # a job that has begun may still start or move its guest
@@ -360,7 +375,7 @@ class GuestAgent(Participant):
 
     def _work(self, job: Job) -> Work:
         vmid = vmid_of(job.sid)
-        guests = self._guests
+        guests, type = self._guests, type_of(job.sid)
 
         async def start(log: TaskLog) -> None:
             # The start of another guest may have changed the store, which takes a moment to confirm.
@@ -369,7 +384,7 @@ class GuestAgent(Participant):
                     break
                 await asyncio.sleep(GRANT_POLL_S)
             else:
-                error = KvorumError(f"VM {vmid} can't be started yet: {self._grant.reason}")
+                error = KvorumError(f"{type.label(vmid)} can't be started yet: {self._grant.reason}")
                 raise error.meaning(Failure.TRY_AGAIN)
             await guests.start(vmid, log)
 
@@ -386,13 +401,13 @@ class GuestAgent(Participant):
 
         match job.action:
             case Action.START:
-                return Work("qmstart", str(vmid), start)
+                return Work(f"{type.tasks}start", str(vmid), start)
             case Action.STOP:
-                return Work("qmstop", str(vmid), stop)
+                return Work(f"{type.tasks}stop", str(vmid), stop)
             case Action.MIGRATE:
-                return Work("qmigrate", str(vmid), migrate)
+                return Work(_MIGRATION_TASKS[type], str(vmid), migrate)
             case Action.RELOCATE:
-                return Work("qmigrate", str(vmid), relocate)
+                return Work(_MIGRATION_TASKS[type], str(vmid), relocate)
 
     async def _stop(self, job: Job, log: TaskLog) -> None:
         """Shut a guest down, and force it off after the job's timeout.
@@ -410,7 +425,9 @@ class GuestAgent(Participant):
                     return
             finally:
                 del self._shutdowns[job.sid]
-            log.line(f"VM {vmid} is stopped at once, because a stop was ordered during its shutdown.")
+            log.line(
+                f"{label_of(job.sid)} is stopped at once, because a stop was ordered during its shutdown."
+            )
         await self._guests.stop(vmid, 0, log)
 
     async def _wait_until_protected(self, node: str) -> None:

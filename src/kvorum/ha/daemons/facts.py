@@ -13,7 +13,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config.values import Startup
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import config_path, lock_of, owners
+from kvorum.guests.registry import lock_of, owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing, config, replica_age
 from kvorum.ha.agent import Policy
@@ -22,7 +22,7 @@ from kvorum.ha.config import GROUPS, RESOURCES
 from kvorum.ha.daemons import records, waivers
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
-from kvorum.ha.model import NOTHING, ManagerStatus, Mode, Request, Resource, Usage, sid_of, vmid_of
+from kvorum.ha.model import NOTHING, ManagerStatus, Mode, Request, Resource, Usage, sid_in, type_of, vmid_of
 from kvorum.ha.placement import Scheduler
 from kvorum.ha.reports import LrmReport
 from kvorum.ha.rules import obey_group
@@ -86,9 +86,10 @@ class GuestFacts:
                 fit=fit,
                 revision=file.version,
             )
+        paths = self._store.guests() if measured else {}
         for guests in read_records(self._store).values() if measured else ():
             for guest in guests:
-                if guest.status == "running" and (sid := sid_of(guest.vmid)) in resources:
+                if guest.status == "running" and (sid := sid_in(paths, guest.vmid)) in resources:
                     usage = Usage(guest.cpu * guest.cpus, float(guest.mem))
                     resources[sid] = replace(resources[sid], usage=usage)
         return resources
@@ -145,11 +146,14 @@ class GuestFacts:
         return Policy.CONDITIONAL
 
     def configs(self, resources: Iterable[str]) -> dict[str, tuple[str, File]]:
-        """Map each resource id to the guest's node and configuration file. Missing guests are left out."""
+        """Map each resource id to the guest's node and configuration file.
+
+        Missing guests are left out, and so is a guest whose type is not the one in the resource id.
+        """
         nodes, configs = owners(self._store.guests()), {}
         for sid in resources:
             if (node := nodes.get(vmid_of(sid))) is not None:
-                file = self._store.read(config_path(node, vmid_of(sid)))
+                file = self._store.read(type_of(sid).config_path(node, vmid_of(sid)))
                 if file is not None:
                     configs[sid] = node, file
         return configs

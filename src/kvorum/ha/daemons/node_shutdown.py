@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import WORKERS, walk
-from kvorum.guests.registry import owners
+from kvorum.guests.registry import Registry, owners
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.changes import read_file, read_status
@@ -38,6 +38,7 @@ from kvorum.tasks import TaskRunner
 
 LONG_TASKS = frozenset(
     {"vzdump", "qmclone", "qmmove", "qmimport", "qmrestore", "restoretest", "replicatest", "replicaclone"}
+    | {"vzclone", "move_volume", "vzrestore"}
 )
 """The types of the tasks that a shutdown cancels. They can keep a guest or its disks busy for hours."""
 REPLICATE_S, REPLICATE_ALL_S = 300.0, 600.0
@@ -111,7 +112,8 @@ class NodeShutdown:
         async def run_jobs(vmid: int, log: TaskLog) -> None:
             for job in own:
                 if job.vmid == vmid and not job.removing and (reason := await self._catch_up(job, log, end)):
-                    log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {reason}")
+                    label = Registry(self._store).label(vmid)
+                    log.warn(f"The replica of {label} on node '{job.target}' is not up to date: {reason}")
 
         await walk(sorted({job.vmid for job in own}), WORKERS, run_jobs, log)
 

@@ -15,13 +15,14 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk
-from kvorum.guests.registry import config_path, lock_of
+from kvorum.guests.registry import Registry, lock_of
 from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
 from kvorum.ha.sentences import loss_clause
@@ -49,6 +50,8 @@ class _NeedsInputs(NamedTuple):
     config: File
     shared: frozenset[str]
     ids: File | None
+    token: str
+    """The result of ``contents.token_of``."""
 
 
 class ReplicaFacts:
@@ -138,7 +141,8 @@ class ReplicaFacts:
         """Returns what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""
         storages = self._store.read(STORAGES)
         shared = self._shared.of(storages.text if storages is not None else "")
-        return self._needs.of(vmid, _NeedsInputs(file, shared, self._store.read(disk_ids.path(vmid))))
+        token = contents.token_of(self._store, GuestType.of_path(file.path), vmid)
+        return self._needs.of(vmid, _NeedsInputs(file, shared, self._store.read(disk_ids.path(vmid)), token))
 
     def coverage(self) -> Coverage:
         """Returns which replicas exist on which nodes. The times of their restore points are left out."""
@@ -187,12 +191,13 @@ class ReplicaFacts:
         """Returns the events of each failover that was completed or refused since the last call."""
         records, events = {record.vmid: record for record in failover.read_all(self._store)}, []
         for vmid, begun in self._awaited.items():
-            record = records.get(vmid)
+            record, sid = records.get(vmid), sid_of(vmid, Registry(self._store).type_of(vmid))
             if record is not None and record.settled and record.source == begun.source:
-                events += [replica_used(record), *lost_snapshots(record)] if record.at >= begun.at else []
+                if record.at >= begun.at:
+                    events += [replica_used(sid, record), *lost_snapshots(sid, record)]
             elif reason := announcement.refusals(self._store, vmid).get((begun.target, begun.job)):
                 is_over = record is None or record.settled or record.target != begun.target
-                facts = {"service": sid_of(vmid), "node": begun.source, "reason": reason}
+                facts = {"service": sid, "node": begun.source, "reason": reason}
                 events += [Event("failover_undone", facts)] if is_over else []
         self._awaited = {vmid: record for vmid, record in records.items() if not record.settled}
         return events
@@ -210,7 +215,7 @@ def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
         config = parse_config(vmid, inputs.config.text, inputs.config.path)
     except KvorumError:
         return None  # no node can start a guest with an invalid configuration
-    return contents.needs(config, inputs.shared, disk_ids.parse(inputs.ids))
+    return contents.needs(config, inputs.shared, disk_ids.parse(inputs.ids), inputs.token)
 
 
 def _from_replica(
@@ -233,15 +238,15 @@ def _from_replica(
 
 def _moved(file: File, node: str, vmid: int, lock: str) -> list[Operation]:
     """Returns the store operations that move a configuration to a node, with this lock or with none."""
-    target, document = config_path(node, vmid), Document.parse(file.text)
+    target, document = GuestType.of_path(file.path).config_path(node, vmid), Document.parse(file.text)
     document = document.edit({"lock": lock}) if lock else document.edit({}, frozenset({"lock"}))
     return [Rename(file.path, target), Write.of(target, document.render())]
 
 
-def replica_used(record: Failover) -> Event:
+def replica_used(sid: str, record: Failover) -> Event:
     """Returns the log event for a guest that has been switched to a replica."""
     facts = {
-        "service": sid_of(record.vmid),
+        "service": sid,
         "node": record.target,
         "point": time.strftime("%F %T", time.localtime(record.at)),
         "loss": loss_clause(record.lost_s, record.source, is_damaged=record.damaged),
@@ -249,9 +254,9 @@ def replica_used(record: Failover) -> Event:
     return Event("replica_used", facts)
 
 
-def lost_snapshots(record: Failover) -> list[Event]:
+def lost_snapshots(sid: str, record: Failover) -> list[Event]:
     """Returns a log event if the switch to a replica has cost the guest snapshots."""
     if not (names := [f"'{name}'" for name in record.stale_snapshots]):
         return []
     loss = f"it has lost the snapshot{'s' * (len(names) > 1)} {', '.join(names)}, which the replica lacked"
-    return [Event("left_behind", {"service": sid_of(record.vmid), "loss": loss})]
+    return [Event("left_behind", {"service": sid, "loss": loss})]

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.document import Document
 from kvorum.guests.fit import Verdict
-from kvorum.guests.registry import config_path, fenced_record
+from kvorum.guests.registry import fenced_record
 from kvorum.ha.model import Event, vmid_of
 from kvorum.ha.round import Lock, Takeover
 from kvorum.store import File, Operation, Rename, Write
@@ -20,7 +21,7 @@ def operations(file: File, takeover: Takeover, verdict: Verdict) -> list[Operati
 
     ``verdict`` judges the failover to the new node. The guest leaves behind what the verdict lists as lost.
     """
-    target = config_path(takeover.target, vmid_of(takeover.sid))
+    target = GuestType.of_path(file.path).config_path(takeover.target, vmid_of(takeover.sid))
     result: list[Operation] = [Rename(file.path, target)]
     changed = bool(losses(takeover, verdict))
     document = verdict.config.document if changed else Document.parse(file.text)

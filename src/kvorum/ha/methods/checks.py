@@ -7,8 +7,8 @@ from typing import NamedTuple
 from kvorum.cluster.quorum import Device, Shape, Voter, cautions
 from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.corosync import Configuration
-from kvorum.guests import config_path
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Code
 from kvorum.ha import preconditions
@@ -19,7 +19,7 @@ from kvorum.ha.daemons import late_resets
 from kvorum.ha.daemons.cluster import ballot_of
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
-from kvorum.ha.model import vmid_of
+from kvorum.ha.model import label_of, type_of, vmid_of
 from kvorum.ha.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.preconditions import contradictions, obstacles, targets
 from kvorum.ha.reports import ENABLE, daemons_run, lrm_reports
@@ -44,9 +44,9 @@ class Assessment(NamedTuple):
 def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
     """Checks a guest on the node ``owner`` against the rules in ``files`` and against the other nodes."""
     nodes, vmid = store.membership.nodes, vmid_of(sid)
-    rules, file = files.constraints(nodes), store.read(config_path(owner, vmid))
+    rules, file = files.constraints(nodes), store.read(type_of(sid).config_path(owner, vmid))
     if file is None:
-        return Assessment([f"VM {vmid} has just left node '{owner}'. Try again."], [])
+        return Assessment([f"{label_of(sid)} has just left node '{owner}'. Try again."], [])
     if refusals := _refusals_on_any_node(store, files, rules, sid, file, owner):
         return Assessment(refusals, [])
     replicas = ReplicaFacts(store)
@@ -76,6 +76,9 @@ def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
         )
         warnings.append(CodedWarning(text, ErrorCode.HA_REPLICA_PENDING.cause(vmid=vmid)))
     warnings += preconditions.cautions(verdicts)
+    if type_of(sid) is GuestType.CONTAINER:  # a failover does not bring the data of its bind mounts
+        found = (each for verdict in verdicts.values() for each in verdict.warnings)
+        warnings += {each.key: each.sentence for each in found if each.code is Code.PATH}.values()
     if pinned := fits.fit(vmid, file, fits.cluster()).pinned:
         text = f"HA can't migrate {sid} while it runs. {pinned}"
         warnings.append(CodedWarning(text, ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=pinned)))
@@ -89,8 +92,8 @@ def _refusals_on_any_node(
         sid, rules, {section.id: members(section) for section in files.rules.file.sections}
     ):
         return conflicts
-    if parse_config(vmid_of(sid), file.text).template:
-        return [f"VM {vmid_of(sid)} is a template and can't be started."]
+    if parse_config(vmid_of(sid), file.text, file.path).template:
+        return [f"{label_of(sid)} is a template and can't be started."]
     if (report := lrm_reports(store).get(owner)) is not None and report.watchdog.problem:
         return [no_watchdog_message(owner, report), "See 'ha-manager watchdog-list' there."]
     return []

@@ -11,8 +11,9 @@ from pydantic import AfterValidator, Field
 from kvorum.core import ids, property_string
 from kvorum.core.errors import ParameterError, check_node
 from kvorum.core.sections import Section
-from kvorum.guests import owners
-from kvorum.guests.registry import containers
+from kvorum.ha import config
+from kvorum.ha.changes import read_file
+from kvorum.ha.model import label_of, sid_in, vmid_of
 from kvorum.interface import Parameters, Privilege, SchemaPattern, TextList, list_of, split_list
 from kvorum.store import Store
 
@@ -21,17 +22,24 @@ Row = dict[str, object]
 AUDIT = Privilege("/", "Sys.Audit")
 CHANGE = Privilege("/", "Sys.Console")
 
-SID = "The guest's HA resource id, such as vm:100, or just its VMID."
+SID = "The guest's HA resource id, such as vm:100 or ct:200, or just its VMID."
 _NUMBERS = frozenset({"max_restart", "max_relocate", "max_replica_age", "timeout"})
 _FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable", "required"})
 
 
 def resource_id(text: str) -> str:
-    """Returns a resource id such as ``vm:100``. A bare number means a VM. Raises ``ValueError``."""
+    """Returns a resource id such as ``vm:100``, or a bare number for ``resolved``. Raises ``ValueError``."""
     type, _, id = text.rpartition(":")
     if type not in ("", "vm", "ct"):
         raise ValueError(f"'{text}' is not an HA resource; write for example vm:100 or 100")
-    return f"{type or 'vm'}:{ids.vmid(id)}"
+    return f"{type}:{ids.vmid(id)}".removeprefix(":")
+
+
+def resolved(store: Store, sid: str) -> str:
+    """Returns a result of ``resource_id`` with a prefix. A bare number gets the prefix of its guest."""
+    if ":" in sid:
+        return sid
+    return sid_in(store.guests(), int(sid), config.resources(read_file(store, config.RESOURCES)).entries)
 
 
 def _one_line(text: str) -> str:
@@ -152,11 +160,10 @@ def check_nodes(store: Store, settings: Mapping[str, str]) -> None:
 
 
 def check_guests(store: Store, sids: Collection[str], parameter: str) -> None:
-    """Raise ``ParameterError`` unless each resource id names an existing VM. Containers are refused."""
-    vmids = owners(store.guests())
+    """Raise ``ParameterError`` unless each resource id names an existing guest of its type."""
+    guests = store.guests()
     for sid in sids:
-        type, _, vmid = sid.partition(":")
-        if type == "ct" or int(vmid) in containers(store.guests()):
-            raise ParameterError({parameter: f"'{sid}' is a container; only VMs are supported"})
-        if int(vmid) not in vmids:
-            raise ParameterError({parameter: f"VM {vmid} does not exist in the cluster"})
+        if str(vmid_of(sid)) not in guests:
+            raise ParameterError({parameter: f"{label_of(sid)} does not exist in the cluster"})
+        if (right := sid_in(guests, vmid_of(sid))) != sid:
+            raise ParameterError({parameter: f"'{sid}' has the id of {label_of(right)}; write {right}"})

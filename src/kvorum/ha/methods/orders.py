@@ -13,7 +13,7 @@ from kvorum.cluster.rename.under_way import running_rename
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, check_node
 from kvorum.ha.changes import queue_order, read, require_armed
-from kvorum.ha.methods.models import CHANGE, ResourcePath
+from kvorum.ha.methods.models import CHANGE, ResourcePath, resolved
 from kvorum.ha.model import Disarm, Move, State, Stop, vmid_of
 from kvorum.ha.moves import ask_to_move
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
@@ -84,9 +84,9 @@ Moving = TypedDict(
     ),
 )  # fmt: skip
 async def migrate(ctx: Context, p: Target) -> Moving:
-    """Ask HA to migrate a guest to another node without stopping it. If a rule keeps the guest together with
-    other guests, they all move. If a rule keeps the guest apart from a guest on the target node, nothing
-    moves, and the answer names the blocking guest.
+    """Ask HA to migrate a guest to another node. A VM keeps running, and a container restarts.
+    If a rule keeps the guest together with other guests, they all move. If a rule keeps the guest apart from
+    a guest on the target node, nothing moves, and the answer names the blocking guest.
     """
     return await _move(ctx, p, State.MIGRATE)
 
@@ -112,10 +112,11 @@ async def relocate(ctx: Context, p: Target) -> Moving:
 )  # fmt: skip
 async def stop(ctx: Context, p: StopParameters) -> None:
     """Ask HA to shut a guest down and keep it off. Its requested state becomes 'stopped'."""
-    read(ctx.store).resources.find(p.sid)
+    sid = resolved(ctx.store, p.sid)
+    read(ctx.store).resources.find(sid)
     require_daemons(ctx.store)
-    require_armed(ctx.store, f"stop {p.sid}")
-    await queue_order(ctx.store, ResourceOrder(p.sid, Stop(p.timeout)), who=ctx.identity.name)
+    require_armed(ctx.store, f"stop {sid}")
+    await queue_order(ctx.store, ResourceOrder(sid, Stop(p.timeout)), who=ctx.identity.name)
 
 
 @method(
@@ -188,16 +189,17 @@ async def _move(ctx: Context, p: Target, state: State) -> Moving:
     blocking resources.
     """
     check_node(p.node, ctx.store.membership.nodes)
-    read(ctx.store).resources.find(p.sid)
+    sid = resolved(ctx.store, p.sid)
+    read(ctx.store).resources.find(sid)
     require_daemons(ctx.store)
-    require_armed(ctx.store, f"move {p.sid}")
-    affected = await ask_to_move(ctx.store, p.sid, Move(state, p.node), who=ctx.identity.name)
+    require_armed(ctx.store, f"move {sid}")
+    affected = await ask_to_move(ctx.store, sid, Move(state, p.node), who=ctx.identity.name)
     if affected.caution:
         ctx.warnings.append(affected.caution)
-    answer = Moving({"sid": p.sid, "requested-node": p.node})
+    answer = Moving({"sid": sid, "requested-node": p.node})
     if affected.blocking:
         answer["blocking-resources"] = [
-            Blocking(sid=sid, cause="resource-affinity") for sid in affected.blocking
+            Blocking(sid=other, cause="resource-affinity") for other in affected.blocking
         ]
     elif affected.companions:
         answer["comigrated-resources"] = list(affected.companions)

@@ -32,6 +32,7 @@ from kvorum.ha.methods.models import (
     check_guests,
     digest,
     edits,
+    resolved,
     row,
     settings,
 )
@@ -62,9 +63,7 @@ _State = Literal["started", "stopped", "enabled", "disabled", "ignored"]
 
 
 class Resources(Parameters):
-    type: Literal["ct", "vm"] | None = Field(
-        None, description="List only the resources of this type. HA can only manage 'vm'."
-    )
+    type: Literal["ct", "vm"] | None = Field(None, description="List only the resources of this type.")
 
 
 class Added(TypedDict):
@@ -79,7 +78,7 @@ class Create(Comment):
     sid: ResourceId = Field(description=SID)
     type: Literal["ct", "vm"] | None = Field(
         None,
-        description="The resource's type, which must match the one in 'sid'. Containers (ct) are refused.",
+        description="The resource's type, which must match the one in 'sid'.",
     )
     state: _State = Field("started", description=_STATES)
     group: ConfigId | None = Field(
@@ -144,7 +143,8 @@ async def resources(ctx: Context, p: Resources) -> list[Marked[ResourceRow]]:
 @method("GET", _PATH, permission=AUDIT)
 async def resource(ctx: Context, p: ResourcePath) -> ResourceRow:
     """Get a guest's HA settings, such as its requested state and its group."""
-    return {**_row(read_file(ctx.store, RESOURCES).find(p.sid)), "digest": digest(ctx.store, RESOURCES)}
+    sid = resolved(ctx.store, p.sid)
+    return {**_row(read_file(ctx.store, RESOURCES).find(sid)), "digest": digest(ctx.store, RESOURCES)}
 
 
 @method(
@@ -152,25 +152,26 @@ async def resource(ctx: Context, p: ResourcePath) -> ResourceRow:
     commands=(Command("ha-manager add", "sid"),),
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> Added | None:
-    """Let HA manage a VM. If the VM's node fails, HA starts the VM on another node.
-    The call fails if the VM is a template, or if other nodes can't use its disks.
+    """Let HA manage a guest. If the guest's node fails, HA starts the guest on another node.
+    The call fails if the guest is a template, or if other nodes can't use its disks.
     """
-    store, (type, _, id) = ctx.store, p.sid.partition(":")
+    store, sid = ctx.store, resolved(ctx.store, p.sid)
+    type, _, id = sid.partition(":")
     if p.type not in (None, type):
-        raise ParameterError({"type": f"'{p.sid}' is not a resource of type '{p.type}'"})
+        raise ParameterError({"type": f"'{sid}' is not a resource of type '{p.type}'"})
     check_peers(store, "High availability")
-    check_guests(store, [p.sid], "sid")
+    check_guests(store, [sid], "sid")
     options = {"state": p.state, **settings(p, *_SETTINGS)}
     owner = owners(store.guests())[int(id)]
 
     def edit(files: Draft) -> list[str]:
         _check_group(files, p.group)
         files.resources = files.resources.added(type, id, options)
-        refusals, warnings, cause = assess(store, files, p.sid, owner)
+        refusals, warnings, cause = assess(store, files, sid, owner)
         if refusals:
-            error = KvorumError(f"HA can't manage {p.sid}: {' '.join(refusals)}")
+            error = KvorumError(f"HA can't manage {sid}: {' '.join(refusals)}")
             raise error.because(ErrorCode.HA_CANNOT_MANAGE, vmid=int(id)).with_cause(cause)
-        return warnings + _age_warnings(ctx, files, p.sid)
+        return warnings + _age_warnings(ctx, files, sid)
 
     messages = await change(store, edit, who=ctx.identity.name)
     if not messages:
@@ -183,18 +184,18 @@ async def create(ctx: Context, p: Create) -> Added | None:
 )  # fmt: skip
 async def update(ctx: Context, p: Change) -> None:
     """Change a guest's HA settings, such as its requested state or its group."""
-    options, delete = edits(p, *_SETTINGS)
+    sid, (options, delete) = resolved(ctx.store, p.sid), edits(p, *_SETTINGS)
     if p.state in ("started", "enabled"):
-        await _check_can_start(ctx, p.sid, options, delete)
+        await _check_can_start(ctx, sid, options, delete)
     if p.max_replica_age is not None:
         await need_feature(ctx.store, REPLICA_AGE)
 
     def edit(files: Draft) -> list[str]:
         _check_group(files, p.group)
         before = replace(files)
-        files.resources = files.resources.changed(p.sid, options, delete)
+        files.resources = files.resources.changed(sid, options, delete)
         check_rules(ctx.store, before, files)
-        return _age_warnings(ctx, files, p.sid) if p.max_replica_age is not None else []
+        return _age_warnings(ctx, files, sid) if p.max_replica_age is not None else []
 
     ctx.warnings.extend(await change(ctx.store, edit, who=ctx.identity.name, path=RESOURCES, digest=p.digest))
 
@@ -204,7 +205,8 @@ async def update(ctx: Context, p: Change) -> None:
 )  # fmt: skip
 async def delete(ctx: Context, p: Remove) -> None:
     """Take a guest out of HA. The guest itself is neither stopped nor deleted."""
-    await change(ctx.store, lambda files: forget(files, p.sid, purge=p.purge), who=ctx.identity.name)
+    sid = resolved(ctx.store, p.sid)
+    await change(ctx.store, lambda files: forget(files, sid, purge=p.purge), who=ctx.identity.name)
 
 
 async def _check_can_start(

@@ -27,6 +27,7 @@ from kvorum.ha.methods.models import (
     check_nodes,
     digest,
     edits,
+    resolved,
     resource_id,
     row,
     settings,
@@ -41,7 +42,7 @@ _SETTINGS_BY_TYPE = {"node-affinity": ("nodes", "strict", "affinity"), "resource
 _REQUIRED = {"node-affinity": {"nodes": "n1:2,n2"}, "resource-affinity": {"affinity": "positive"}}
 """The required settings of each rule type, with example values for error messages."""
 _SETTINGS = ("resources", "nodes", "strict", "affinity", "disable", "comment")
-_RESOURCES = "The guests that the rule applies to, such as vm:100,vm:101 or 100,101."
+_RESOURCES = "The guests that the rule applies to, such as vm:100,ct:200 or 100,200."
 _NODES = (
     "For node-affinity rules: the nodes, with optional priorities, such as n1:2,n2. Higher priorities are "
     "preferred."
@@ -123,7 +124,7 @@ async def rules(ctx: Context, p: Rules) -> list[RuleRow]:
     Each HA group that contains guests appears as a node rule. 'kvorum-group' gives the group's name.
     'order' is a rule's position, counted from 1.
     """
-    sid = _resource(p.resource) if p.resource else ""
+    sid = resolved(ctx.store, _resource(p.resource)) if p.resource else ""
     files = read(ctx.store)
     conflicts = dict(files.constraints(ctx.store.membership.nodes).conflicts)
     return [
@@ -151,7 +152,7 @@ async def create(ctx: Context, p: Create) -> None:
     """Create an HA rule that ties guests to nodes, or keeps guests together or apart. Refused if it
     contradicts another rule.
     """
-    options = settings(p, *_SETTINGS)
+    options = _with_prefixes(ctx, settings(p, *_SETTINGS))
     for name, example in _REQUIRED[p.type].items():
         if name not in options:
             raise ParameterError({name: f"a rule of type '{p.type}' needs a value here, such as {example}"})
@@ -174,6 +175,7 @@ async def create(ctx: Context, p: Create) -> None:
 async def update(ctx: Context, p: Change) -> None:
     """Change an HA rule's guests or other settings. Refused if the rule would then contradict another one."""
     options, delete = edits(p, *_SETTINGS)
+    options = _with_prefixes(ctx, options)
     _check(ctx, p.type, options)
     await _check_negative(ctx, p.type, options)
 
@@ -221,6 +223,12 @@ def _refuse_group(files: Draft, rule: str, advice: str) -> None:
     if section := _of_groups(files).get(rule):
         group = section.options[GROUP]
         raise Conflict(f"HA rule '{rule}' is the HA group '{group}'. {advice.format(group)}.")
+
+
+def _with_prefixes(ctx: Context, options: dict[str, str]) -> dict[str, str]:
+    """Returns a rule's settings with a prefix for each bare number in ``resources``."""
+    sids = dict.fromkeys(resolved(ctx.store, word) for word in split_list(options.get("resources", "")))
+    return options | {"resources": ",".join(sids)} if sids else options
 
 
 def _check(ctx: Context, type: str, options: Mapping[str, str]) -> None:

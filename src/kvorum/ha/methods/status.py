@@ -19,7 +19,7 @@ from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.daemons import late_resets, waivers
 from kvorum.ha.methods.models import AUDIT, Row
-from kvorum.ha.model import sid_of
+from kvorum.ha.model import sid_in
 from kvorum.ha.node_loss import Consequence, OnShutdown
 from kvorum.ha.overview import Facts, overview
 from kvorum.ha.overview import Row as StatusRow
@@ -46,9 +46,10 @@ async def current(ctx: Context, p: StatusQuestion) -> list[StatusRow]:
     """Get the state of the quorum, the HA manager, each node's HA daemon and each HA guest."""
     store = ctx.store
     file, record = read_file(store, RESOURCES), _record(store)
-    nodes = owners(store.guests())
+    guests = store.guests()
+    nodes = {sid_in(guests, vmid): node for vmid, node in owners(guests).items()}
     resources = {
-        sid: replace(resource, node=nodes.get(int(sid.partition(":")[2]), ""))
+        sid: replace(resource, node=nodes.get(sid, ""))
         for sid, resource in config.resources(file).entries.items()
     }
     rows = overview(
@@ -66,7 +67,7 @@ async def current(ctx: Context, p: StatusQuestion) -> list[StatusRow]:
             _scheduler(store),
             frozenset(store.membership.online),
             ctx.service(Prospects).failover_shortages(),
-            {sid_of(entry.vmid): entry for entry in failover.completed(store)},
+            {sid_in(guests, entry.vmid): entry for entry in failover.completed(store)},
             late_resets.read(store, store.membership.nodes),
             waivers=waivers.read(store, store.membership.nodes),
             closers=closing.cluster_closers(store),
@@ -100,7 +101,7 @@ class NodeReset(TypedDict):
 
     node: str
     guests: list[int]
-    """All VMs that run on that node, including those that are not under HA."""
+    """All guests that run on that node, including those that are not under HA."""
 
 
 class GuestFate(TypedDict):
@@ -149,7 +150,7 @@ class NodeOutlook(TypedDict):
     commands=(Command("ha-manager outlook"),),
 )
 async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
-    """Predict what would happen to a node's VMs if the node failed, shut down or rebooted now.
+    """Predict what would happen to a node's guests if the node failed, shut down or rebooted now.
     The result has one entry for each node.
     """
     prospects = ctx.service(Prospects)
@@ -157,7 +158,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     situation = prospects.situation()
     losses = prospects.losses(situation, shape if shape.device is not None else prospects.shape())
     targets = {
-        sid_of(guest.vmid): guest.target
+        situation.sid(guest.vmid): guest.target
         for loss in losses
         for guest in (*loss.guests, *loss.stopped)
         if guest.target
@@ -168,7 +169,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     gives_notice = frozenset() if old_manager_message(ctx.store) else situation.lrms
 
     def fates(guests: tuple[Consequence, ...]) -> list[GuestFate]:
-        return [_fate(guest, prospects, remarks.get(sid_of(guest.vmid), [])) for guest in guests]
+        return [_fate(guest, prospects, remarks.get(situation.sid(guest.vmid), [])) for guest in guests]
 
     return [
         NodeOutlook(

@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from kvorum.backup.restore_test.clones import cloned
+from kvorum.backup.restore_test import clones
+from kvorum.backup.restore_test.isolation import has_external_effects
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
+from kvorum.guests.clone import plan
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication.transfer.replicas import Replicas
@@ -101,9 +105,12 @@ async def clone_copy(
         storages.space.reserve(needs) as room,
         unfinished.operation(newid, "clone", creates_guest=True, log=log) as operation,
     ):
-        new, warnings = cloned(config, newid, volumes.keys(), manager.registry.path(newid), name)
+        new, warnings = cloned(
+            config, newid, volumes.keys(), config.type.config_path(manager.store.node, newid), name
+        )
         if as_itself:
-            new = new.edit(own_settings(config), frozenset({"name"}) - config.settings.keys())
+            new = new.edit(own_settings(config), frozenset({"name", "hostname"}) - config.settings.keys())
+            new = tree.with_raw_lines(new, tree.raw_lines(config))
         for warning in warnings:
             log.warn(warning)
         await manager.registry.create(new, who, identity, passwords=manager.registry.passwords(config.vmid))
@@ -117,7 +124,29 @@ async def clone_copy(
             )
         await manager.registry.replace(new, new.edit(new_disks, frozenset({"lock"})), who=who)
     network = "" if as_itself else ", and no network card is connected"
-    log.line(f"VM {newid} has the disks of VM {config.vmid} at {original.moment}{network}")
+    log.line(f"{new.label} has the disks of {config.label} at {original.moment}{network}")
+
+
+def cloned(
+    config: GuestConfig, newid: int, disks: Collection[str], file: str, name: str = ""
+) -> tuple[GuestConfig, list[str]]:
+    """Like ``clones.cloned``, for a guest of either type. Does no I/O.
+
+    Of a container's ``lxc.*`` lines, the clone keeps only the id map, which its files' owners need.
+    """
+    if config.type is GuestType.VM:
+        return clones.cloned(config, newid, disks, file, name)
+    name = name or f"Test-of-{config.name.partition('.')[0]}"[:63].rstrip("-")
+    new = plan.clone_of(config, plan.CloneOptions(config.vmid, newid, name=name), file)
+    new = tree.with_raw_lines(new, (line for line in tree.raw_lines(new) if line.key == "lxc.idmap"))
+    omitted = frozenset(
+        key
+        for key, value in new.settings.items()
+        if key in config.disks or re.fullmatch(r"dev\d+", key) or has_external_effects(key, value)
+    )
+    lacking = ((key, disk.file) for key, disk in config.disks.items() if key not in disks)
+    warnings = [f"{key}: '{path}' is not in the restore point and is omitted" for key, path in lacking]
+    return new.edit({}, omitted), warnings
 
 
 async def _need(storages: Storages, source: VolumeId, snapshot: str) -> Need:

@@ -54,8 +54,8 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
         copy = target
     if isinstance(target, KeptCopy) and target.kind == "disks" and is_primary(survey, target):
         return (
-            f"the disks on node '{node}' are the primary of VM {vmid}, and can't be deleted as a copy; they "
-            f"are deleted with the VM: qm destroy {vmid}"
+            f"the disks on node '{node}' are the primary of {survey.label}, and can't be deleted as a copy; "
+            f"they are deleted with the {survey.type.noun}: {survey.type.command} destroy {vmid}"
         )
     if isinstance(target, KeptCopy) and (reason := _doubt_about_files(survey, target, force=force)):
         return reason
@@ -166,7 +166,7 @@ class Deletion:
             else:
                 for state in (each for each in await self._last_states.of(vmid) if each.snapshot == id):
                     await self._last_states.delete(state, home, log)
-        log.line(f"deleted the copy '{id}' of VM {vmid} on node '{self._store.node}'")
+        log.line(f"deleted the copy '{id}' of {self._manager.label(vmid)} on node '{self._store.node}'")
 
     async def _delete_from_replica(self, vmid: int, job: str, id: str, home: str) -> None:
         """``home`` is the primary's node at the time of the check."""

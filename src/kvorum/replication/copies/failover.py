@@ -14,11 +14,12 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import config_path, lock_of
-from kvorum.replication.transfer.contents import Needs, identity, uuid_of
+from kvorum.guests.registry import config_file, lock_of
+from kvorum.replication.transfer.contents import Needs, read_identity, uuid_of
 from kvorum.replication.transfer.replica import Labels, same_guest
 from kvorum.store import Delete, File, Operation, Rename, Store, Write
 
@@ -158,7 +159,7 @@ def undone(store: Store, record: Failover, file: File, node: str) -> list[Operat
 
     ``file`` is the guest's configuration. It gets back the lock that it had before the failover.
     """
-    target, document = config_path(node, record.vmid), Document.parse(file.text)
+    target, document = GuestType.of_path(file.path).config_path(node, record.vmid), Document.parse(file.text)
     if lock_of(file.text) == LOCK:
         document = (
             document.edit({"lock": record.lock}) if record.lock else document.edit({}, frozenset({"lock"}))
@@ -169,25 +170,25 @@ def undone(store: Store, record: Failover, file: File, node: str) -> list[Operat
 
 def guest_of(store: Store, record: Failover) -> tuple[File, GuestConfig] | None:
     """Returns the configuration of a record's guest. ``None`` if it is gone, or another guest has its id."""
-    location = store.read(config_path(record.target, record.vmid))
+    location = config_file(store, record.target, record.vmid)
     if location is None and (other := store.guests().get(str(record.vmid))) is not None:
         location = store.read(other)
     if location is None:
         return None
-    config = _parsed(record.vmid, location.text)
-    is_same = not record.guest or same_guest(record, Needs(identity(config), {}, uuid_of(config)))
+    config = _parsed(record.vmid, location.text, location.path)
+    is_same = not record.guest or same_guest(record, Needs(read_identity(store, config), {}, uuid_of(config)))
     return (location, config) if is_same else None
 
 
 @functools.lru_cache(maxsize=256)
-def _parsed(vmid: int, text: str) -> GuestConfig:
-    return parse_config(vmid, text)
+def _parsed(vmid: int, text: str, path: str) -> GuestConfig:
+    return parse_config(vmid, text, path)
 
 
-def is_untouched(record: Failover, config: GuestConfig) -> bool:
+def is_untouched(store: Store, record: Failover, config: GuestConfig) -> bool:
     """Returns whether a guest still has the identity and the disks with which its failover began."""
     files = {key: disk.file for key, disk in config.disks.items()}
-    same_state = config.lock == LOCK or record.guest in ("", identity(config))
+    same_state = config.lock == LOCK or record.guest in ("", read_identity(store, config))
     return same_state and record.volumes.items() <= files.items()
 
 
@@ -200,7 +201,8 @@ def unfinished(store: Store, vmid: int) -> Failover | None:
     if record is None or record.settled or (found := guest_of(store, record)) is None:
         return None
     file, config = found
-    return record if file.path == config_path(record.target, vmid) and is_untouched(record, config) else None
+    is_on_target = file.path == config.type.config_path(record.target, vmid)
+    return record if is_on_target and is_untouched(store, record, config) else None
 
 
 def pending(store: Store, vmid: int) -> bool:

@@ -19,9 +19,9 @@ from kvorum.core.errors import Conflict, Failure, KvorumError, NoQuorum, Outcome
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
-from kvorum.guests import GuestLocked, GuestManager, config_path
+from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import missing_folders
+from kvorum.guests.registry import config_file, missing_folders
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, failover_steps, primary
 from kvorum.replication.copies.failover import Failover
@@ -169,13 +169,14 @@ class Failovers:
         if (found := failover.guest_of(store, record)) is None:
             now = Situation(store.node, "")
         else:
-            (file, config), guest = found, self._manager.qemu(vmid)
+            (file, config), guest = found, self._manager.running(vmid)
             needs = contents.read_needs(store, config)
             announced = self._announced.of(announcement.published(store))
             now = Situation(
                 store.node,
                 file.path.split("/")[1],
-                untouched=failover.is_untouched(record, config) and (guest is None or guest.record.incoming),
+                untouched=failover.is_untouched(store, record, config)
+                and (guest is None or guest.is_incoming),
                 failures=failures,
                 replicates_back=job is not None and job.target == record.source,
                 replicated_back=needs is None
@@ -236,7 +237,7 @@ class Failovers:
         vmid, store = record.vmid, self._store
         operation = Operation(Kind.TAKE_OVER, vmid, Origin.RECOVERY, "start from replica")
         async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job):
-            file = store.read(config_path(store.node, vmid))
+            file = config_file(store, store.node, vmid)
             if file is None or failover.unfinished(store, vmid) != record:
                 return
             replica = await self._receiver.replicas.current(record.job)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from kvorum.core import sections
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import volume_references
@@ -19,13 +19,14 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.gate.kinds import Disks
+from kvorum.guests.registry import path_on
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import FILE, changed, jobs_of
-from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
+from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.store import Edit, File, Store, edit_files
 
@@ -129,7 +130,7 @@ async def accept_disks(store: Store, vmid: int, node: str, who: str) -> None:
     """
 
     def change(edit: Edit) -> None:
-        file = edit.original(config_path(node, vmid))
+        file = edit.original(path_on(edit.store, node, vmid))
         if file and primary.node_of(store, vmid) not in ("", node) and not failover.pending(store, vmid):
             _declare_primary(edit, file, parse_config(vmid, file.text, file.path))
 
@@ -148,7 +149,7 @@ def _declare_primary(edit: Edit, file: File, config: GuestConfig) -> None:
     source = primary.node_of(store, vmid)
     record = Failover(
         vmid=vmid, job=job, source=source, target=node, at=now, lost_s=0.0,
-        settled=True, volumes=volumes, guest=identity(config), uuid=uuid_of(before), lost_at=now,
-        is_voluntary=store.membership.is_online(source),
+        settled=True, volumes=volumes, guest=read_identity(store, config), uuid=uuid_of(before),
+        lost_at=now, is_voluntary=store.membership.is_online(source),
     )  # fmt: skip
     primary.promote(edit, file, primary.Move(node, config, {}, None, 0.0, record if volumes else None))

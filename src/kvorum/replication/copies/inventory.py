@@ -77,7 +77,7 @@ class Inventory:
             vmid, owner, self._local_disks(config).keys(), jobs_of(store, vmid), holdings,
             set(membership.nodes) - set(membership.online), set(others) - holdings.keys(),
             off_nodes.may_run(store, vmid), primary.node_of(store, vmid) or _only_copy(owner, holdings),
-            time.time(),
+            time.time(), self._manager.type_of(vmid),
         )  # fmt: skip
 
     async def doubt(self, vmid: int) -> str:
@@ -101,7 +101,9 @@ class Inventory:
         needs = None
         if config is not None:
             ids = disk_ids.read(self._store, vmid)
-            needs = contents.Needs(contents.identity(config), disks, contents.uuid_of(config), ids)
+            needs = contents.Needs(
+                contents.read_identity(self._store, config), disks, contents.uuid_of(config), ids
+            )
         copies = [
             KeptCopy(
                 id=point.id, kind="replica" if point is replica.newest else "restore-point", node=node,

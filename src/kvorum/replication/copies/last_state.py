@@ -26,18 +26,19 @@ from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
-from kvorum.guests import GuestManager, config_path
+from kvorum.guests import GuestManager
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Keeper, Leftover, about_copies
+from kvorum.guests.registry import config_file
 from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.point_snapshots import present_disks
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
 from kvorum.replication.transfer.replicas import KEPT, ReplicationError
@@ -508,7 +509,7 @@ class LastStates(Keeper):
             operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
             async with self._manager.gate.hold(operation):
                 await self.delete(state, home, log)
-            log.line(f"removed the last state of VM {vmid} from before its failover")
+            log.line(f"removed the last state of {self._manager.label(vmid)} from before its failover")
 
     async def delete(self, state: LastState, home: str, log: TaskLog) -> None:
         """Delete one last state. The caller holds the VM in the gate. Raises ``KvorumError``.
@@ -526,7 +527,7 @@ class LastStates(Keeper):
 
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store
-        file = store.read(config_path(store.node, state.vmid))
+        file = config_file(store, store.node, state.vmid)
         config = parse_config(state.vmid, file.text if file is not None else "")
         # A restore point's snapshot belongs to the replica, which removes it.
         lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
@@ -536,9 +537,9 @@ class LastStates(Keeper):
             volume = VolumeId.parse(name)
             newer = {each for replica in replicas for each in replica.snapshots.get(name, {})}
             if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
-                guest = self._manager.qemu(state.vmid)
+                present = await present_disks(self._manager, self._storages, state.vmid)
                 for snapshot in snapshots:
-                    await Disks(self._storages, state.vmid, guest).delete(disks, snapshot, log)
+                    await present.delete(disks, snapshot, log)
             elif await self._release(state, volume):
                 try:
                     for snapshot in (each for each in snapshots if each not in newer):

@@ -22,6 +22,7 @@ from kvorum.guests.migration.copies import Protection
 from kvorum.guests.migration.request import Request
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.snapshots.snapshots import disk_host
 from kvorum.guests.snapshots.tree import awake
 from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
@@ -224,10 +225,16 @@ async def expire(
         return
     async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
         while (snapshot := oldest()) is not None:
-            await Disks(storages, vmid, manager.qemu(vmid)).delete(snapshot.disks, snapshot.name, log)
+            disks = await present_disks(manager, storages, vmid)
+            await disks.delete(snapshot.disks, snapshot.name, log)
             config = registry.config(vmid)
             await registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
             log.line(f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}")
+
+
+async def present_disks(manager: GuestManager, storages: Storages, vmid: int) -> Disks:
+    """Returns the manager of a guest's snapshots, whether the guest runs or not."""
+    return Disks(storages, vmid, await disk_host(manager, vmid), manager.type_of(vmid))
 
 
 async def delete_point_snapshots(
@@ -238,7 +245,7 @@ async def delete_point_snapshots(
     The caller holds the guest's mutex. Raises ``KvorumError``.
     """
     config = manager.registry.config(replica.vmid)
-    snapshots = Disks(storages, replica.vmid, manager.qemu(replica.vmid))
+    snapshots = await present_disks(manager, storages, replica.vmid)
     for point in replica.points:
         if point.snapshot not in tree.snapshots(config):
             disks = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}

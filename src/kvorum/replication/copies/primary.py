@@ -20,10 +20,11 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core import plain_text
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
-from kvorum.guests.registry import Registry, config_path, missing_folders
+from kvorum.guests.registry import Registry, missing_folders
 from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.record import Copy, Promotion, Record, Refused, Role
@@ -68,8 +69,8 @@ def absence(store: Store, vmid: int, keys: Collection[str] = ()) -> str:
     """Returns the error for a guest whose configuration is on this node, but not its disks ``keys``."""
     disks = f"disks ({', '.join(keys)})" if keys else "disks"
     return (
-        f"VM {vmid} is on node '{store.node}' without its present {disks}, which are on node "
-        f"'{node_of(store, vmid)}'; see 'pvesr copies {vmid}'"
+        f"{Registry(store).label(vmid)} is on node '{store.node}' without its present {disks}, which are on "
+        f"node '{node_of(store, vmid)}'; see 'pvesr copies {vmid}'"
     )
 
 
@@ -239,7 +240,7 @@ def promote(edit: Edit, file: File, move: Move) -> None:
     if is_stored := is_in_force(store, vmid):
         with about(vmid):
             _write(edit, vmid, _promoted(store, before, move), node)
-    if (target := config_path(node, vmid)) != file.path:
+    if (target := GuestType.of_path(file.path).config_path(node, vmid)) != file.path:
         edit.add(*missing_folders(store, node), Rename(file.path, target))
     edit.add(Write.of(target, move.config.document.render()))
     if is_stored or not legacy.turns_jobs_itself(store, node):
@@ -282,16 +283,19 @@ class PrimaryClaims(Claimant):
     async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
         store, paths, claims = self._store, self._store.guests(), []
         for vmid in vmids(store) | {job.vmid for job in jobs(store).values()}:
-            location = paths.get(str(vmid), config_path(store.node, vmid))
-            file = store.read(location) if location != config_path(store.node, vmid) else None
+            type = GuestType.of_id(paths, vmid)
+            here = type.config_path(store.node, vmid)
+            location = paths.get(str(vmid), here)
+            file = store.read(location) if location != here else None
             if file is None or (hints and not any(hint in file.text for hint in hints)):
                 continue
             claims += [
                 Claim(
                     name=name, type=self.label, holder=str(vmid),
-                    reason=f"it has the newest data of VM {vmid}, whose configuration was moved to node "
-                    f"'{location.split('/')[1]}'",
-                    remedy=f"to bring the VM back, run: pvesr recover {vmid} disks --node {store.node}",
+                    reason=f"it has the newest data of {type.label(vmid)}, whose configuration was moved to "
+                    f"node '{location.split('/')[1]}'",
+                    remedy=f"to bring the {type.noun} back, run: pvesr recover {vmid} disks --node "
+                    f"{store.node}",
                 )
                 for name in (names_in(file.text) if node_of(store, vmid) == store.node else ())
             ]  # fmt: skip

@@ -33,7 +33,6 @@ from kvorum.guests.fit import ReplicaDisk, Verdict
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.migration import history
 from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
@@ -43,6 +42,7 @@ from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
     delete_point_snapshots,
     disks_of,
+    present_disks,
     with_earlier_points,
     with_lost_snapshots,
 )
@@ -108,7 +108,7 @@ class Promoter:
         commit then fails. Raises ``KvorumError``. After an error, it is safe to begin again.
         """
         vmid, store = record.vmid, self._store
-        if (waiting := self._manager.qemu(vmid)) is not None and waiting.record.incoming:
+        if (waiting := self._manager.running(vmid)) is not None and waiting.is_incoming:
             await self._manager.end(vmid, "its node was lost during the migration")
         if record.session:
             _check_in_sync(store, copy, record)
@@ -146,13 +146,14 @@ class Promoter:
                 raw = await raw_tpm_state(self._storages, vmid, state.volume, operation, name, snapshots)
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
                 after = tree.with_volumes_renamed(after, {state.file: str(raw)})
-            record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=contents.identity(after))
+            guest = contents.read_identity(store, after)
+            record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest)
             move = Move(store.node, after, {}, epoch, shared_until, record)
             async with self._committing:
                 await commit(store, file, move, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))
         what = "the disks of its replica" if replica is not None else "the copy of its disks"
-        log.line(f"VM {vmid} uses {what} on node '{store.node}', as they were at {moment}")
+        log.line(f"{after.label} uses {what} on node '{store.node}', as they were at {moment}")
         return record
 
     async def _prepare(
@@ -205,8 +206,9 @@ class Promoter:
             shared = {
                 key: disk for key, disk in own.items() if key not in local and self._has_snapshots(disk)
             }
+            disks = await present_disks(self._manager, self._storages, vmid)
             for name in stale:
-                await Disks(self._storages, vmid, self._manager.qemu(vmid)).delete(shared, name, log)
+                await disks.delete(shared, name, log)
         if config.template:
             await self._make_bases(config, local)
 
@@ -288,7 +290,7 @@ def _earlier_disks(
     if needs is None or copy.replica is None or (point := contents.copy_of(copy.replica)) is None:
         return [], 0.0
     if not (held := contents.held(needs, point)):
-        log.warn(f"the replica is from before the last restore, rollback or failover of VM {config.vmid}")
+        log.warn(f"the replica is from before the last restore, rollback or failover of {config.label}")
         return [], 0.0
     keys = sorted(needs.disks.keys() & copy.disks.keys() - held.keys())
     for key in keys:

@@ -20,8 +20,9 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager, config_path
+from kvorum.guests import GuestManager
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk
@@ -94,7 +95,9 @@ class Recoveries:
         copy, config = await self.find(vmid, id), self._inventory.config(vmid)
         is_primary = primary.node_of(self._store, vmid) in ("", self._store.node)
         if copy.kind == "disks" and is_primary and self._manager.registry.exists(vmid):
-            raise ReplicationError(f"VM {vmid} uses these disks; clone the VM instead: qm clone {vmid} NEWID")
+            type = self._manager.type_of(vmid)
+            advice = f"clone the {type.noun} instead: {type.command} clone {vmid} NEWID"
+            raise ReplicationError(f"{type.label(vmid)} uses these disks; {advice}")
         saved = [state.config for state in await self._last_states.of(vmid) if state.snapshot == id]
         if any(saved):
             config = parse_config(vmid, saved[0])
@@ -116,8 +119,8 @@ class Recoveries:
             _check_replaceable(self._inventory.config(vmid), copy)
         elif survey.owner_has_disks and not primary.is_in_force(self._store, vmid):
             raise ReplicationError(  # a node with Kvorum 0.3 would not notice the promotion before a start
-                f"VM {vmid} is on node '{survey.owner}', which is online; move the VM with its present "
-                f"disks instead: qm migrate {vmid} {copy.node}"
+                f"{survey.label} is on node '{survey.owner}', which is online; move the {survey.type.noun} "
+                f"with its present disks instead: {survey.type.command} migrate {vmid} {copy.node}"
             )
         return survey
 
@@ -149,7 +152,7 @@ class Recoveries:
             await self._manager.check_not_elsewhere(vmid)
             if survey.is_original(copy):
                 await self._move_here(file, vmid, who)
-                log.line(f"VM {vmid} is on node '{copy.node}' again, which has its disks")
+                log.line(f"{survey.label} is on node '{copy.node}' again, which has its disks")
                 return
             async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
                 local = await self._volumes_of(vmid, copy, operation, log)
@@ -180,7 +183,7 @@ class Recoveries:
 
     async def _move_here(self, file: File, vmid: int, who: str) -> None:
         store = self._store
-        move = Rename(file.path, config_path(store.node, vmid))
+        move = Rename(file.path, GuestType.of_path(file.path).config_path(store.node, vmid))
         await store.transact([*missing_folders(store, store.node), move], [Expect.of(file)], who=who)
 
     async def _volumes_of(
@@ -245,7 +248,7 @@ class Recoveries:
         local = await self._named(local, before, operation)  # only now are the other copies safe
         offline = survey.owner if survey.owner in survey.offline else ""
         record = await self._promoter.run(file, local, record, epoch, who=who, log=log, offline=offline)
-        self._on_switched(_history_sentence(copy, record, source))
+        self._on_switched(_history_sentence(before.type, copy, record, source))
         if copy.kind == "last-state":
             for state in (each for each in await self._last_states.of(vmid) if each.snapshot == copy.id):
                 if lost := sorted(name for name in state.lost_snapshots if not name.startswith(PREFIX)):
@@ -259,7 +262,8 @@ class Recoveries:
         if source and copy.session:
             log.line(f"the replica was in sync, so the VM has all that it has flushed on node '{source}'")
         elif source and copy.at:
-            log.line(f"the VM lacks up to {span(max(record.lost_s, 1))} of its writes on node '{source}'")
+            lost = span(max(record.lost_s, 1))
+            log.line(f"the {before.type.noun} lacks up to {lost} of its writes on node '{source}'")
         place = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
         for newer in survey.copies[:place]:
             log.warn(f"{newer.describe(survey.now)} has newer data, and stays; see 'pvesr copies {vmid}'")
@@ -317,10 +321,10 @@ class Recoveries:
         await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
 
 
-def _history_sentence(copy: KeptCopy, record: Failover, source: str) -> str:
+def _history_sentence(type: GuestType, copy: KeptCopy, record: Failover, source: str) -> str:
     """Returns the entry for the history of failovers. The web page translates it by its wording."""
     what = "its replica" if copy.kind == "replica" else "a copy of its disks"
-    sentence = f"vm:{record.vmid} was switched by hand to {what} on {copy.node}"
+    sentence = f"{type.prefix}:{record.vmid} was switched by hand to {what} on {copy.node}"
     if source and record.lost_s:
         return f"{sentence}: it lacks up to {max(record.lost_s, 1):.0f} s of its writes on node {source}"
     return sentence
@@ -331,7 +335,7 @@ def _check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
     assert config is not None, "the survey refuses a guest that is gone"
     vmid = config.vmid
     if copy.kind == "disks":
-        raise ReplicationError(f"VM {vmid} is already on node '{copy.node}', and has these disks")
+        raise ReplicationError(f"{config.label} is already on node '{copy.node}', and has these disks")
     reasons = (
         ("is locked", config.lock),
         ("is protected", config.flag("protection")),
@@ -339,6 +343,6 @@ def _check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
     )
     if reason := next((text for text, applies in reasons if applies), ""):
         raise ReplicationError(
-            f"VM {vmid} has its disks and {reason}, so it can't switch to a copy; make a new VM from the "
-            f"copy instead: pvesr clone-copy {vmid} {copy.id} NEWID"
+            f"{config.label} has its disks and {reason}, so it can't switch to a copy; make a new "
+            f"{config.type.noun} from the copy instead: pvesr clone-copy {vmid} {copy.id} NEWID"
         )

@@ -5,7 +5,7 @@ A privilege on a VM covers only that VM's copies. Those of an earlier VM need th
 
 from __future__ import annotations
 
-from kvorum.guests import config_path
+from kvorum.guests.registry import config_file
 from kvorum.interface import Context
 from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.copies.survey import KeptCopy
@@ -23,7 +23,7 @@ def may_use(ctx: Context, vmid: int, copy: Replica | KeptCopy | LastState, privi
         return False
     if isinstance(copy, KeptCopy) and copy.kind == "disks" and identity.token != identities.ORIGINAL:
         # On another node, only the names connect these volumes with the VM.
-        return ctx.store.read(config_path(copy.node, vmid)) is not None
+        return config_file(ctx.store, copy.node, vmid) is not None
     return identity.owns(copy.identity, copy.at)
 
 

@@ -12,6 +12,7 @@ from typing import Literal
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job
 from kvorum.storage.model import Stamp
@@ -101,6 +102,12 @@ class Survey:
     primary: str
     """The node that has the guest's primary."""
     now: float
+    type: GuestType = GuestType.VM
+
+    @property
+    def label(self) -> str:
+        """The guest's name in messages, such as ``VM 100``."""
+        return self.type.label(self.vmid)
 
     @property
     def copies(self) -> list[KeptCopy]:
@@ -158,12 +165,12 @@ class Survey:
     def doubt(self) -> str:
         """Returns why a copy of the guest may be the last one, or "" if its disks are known to exist."""
         if self.owner in self.silent:
-            return f"VM {self.vmid} is on node '{self.owner}', which does not answer"
+            return f"{self.label} is on node '{self.owner}', which does not answer"
         if not self.owner or self.owner_has_disks:
             return ""
         if self.owner in self.offline:
-            return f"VM {self.vmid} is on node '{self.owner}', which is offline"
-        return f"VM {self.vmid} is on node '{self.owner}', which does not have its disks"
+            return f"{self.label} is on node '{self.owner}', which is offline"
+        return f"{self.label} is on node '{self.owner}', which does not have its disks"
 
     def command(self, copy: KeptCopy) -> str:
         """Returns a clause that says how to start the guest from a copy."""
@@ -183,30 +190,30 @@ class Survey:
 
         ``confirmed`` means that the administrator says that the lost nodes are off.
         """
-        vmid, owner = self.vmid, self.owner
+        vmid, owner, label, command = self.vmid, self.owner, self.label, self.type.command
         clone = f"pvesr clone-copy {self.arguments(copy)} NEWID"
         if not owner:
-            return f"VM {vmid} no longer exists; make a new VM from the copy: {clone}"
+            return f"{label} no longer exists; make a new VM from the copy: {clone}"
         if refusal := self.shared_files(copy):
             return refusal
+        if copy.is_foreign and self.type is GuestType.CONTAINER:
+            return f"this copy is of an earlier guest with the id {vmid}; make a new guest from it: {clone}"
         if copy.is_foreign:
             return (
                 f"the replica of job {copy.job} is of another VM that had the id {vmid}, or the VM's SMBIOS "
                 f"UUID has changed; to use it anyway, make a new VM from it: {clone}"
             )
         if node := next((node for node, holding in self.holdings.items() if holding.runs), ""):
-            move = f", or move it with its present disks (qm migrate {vmid} {copy.node})"
+            move = f", or move it with its present disks ({command} migrate {vmid} {copy.node})"
             move = move if self.owner_has_disks and owner != copy.node else ""
-            return f"VM {vmid} is running on node '{node}'; stop it there first (qm stop {vmid}){move}"
+            return f"{label} is running on node '{node}'; stop it there first ({command} stop {vmid}){move}"
         if owner != copy.node and owner in self.silent:
-            return (
-                f"VM {vmid} is on node '{owner}', which is online but does not answer; check pvedaemon there"
-            )
+            return f"{label} is on node '{owner}', which is online but does not answer; check pvedaemon there"
         if owner != copy.node and owner in self.holdings and self.holdings[owner].is_busy:
-            return f"VM {vmid} is busy on node '{owner}'; wait until that task has ended, then try again"
+            return f"{label} is busy on node '{owner}'; wait until that task has ended, then try again"
         if self._suspects() and not confirmed and not self.owner_has_disks:
             return (
-                f"VM {vmid} may still be running on {_nodes(self._suspects())} and would then run twice; "
+                f"{label} may still be running on {_nodes(self._suspects())} and would then run twice; "
                 "switch that node off, then confirm this with --source-is-off 1"
             )
         return ""

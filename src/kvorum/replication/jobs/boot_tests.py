@@ -21,6 +21,7 @@ from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, memory_shortage
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import GuestManager
@@ -32,6 +33,7 @@ from kvorum.interface import TaskLog
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs import notice
 from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.jobs.requirements import NO_BOOT_TEST
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Storages
 from kvorum.store import Store
@@ -170,10 +172,13 @@ class BootTests:
     async def memory_error(self, job: str) -> str:
         """Returns an error message if the node lacks the free memory for a test, or else an empty string.
 
-        Raises ``KvorumError`` if the job has no restore point.
+        Raises ``KvorumError`` if the job has no restore point, or is a container's.
         """
         replica, point = await asyncio.to_thread(self._replicas.point, job, "")
-        return memory_shortage(parse_config(replica.vmid, point.config), self._free_memory())
+        config = parse_config(replica.vmid, point.config)
+        if config.type is GuestType.CONTAINER:
+            raise ReplicationError(NO_BOOT_TEST)
+        return memory_shortage(config, self._free_memory())
 
     async def test(self, job: str, task_log: TaskLog) -> Result:
         """Test the newest restore point of a job, and store the result.

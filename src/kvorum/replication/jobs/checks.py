@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing
+from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section
-from kvorum.guests import config_path
 from kvorum.interface.file_entries import keys_of
-from kvorum.replication.jobs.config import GUARDS
+from kvorum.replication.jobs.config import GUARDS, SYNC
+from kvorum.replication.jobs.requirements import NO_BOOT_TEST, NO_SYNC
 from kvorum.replication.methods.jobs import CreateParameters
 
 _ID = re.compile(r"[0-9]{1,99}-[0-9]+")
@@ -25,15 +26,26 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
         for problem in missing(job.line, job.id, Named.GUEST, [job.id.partition("-")[0]], known):
             yield replace(problem, fatal=True)
         yield from _own_node(job, known)
+        yield from _only_for_vms(job, known)
 
 
 def _own_node(job: Section, known: Known) -> Iterator[Problem]:
     """A guest may have moved to its job's target. The job is then reversed, if ``source`` says how."""
     vmid, target = int(job.id.partition("-")[0]), job.options.get("target", "")
     is_reversible = job.options.get("source", target) != target
-    if not is_reversible and target in known.names(Named.NODE) and known.text(config_path(target, vmid)):
-        cause = f"target: VM {vmid} is on node '{target}' itself; choose another node"
-        yield Problem(job.line_of("target"), cause, fatal=True)
+    for type in GuestType if not is_reversible and target in known.names(Named.NODE) else ():
+        if known.text(type.config_path(target, vmid)):
+            cause = f"target: {type.label(vmid)} is on node '{target}' itself; choose another node"
+            yield Problem(job.line_of("target"), cause, fatal=True)
+
+
+def _only_for_vms(job: Section, known: Known) -> Iterator[Problem]:
+    vmid, is_sync = int(job.id.partition("-")[0]), job.options.get("mode") == SYNC
+    causes = {"mode": NO_SYNC} if is_sync else {}
+    causes |= {"boot-test": NO_BOOT_TEST} if "boot-test" in job.options else {}
+    paths = (GuestType.CONTAINER.config_path(node, vmid) for node in known.names(Named.NODE))
+    if causes and any(map(known.text, paths)):
+        yield from (Problem(job.line_of(key), f"{key}: {cause}") for key, cause in causes.items())
 
 
 def _job_type() -> EntryType:

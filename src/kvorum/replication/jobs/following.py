@@ -140,7 +140,7 @@ class Follower:
         self._was_usable[job.id] = False
         traces = await self._traces(job.vmid) if look.stopped is not None else None
         if not forced and self._is_idle(job, traces):
-            log.line(f"VM {job.vmid} is stopped, and its replica has everything")
+            log.line(f"{self._manager.label(job.vmid)} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
         if verification := self._verifications.get(job.id) if forced else None:
             verification.is_unchanged = self._is_idle(job, traces)

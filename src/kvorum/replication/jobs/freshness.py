@@ -22,6 +22,7 @@ from typing import Annotated
 import msgspec
 
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.guest_types import GuestType
 from kvorum.replication.copies.record import Record
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job
@@ -110,6 +111,12 @@ class Freshness:
     """The session in which the replica is in sync, unless it is marked."""
     sync: Report | None = None
     """The state of a synchronous job."""
+    type: GuestType = GuestType.VM
+
+    @property
+    def label(self) -> str:
+        """The guest's name in messages, such as ``VM 100``."""
+        return self.type.label(self.vmid)
 
     @property
     def loses_nothing(self) -> bool:
@@ -176,6 +183,7 @@ class Guest:
     record: Record | None = None
     reports: Mapping[str, Report] = field(default_factory=dict)
     """What the guest's node says about its synchronous jobs that are not in sync."""
+    type: GuestType = GuestType.VM
 
 
 def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
@@ -198,7 +206,9 @@ def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
 
 def _replica(guest: Guest, job: str, node: str) -> Freshness:
     copy = next((copy for copy in guest.copies.get(node, ()) if copy.job == job), None)
-    state = Freshness(job, guest.vmid, node, copy.at if copy else 0.0, excluded=guest.excluded)
+    state = Freshness(
+        job, guest.vmid, node, copy.at if copy else 0.0, excluded=guest.excluded, type=guest.type
+    )
     if reason := _unusable(guest, job, node, copy):
         return replace(state, unusable=reason[0], unusable_text=reason[1])
     mark = guest.mark
@@ -232,12 +242,12 @@ def _sync(guest: Guest, job: Job, state: Freshness) -> Report:
 
 
 def _unusable(guest: Guest, job: str, node: str, copy: Announced | None) -> tuple[Unusable, str] | None:
-    needs, vmid = guest.needs, guest.vmid
+    needs, vmid, label = guest.needs, guest.vmid, guest.type.label(guest.vmid)
     if needs is None:
-        return Unusable.NO_DISKS, f"VM {vmid} does not exist or has no disk to replicate"
+        return Unusable.NO_DISKS, f"{label} does not exist or has no disk to replicate"
     if node == guest.node:
         advice = f"if it lacks its disks there, 'pvesr copies {vmid}' shows how to start it from this copy"
-        return Unusable.NO_POINT, f"VM {vmid} itself is on the job's target, node {node} ({advice})"
+        return Unusable.NO_POINT, f"{label} itself is on the job's target, node {node} ({advice})"
     if node not in guest.online:
         return Unusable.TARGET_OFF, f"node {node} is offline"
     if copy is None and (node, job) in guest.refusals:
@@ -253,7 +263,7 @@ def _unusable(guest: Guest, job: str, node: str, copy: Announced | None) -> tupl
     if contents.newest(needs, vmid, [copy]) is not None:
         return None
     if not same_guest(copy, needs):
-        return Unusable.OTHER_GUEST, f"node {node} has the disks of an earlier VM {vmid}"
+        return Unusable.OTHER_GUEST, f"node {node} has the disks of an earlier {label}"
     if missing := sorted(needs.disks.keys() - copy.disks.keys()):
         return Unusable.LACKS_DISK, f"node {node} has no copy of {', '.join(missing)} yet"
     return Unusable.DISK_REPLACED, f"a disk was replaced or moved after the last restore point on node {node}"

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import disk_ids
 from kvorum.guests.config.drives import is_foreign
@@ -34,8 +35,8 @@ ERRORS_KEY = "replication-errors"
 ERROR_CHARACTERS = 300
 
 _Published = tuple[tuple[str, bytes], ...]
-_Inputs = tuple[File, frozenset[str], File | None]
-"""A guest's configuration, the shared storages, and the file with the ids of its disks."""
+_Inputs = tuple[File, frozenset[str], File | None, str]
+"""A guest's configuration, the shared storages, the file with the ids of its disks, and its token."""
 
 
 class _Disks(NamedTuple):
@@ -68,11 +69,12 @@ class FreshnessReader:
         if not guest_jobs and not copies:
             return ()
         path = self._paths.of(store.version).get(str(vmid))
-        node, disks = "", _Disks(None, ())
+        node, disks, type = "", _Disks(None, ()), GuestType.of_path(path or "")
         if path is not None and (file := store.read(path)) is not None:
             storages, record = store.read("storage.cfg"), failover.unfinished(store, vmid)
             shared = self._shared.of(storages.text if storages else "")
-            disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid))))
+            token = contents.token_of(store, type, vmid)
+            disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid)), token))
             node = record.source if record is not None else path.split("/")[1]
         by_node = self._errors.of(self._published(ERRORS_KEY))
         # The guest's node runs a job, and the target removes it.
@@ -83,7 +85,7 @@ class FreshnessReader:
         guest = Guest(
             vmid, node, disks.needs, disks.excluded, guest_jobs, copies, read_mark(store, vmid), errors,
             store.membership.online, announcement.refusals(store, vmid), primary.stored(store, vmid),
-            reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {},
+            reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {}, type,
         )  # fmt: skip
         return judge(guest, time.time() if now is None else now)
 
@@ -154,7 +156,7 @@ def _jobs_by_guest(all_jobs: Mapping[str, Job]) -> dict[int, list[Job]]:
 
 
 def _disks(vmid: int, inputs: _Inputs) -> _Disks:
-    file, shared, ids = inputs
+    file, shared, ids, token = inputs
     try:
         config = parse_config(vmid, file.text, file.path)
         excluded = [
@@ -165,4 +167,4 @@ def _disks(vmid: int, inputs: _Inputs) -> _Disks:
         replicated = config.edit({}, frozenset(excluded)) if excluded else config
     except KvorumError:
         return _Disks(None, ())
-    return _Disks(contents.needs(replicated, shared, disk_ids.parse(ids)), tuple(excluded))
+    return _Disks(contents.needs(replicated, shared, disk_ids.parse(ids), token), tuple(excluded))

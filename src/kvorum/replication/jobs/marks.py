@@ -13,9 +13,9 @@ from collections import Counter
 import msgspec
 
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.guests import config_path
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.gate.kinds import Disks
+from kvorum.guests.registry import config_file, path_on
 from kvorum.replication.jobs.freshness import Mark
 from kvorum.replication.jobs.freshness_reader import mark_path, read_mark
 from kvorum.store import Edit, Store, edit_files
@@ -67,7 +67,7 @@ class Marks(Participant):
         def change(edit: Edit) -> None:
             before = self._standing(vmid)
             points = before.points if before is not None and before.node == node else {}
-            if edit.original(config_path(node, vmid)) is not None:
+            if edit.original(path_on(edit.store, node, vmid)) is not None:
                 edit.write(mark_path(vmid), msgspec.json.encode(Mark(node=node, points={**points, job: at})))
 
         async with self._locks[vmid]:
@@ -107,7 +107,7 @@ class Marks(Participant):
         if mark is None or mark.node == node:
             return mark is not None
         # A failover leaves the lost node's disks alone, and may need the mark again for the next replica.
-        is_here = self._store.read(config_path(node, operation.vmid)) is not None
+        is_here = config_file(self._store, node, operation.vmid) is not None
         return is_here and operation.kind is not Kind.TAKE_OVER
 
     async def _withdraw(self, vmid: int, until: float) -> None:

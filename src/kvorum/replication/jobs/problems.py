@@ -108,7 +108,7 @@ def _failed(state: Freshness) -> Problem:
         code="replication-failed",
         severity=Severity.ERROR,
         object=Object.guest(vmid),
-        message=f"The replication of VM {vmid} to node {target} failed: {reason}.",
+        message=f"The replication of {state.label} to node {target} failed: {reason}.",
         remedy=f"Mend the cause. The job tries again by itself, or at once with 'pvesr schedule-now {job}'.",
         values={"vmid": vmid, "job": job, "target": target, "reason": reason},
     )
@@ -132,7 +132,7 @@ def _outdated(state: Freshness) -> Problem:
         code="replica-outdated",
         severity=Severity.WARNING,
         object=Object.guest(vmid),
-        message=f"VM {vmid} has no recent replica on node {target}: {reason}.",
-        remedy=f"Run 'pvesr run {job}' on the VM's node, and read its log.",
+        message=f"{state.label} has no recent replica on node {target}: {reason}.",
+        remedy=f"Run 'pvesr run {job}' on the {state.type.noun}'s node, and read its log.",
         values={"vmid": vmid, "job": job, "target": target, "reason": reason},
     )

@@ -12,6 +12,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.config import Disk
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.registry import Registry
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -19,6 +20,10 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import Storages
 from kvorum.store import Store
+
+NO_SYNC = "a container's volumes have no quorum driver below them, which would write to both nodes"
+"""Why a container's job can't be synchronous."""
+NO_BOOT_TEST = "a container's replica has no boot test; make a clone with 'pvesr clone-copy', and start that"
 
 
 def check_storage(storages: Storages, key: str, storage: str, target: str) -> None:
@@ -55,9 +60,10 @@ class Requirements(Participant):
         if (best := min(usable, key=lambda replica: replica.behind_s(now), default=None)) is None:
             return []
         age = "has everything" if best.loses_nothing else f"is {span(best.behind_s(now))} behind"
+        noun = best.type.noun
         return [
             f"the replica on node {best.node} {age}",
-            f"'pvesr copies {vmid}' lists it, and 'pvesr recover {vmid} COPY' starts the VM from it",
+            f"'pvesr copies {vmid}' lists it, and 'pvesr recover {vmid} COPY' starts the {noun} from it",
         ]
 
     def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
@@ -79,9 +85,10 @@ class Requirements(Participant):
 
     def _check_no_jobs(self, vmid: int) -> None:
         if guest_jobs := self._jobs(vmid):
+            type = Registry(self._store).type_of(vmid)
             raise ReplicationError(
-                f"VM {vmid} has replication job '{guest_jobs[0].id}'; remove the job first (pvesr delete "
-                f"{guest_jobs[0].id}), or destroy the VM with --purge"
+                f"{type.label(vmid)} has replication job '{guest_jobs[0].id}'; remove the job first (pvesr "
+                f"delete {guest_jobs[0].id}), or destroy the {type.noun} with --purge"
             ).because(ErrorCode.GUEST_HAS_REPLICATION, vmid=vmid, job=guest_jobs[0].id)
 
     def _jobs(self, vmid: int) -> list[Job]:

@@ -14,9 +14,9 @@ from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.waiting import until_first
-from kvorum.guests import GuestLocked, config_path
+from kvorum.guests import GuestLocked
 from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.registry import Registry
+from kvorum.guests.registry import Registry, config_file
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import pending
 from kvorum.replication.copies.keeper import CopyKeeper
@@ -244,7 +244,7 @@ class Runner:
         )
 
     def _is_local(self, job: Job) -> bool:
-        is_local = self._store.read(config_path(self._store.node, job.vmid)) is not None
+        is_local = config_file(self._store, self._store.node, job.vmid) is not None
         return is_local and not pending(self._store, job.vmid)
 
     def _configure(self) -> None:

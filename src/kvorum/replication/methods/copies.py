@@ -13,7 +13,6 @@ import msgspec
 from pydantic import Field, field_validator
 
 from kvorum.access import put_in_pool
-from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, ParameterError, unknown_node
 from kvorum.core.features import COPY_RECORDS
@@ -205,9 +204,9 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
     row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(lacks), "origin": origin}
     if origin == "primary":
-        row |= {"primary": True, "note": "the VM's present disks"}
+        row |= {"primary": True, "note": f"the {survey.type.noun}'s present disks"}
     elif copy.is_foreign:
-        row["note"] = "of an earlier VM with this id"
+        row["note"] = f"of an earlier {survey.type.noun} with this id"
     elif not survey.owner:
         row["note"] = "the VM no longer exists"
     elif copy.is_outdated:
@@ -354,10 +353,11 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     else:
         original = await ctx.service(Recoveries).original(vmid, copy.id)
     config = original.config
-    settings = clone.own_settings(config) if as_itself else cloned(config, newid, (), "")[0].settings
-    check_rights(ctx, replace(request, inherited=settings, storages=copy.storages))
+    new = config if as_itself else clone.cloned(config, newid, (), "")[0]
+    settings, raw = clone.own_settings(config) if as_itself else new.settings, tree.raw_lines(new)
+    check_rights(ctx, replace(request, inherited=settings, storages=copy.storages, type=config.type, raw=raw))
     if owner := manager.registry.owner(newid):
-        raise ParameterError({"newid": f"VM {newid} already exists on node '{owner}'"}).because(
+        raise ParameterError({"newid": f"{manager.label(newid)} already exists on node '{owner}'"}).because(
             ErrorCode.GUEST_ID_TAKEN, vmid=newid, node=owner
         )
 

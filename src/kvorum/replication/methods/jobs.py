@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Annotated, Literal
 
 import msgspec
@@ -12,10 +12,11 @@ from pydantic import Field
 from kvorum.core import sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import config_path, owners
+from kvorum.guests import owners, read_records
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, containers
+from kvorum.guests.registry import Registry, config_file
 from kvorum.interface import (
     Boolean,
     Command,
@@ -32,13 +33,13 @@ from kvorum.interface import (
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.jobs.config import FILE, GUARDS, SYNC, changed, jobs, sync_job, without
+from kvorum.replication.jobs.config import FILE, GUARDS, SYNC, changed, jobs, jobs_of, sync_job, without
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.jobs.requirements import check_storage
+from kvorum.replication.jobs.requirements import NO_BOOT_TEST, NO_SYNC, check_storage
 from kvorum.replication.sync import obstacles, trims
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
-from kvorum.storage import Storages
+from kvorum.storage import SnapshotBy, Storages
 from kvorum.store import Store, edit_file
 from kvorum.store.node_versions import check_peers
 
@@ -91,7 +92,7 @@ Mode = Annotated[
     Field(
         description=(
             "With 'sync', each write of the running VM also goes to the replica, so a failover loses "
-            "nothing. The schedule then only makes restore points. Default: async."
+            "nothing. The schedule then only makes restore points. Only for VMs. Default: async."
         )
     ),
 ]
@@ -208,23 +209,23 @@ async def replication_job(ctx: Context, p: ReplicationId) -> Marked[JobRow]:
     commands=(Command("pvesr create-local-job", "id", "target", fixed={"type": "local"}),),
 )
 async def create(ctx: Context, p: CreateParameters) -> None:
-    """Create a job that keeps a replica of a VM's local disks on another node. By default, the job runs every
-    15 minutes.
+    """Create a job that keeps a replica of a guest's local disks on another node. By default, the job runs
+    every 15 minutes.
     """
     store, vmid = ctx.store, int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
     check_peers(store, "Replication")
     _check_is_new(store, p)
-    source = owners(store.guests()).get(vmid)
+    source, label = owners(store.guests()).get(vmid), Registry(store).label(vmid)
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
-    if vmid in containers(store.guests()):
-        raise ParameterError({"id": f"guest {vmid} is a container; only VMs can be replicated"})
+    _check_type(store, vmid, p)
     if source == p.target:
-        raise ParameterError({"target": f"VM {vmid} is on node '{source}'; choose another target"})
+        raise ParameterError({"target": f"{label} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
     sizes = _check_disks(ctx, vmid, source, p.target)
     ctx.warnings.extend(await forecast(store, ctx.service(Storages), vmid, source, p.target, sizes))
+    ctx.warnings.extend(_restart_warnings(ctx, vmid, source, sizes))
     settings = {"target": p.target, "source": source, **_settings(p)}
     if p.mode == SYNC:
         await _check_sync(ctx, p.id, source, p.target)
@@ -238,6 +239,40 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     _warn_about_trims(ctx, p)
 
 
+def _check_type(store: Store, vmid: int, p: CreateParameters | UpdateParameters) -> None:
+    """Raise ``ParameterError`` if a container's job is to get a setting that only VMs can have."""
+    if Registry(store).type_of(vmid) is GuestType.VM:
+        return
+    if p.mode == SYNC:
+        advice = "choose a short schedule instead, such as '*:*:0/5'"
+        raise ParameterError({"mode": f"the job can't be synchronous, because {NO_SYNC}; {advice}"})
+    if p.boot_test:
+        raise ParameterError({"boot-test": NO_BOOT_TEST})
+
+
+def _restart_warnings(ctx: Context, vmid: int, node: str, volumes: Iterable[VolumeId]) -> list[str]:
+    """Returns a warning if a running container has volumes whose changes nothing records.
+
+    Without a job, a container mounts a volume directly if the volume is raw and has its storage's snapshots.
+    """
+    store, storages = ctx.store, ctx.service(Storages)
+    if Registry(store).type_of(vmid) is GuestType.VM or jobs_of(store, vmid):
+        return []
+    if not any(each.vmid == vmid and each.status == "running" for each in read_records(store).get(node, ())):
+        return []
+    kinds = {volume: storages.open(storages.config().get(volume.storage)) for volume in volumes}
+    direct = [
+        f"'{volume}'"
+        for volume, kind in kinds.items()
+        if kind.format(volume) == "raw" and kind.capabilities.snapshots_of("raw") is SnapshotBy.STORAGE
+    ]
+    warning = (
+        f"CT {vmid} needs a restart for fast runs (pct reboot {vmid}). Until then, each run compares all of "
+        f"{', '.join(direct)} with the replica."
+    )
+    return [warning] if direct else []
+
+
 def _check_is_new(store: Store, p: CreateParameters) -> None:
     """Raise ``ParameterError`` if a job already has this id, or already has this guest and target."""
     vmid = int(p.id.partition("-")[0])
@@ -245,7 +280,7 @@ def _check_is_new(store: Store, p: CreateParameters) -> None:
         raise ParameterError({"id": f"replication job '{p.id}' already exists; choose another number"})
     if other := next((j for j in jobs(store).values() if (j.vmid, j.target) == (vmid, p.target)), None):
         raise ParameterError(
-            {"target": f"job '{other.id}' already replicates VM {vmid} to '{p.target}'"}
+            {"target": f"job '{other.id}' already replicates {Registry(store).label(vmid)} to '{p.target}'"}
         ).because(ErrorCode.REPLICATION_EXISTS, vmid=vmid, node=p.target)
 
 
@@ -265,6 +300,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     vmid = int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
     job_row(ctx, p.id)
+    _check_type(ctx.store, vmid, p)
     if p.remove_job == "full":
         await _check_not_last_copy(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
@@ -428,16 +464,17 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> dict[Volu
 
     Returns the size of each volume. Raises ``KvorumError``.
     """
-    file, storages = ctx.store.read(config_path(source, vmid)), ctx.service(Storages)
-    disks = replicated(parse_config(vmid, file.text if file else ""), storages)
+    file, storages = config_file(ctx.store, source, vmid), ctx.service(Storages)
+    config = parse_config(vmid, file.text, file.path) if file else parse_config(vmid, "")
+    disks = replicated(config, storages)
     if not disks:
         raise KvorumError(
-            f"VM {vmid} has no disk to replicate: all disks are on shared storages, have replicate=0, or "
-            "belong to another VM"
+            f"{config.label} has no disk to replicate: all disks are on shared storages, have replicate=0, "
+            "or belong to another VM"
         ).because(ErrorCode.NOTHING_TO_REPLICATE, vmid=vmid)
     for key, disk in disks.items():
         assert disk.volume is not None
-        check_storage(storages, f"VM {vmid}: {key}", disk.volume.storage, target)
+        check_storage(storages, f"{config.label}: {key}", disk.volume.storage, target)
     return {disk.volume: disk.size_bytes or 0 for disk in disks.values() if disk.volume is not None}
 
 

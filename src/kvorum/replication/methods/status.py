@@ -14,6 +14,7 @@ from pydantic import Field
 
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import owners
+from kvorum.guests.registry import Registry
 from kvorum.interface import (
     Boolean,
     Command,
@@ -244,10 +245,11 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     copy = await copy_to_take_over(ctx, vmid, job=p.id)
     if (survey := await recoveries.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
         if survey.owner == p.node:
-            raise ReplicationError(f"VM {vmid} is already on node '{p.node}', and has its disks")
+            raise ReplicationError(f"{survey.label} is already on node '{p.node}', and has its disks")
         raise ReplicationError(
-            f"VM {vmid} is on node '{survey.owner}', which is online; move it with its present disks "
-            f"(qm migrate {vmid} {p.node}), or if they are damaged, run: pvesr recover {vmid} {copy.id}"
+            f"{survey.label} is on node '{survey.owner}', which is online; move it with its present disks "
+            f"({survey.type.command} migrate {vmid} {p.node}), or if they are damaged, run: pvesr recover "
+            f"{vmid} {copy.id}"
         )
 
     async def work(log: TaskLog) -> None:
@@ -292,7 +294,8 @@ def _status(ctx: Context, row: Row) -> Row:
     is_alone = state is not None and state.sync is not None and state.sync.state is SyncState.ALONE
     if "pid" not in runs and state is not None and (not state.usable or state.neglect in NO_RUNS or is_alone):
         runs.setdefault("error", state.text())
-    return {**row, "vmtype": "qemu", "fail_count": 0, "duration": 0, **runs, **_replica_fields(state)}
+    type = Registry(ctx.store).type_of(int(id.partition("-")[0]))
+    return {**row, "vmtype": type.api, "fail_count": 0, "duration": 0, **runs, **_replica_fields(state)}
 
 
 def _replica_fields(state: Freshness | None) -> Row:

@@ -11,9 +11,10 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum.core.waiting import until_done
-from kvorum.guests import GuestManager, config_path
+from kvorum.guests import GuestManager
 from kvorum.guests.errors import QmpError
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.registry import path_on
 from kvorum.guests.synchronous.graph import Graph, Phase
 from kvorum.guests.synchronous.nodes import Endpoint
 from kvorum.replication.copies import primary
@@ -226,7 +227,7 @@ class Session:
 
     def _check_owner(self, edit: Edit) -> None:
         """HA's order moves the configuration before it changes the record."""
-        if not edit.exists(config_path(self._store.node, self.vmid)):
+        if not edit.exists(path_on(edit.store, self._store.node, self.vmid)):
             raise Refused(f"VM {self.vmid} no longer belongs to node '{self._store.node}'")
 
     def _watch(self) -> None:

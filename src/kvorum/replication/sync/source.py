@@ -108,7 +108,8 @@ class Sessions(Participant):
     async def before_start(self, operation: Operation, log: TaskLog) -> None:
         """Raise ``DiskDamaged`` while the replica still lacks nothing, so that HA can use it."""
         manager, vmid = self._manager, operation.vmid
-        if sync_job(self._store, vmid) and self._owns(vmid) and not manager.registry.lock(vmid):
+        is_sync = sync_job(self._store, vmid) and manager.type_of(vmid) is GuestType.VM
+        if is_sync and self._owns(vmid) and not manager.registry.lock(vmid):
             await disk_faults.check_before_start(manager.gate, manager.starter, manager.registry.config(vmid))
 
     async def prepare(self, operation: Operation) -> None:
@@ -146,9 +147,9 @@ class Sessions(Participant):
 
     def _check_not_turning(self, vmid: int) -> None:
         """Raise ``GuestLocked`` during a migration in sync, on either node. A run would end the session."""
-        busy, guest = self._manager.gate.busy(vmid), self._manager.qemu(vmid)
+        busy, guest = self._manager.gate.busy(vmid), self._manager.running(vmid)
         is_leaving = busy is not None and busy.kind is Kind.MIGRATE and busy.stays_in_sync
-        if is_leaving or (guest is not None and guest.record.incoming):
+        if is_leaving or (guest is not None and guest.is_incoming):
             raise GuestLocked(f"VM {vmid} is migrating; the job runs afterwards")
 
     # Runs
@@ -343,6 +344,8 @@ class Sessions(Participant):
         had_replica = (guest is not None and guest.record.synchronous) or followed is not None
         self._drop(vmid)
         if not (is_recorded or had_replica or sync_job(self._store, vmid)):
+            return None
+        if self._manager.type_of(vmid) is GuestType.CONTAINER:  # its job was made synchronous by hand
             return None
         ended = followed.session if followed is not None and guest is None else None
         followed = self._followed[vmid] = _Followed(Session(self._manager, self._sender, vmid, guest), ended)

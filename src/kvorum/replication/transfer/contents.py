@@ -10,12 +10,14 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum.core import sections
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import Replica, same_guest
+from kvorum.storage import identities
 from kvorum.storage.entry import StorageEntry
 from kvorum.store import Store
 
@@ -57,14 +59,29 @@ class Needs(NamedTuple):
     """The ids of the guest's disks, or ``None`` if the disks are still known by their names."""
 
 
-def identity(config: GuestConfig) -> str:
+def identity(config: GuestConfig, token: str = "") -> str:
     """Returns a hash that distinguishes the guest from earlier guests with the same id.
 
     The hash covers ``smbios1``, ``vmgenid`` and ``meta``, so it changes when the guest gets a new
     ``vmgenid``. To recognize the guest after such a change, use ``uuid_of``.
+
+    A container has none of these settings, so its hash covers ``token``, the result of ``token_of``.
     """
-    text = "|".join(config.settings.get(key, "") for key in ("smbios1", "vmgenid", "meta"))
+    if config.type is GuestType.CONTAINER:
+        text = f"{config.type.prefix}:{token}"
+    else:
+        text = "|".join(config.settings.get(key, "") for key in ("smbios1", "vmgenid", "meta"))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def token_of(store: Store, type: GuestType, vmid: int) -> str:
+    """Returns what the store contributes to ``identity``. That is nothing for a VM."""
+    return identities.token_of(store, vmid) if type is GuestType.CONTAINER else ""
+
+
+def read_identity(store: Store, config: GuestConfig) -> str:
+    """Like ``identity``, for the guest that has the id now."""
+    return identity(config, token_of(store, config.type, config.vmid))
 
 
 def uuid_of(config: GuestConfig) -> str:
@@ -101,18 +118,22 @@ def read_shared_storages(store: Store) -> frozenset[str]:
     return shared_storages(file.text if file is not None else "")
 
 
-def needs(config: GuestConfig, shared: Collection[str], ids: disk_ids.Ids | None = None) -> Needs | None:
+def needs(
+    config: GuestConfig, shared: Collection[str], ids: disk_ids.Ids | None = None, token: str = ""
+) -> Needs | None:
     """Returns what a replica of the guest must contain, or ``None`` if the guest has no local disks.
 
     ``ids`` is the result of ``disk_ids.read``. Without it, only restore points from before the ids count.
+    ``token`` is as in ``identity``.
     """
     disks = {key: str(disk.volume) for key, disk in local_disks(config, shared).items()}
-    return Needs(identity(config), disks, uuid_of(config), ids) if disks else None
+    return Needs(identity(config, token), disks, uuid_of(config), ids) if disks else None
 
 
 def read_needs(store: Store, config: GuestConfig) -> Needs | None:
     """Like ``needs``, but reads the shared storages and the ids from the store."""
-    return needs(config, read_shared_storages(store), disk_ids.read(store, config.vmid))
+    token = token_of(store, config.type, config.vmid)
+    return needs(config, read_shared_storages(store), disk_ids.read(store, config.vmid), token)
 
 
 def local_volumes(store: Store, config: GuestConfig) -> list[str]:

@@ -72,8 +72,8 @@ class NewReplica:
         self._replicas, self._storages, self._config = receiver.replicas, storages, config
         self._volumes, self._shared = StorageVolumes(storages, store), read_shared_storages(store)
         self._record = Replica(
-            job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=target,
-            identity=token,
+            job=job, vmid=config.vmid, guest=identity(config, token), uuid=uuid_of(config),
+            source=target, identity=token,
         )  # fmt: skip
 
     async def begin(self) -> None:

@@ -19,6 +19,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests import GuestConfig, GuestManager, storage_daemon
 from kvorum.guests.config.devices import render_size
@@ -71,15 +72,15 @@ class Rollback:
         config = self._manager.registry.config(vmid)
         if config.template:
             raise ReplicationError(
-                f"VM {vmid} is a template and can't be rolled back; make a new VM from the restore point "
-                "with 'pvesr clone-copy'"
+                f"{config.label} is a template and can't be rolled back; make a new {config.type.noun} from "
+                "the restore point with 'pvesr clone-copy'"
             )
         if config.lock and not self._has_own_lock(config):
             raise locked(vmid, config.lock)
         if self._manager.running(vmid) is not None:
-            raise ReplicationError(f"VM {vmid} is running; shut it down first: 'qm shutdown {vmid}'").because(
-                ErrorCode.GUEST_RUNNING, vmid=vmid
-            )
+            raise ReplicationError(
+                f"{config.label} is running; shut it down first: '{config.type.command} shutdown {vmid}'"
+            ).because(ErrorCode.GUEST_RUNNING, vmid=vmid)
         return config
 
     def _has_own_lock(self, config: GuestConfig) -> bool:
@@ -102,7 +103,7 @@ class Rollback:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": LOCK}, who=who)
             saved = await self._restore_disks(operation, job, id, config, log)
-        log.line(f"the disks of VM {vmid} are rolled back to restore point {id}")
+        log.line(f"the disks of {config.label} are rolled back to restore point {id}")
         # Replicate at once, so that a failover would use the restored disks.
         try:
             await self._sender.run(job, log, keep_point=saved)
@@ -153,7 +154,7 @@ class Rollback:
                 await asyncio.shield(registry.edit(vmid, {}, frozenset({"lock"}), who=who))
             elif isinstance(error, KvorumError):
                 raise ReplicationError(
-                    f"VM {vmid} stays locked, because its disks are only partly rolled back to restore "
+                    f"{config.label} stays locked, because its disks are only partly rolled back to restore "
                     f"point {id}; run 'pvesr rollback {job.id} {id}' again: {error}"
                 ) from error
             raise
@@ -250,7 +251,7 @@ class Rollback:
                 del disks[key]
         if not disks.keys() & keys:
             raise ReplicationError(
-                f"VM {config.vmid} has none of the disks of this restore point, or only read-only ones"
+                f"{config.label} has none of the disks of this restore point, or only read-only ones"
             )
         async with contextlib.AsyncExitStack() as stack:
             for key in disks.keys() & keys:
@@ -271,10 +272,11 @@ class Rollback:
         """
         current_size, point_size = await asyncio.to_thread(lambda: (size_of(local), size_of(remote)))
         if current_size < point_size:
+            is_vm = self._manager.type_of(job.vmid) is GuestType.VM
             raise ReplicationError(
                 f"{local.key} now has {render_size(current_size)}, but had {render_size(point_size)} in the "
                 "restore point; enlarge it first: "
-                f"'qm disk resize {job.vmid} {local.key} {render_size(point_size)}'"
+                f"'{'qm disk' if is_vm else 'pct'} resize {job.vmid} {local.key} {render_size(point_size)}'"
             )
         return await self._sender.differences(job, local, point_size)
 

@@ -36,7 +36,7 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import LOCK
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
-from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
+from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replica import Replica, Send, send_mode
 from kvorum.replication.transfer.replicas import Change, Disk, ReplicationError, Snapshots
@@ -200,7 +200,7 @@ class Sender:
         disks = replicated(config, self._storages)
         if not disks:
             raise ReplicationError(
-                f"VM {job.vmid} has no disk to replicate: all disks are on shared storages, have "
+                f"{config.label} has no disk to replicate: all disks are on shared storages, have "
                 "replicate=0, or belong to another VM"
             )
         for ref in volume_references(config):
@@ -332,7 +332,7 @@ class Sender:
         request = Request(
             job=job.id,
             vmid=job.vmid,
-            guest=identity(config),
+            guest=read_identity(self._manager.store, config),
             source=node,
             disks=tuple(requested),
             uuid=uuid_of(config),

@@ -16,10 +16,11 @@ from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.guests import config_path, storage_daemon
+from kvorum.guests import storage_daemon
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.migration import differences
 from kvorum.guests.rate import RateLimiter
+from kvorum.guests.registry import config_file
 from kvorum.guests.transport.serving import serve_locally
 from kvorum.replication.transfer.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
@@ -102,7 +103,7 @@ class StorageVolumes(Volumes):
     async def free(self, volume: str, job: str) -> None:
         id = VolumeId.parse(volume)
         if vmids := await guests_naming(self._storages, id):  # the volume is now a guest's disk
-            files = (self._store.read(config_path(self._store.node, vmid)) for vmid in vmids)
+            files = (config_file(self._store, self._store.node, vmid) for vmid in vmids)
             await self._forget_snapshots(volume, "".join(file.text for file in files if file is not None))
             return
         # A crash can leave a last state's record with the volume's earlier name, so look at the volume too.

@@ -22,12 +22,12 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.guests import config_path, storage_daemon
+from kvorum.guests import storage_daemon
 from kvorum.guests.configs import parse_config
 from kvorum.guests.migration import network
 from kvorum.guests.migration.transport import cluster_transport
 from kvorum.guests.point_in_time import NbdClient
-from kvorum.guests.registry import Registry
+from kvorum.guests.registry import Registry, config_file
 from kvorum.guests.synchronous import nodes as session_nodes
 from kvorum.guests.transport.serving import (
     Endpoint,
@@ -563,7 +563,7 @@ class Receiver:
         store = self._store
 
         def is_left(replica: Replica | None) -> bool:
-            is_here = store.read(config_path(store.node, vmid)) and primary.node_of(store, vmid) == store.node
+            is_here = config_file(store, store.node, vmid) and primary.node_of(store, vmid) == store.node
             return replica is not None and not is_here and bool(primary.promoted_volumes(store, replica))
 
         for replica in await asyncio.to_thread(self.replicas.of, vmid):
