@@ -41,12 +41,16 @@ class Fault:
     cause: str
     essential: bool = False
     """Whether this fault prevents the guest from starting."""
+    advice: str = ""
+    """Replaces the usual ``remedy``."""
 
     def __str__(self) -> str:
         return f"{self.location}: {self.cause}"
 
     def remedy(self, command: str, vmid: int) -> str:
         """Returns the part of an error message that says how to correct the fault."""
+        if self.advice:
+            return self.advice
         if not self.key or self.key != self.key.lower():
             return "correct the line in the file"
         change = f"'{command} set {vmid} --"

@@ -123,6 +123,9 @@ def _check(config: ContainerConfig, change: ConfigChange, *, running: bool) -> N
     if is_touched and after.unprivileged != config.unprivileged and not is_correction:
         message = "unable to modify read-only option; restore a backup of the container with --unprivileged"
         raise ParameterError({"unprivileged": message})
+    if (typo := config.mistyped_unprivileged) and not (after.unprivileged or after.mistyped_unprivileged):
+        message = f"the change would make {config.label} privileged; {typo.location}: {typo.advice}"
+        raise ParameterError({typo.key: message})
     if ROOT in change.delete:
         raise ParameterError({ROOT: "unable to delete required option; destroy the container instead"})
     if root is not None and root.new_size_gib is not None:

@@ -363,3 +363,19 @@ async def test_what_containers_lack_is_said_in_one_sentence(world: World) -> Non
     with pytest.raises(KvorumError, match="Containers don't have clones yet"):
         await world.ask(f"POST {ONE}/clone", newid=501, hostname="a", full=1)
     assert unsupported_message("pct", ["snapshot", "500", "a"]).startswith("Containers don't have snapshots")
+
+
+@pytest.mark.parametrize("line", ["unprivilegd: 1", "unprivileged: yess"])
+async def test_no_change_turns_a_mistyped_unprivileged_into_a_privileged_container(
+    world: World, line: str
+) -> None:
+    await world.store.write(FILE, f"rootfs: local:500/vm-500-disk-0.raw\n{line}\n")
+    key = line.partition(":")[0]
+    for parameters in ({"delete": key}, {"unprivileged": 0}):
+        with pytest.raises(ParameterError) as raised:
+            await world.set(**parameters)
+        assert "would make CT 500 privileged" in raised.value.errors[key]
+    await world.set(cores=1)
+    with pytest.raises(GuestError, match="correct the spelling in the file") as error:
+        world.config.check_complete()
+    assert "pct set" not in str(error.value)

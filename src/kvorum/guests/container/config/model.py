@@ -32,7 +32,8 @@ class ContainerConfig(GuestConfig):
     @classmethod
     def _of(cls, vmid: int, document: Document, version: int | None) -> Self:
         config = super()._of(vmid, document, version)
-        return replace(config, faults=(*config.faults, *config._raw_id_map()[1], *config._idle_options()))
+        faults = map(config._with_advice, config.faults)
+        return replace(config, faults=(*faults, *config._raw_id_map()[1], *config._idle_options()))
 
     def check_complete(self) -> None:
         super().check_complete()
@@ -44,9 +45,20 @@ class ContainerConfig(GuestConfig):
 
     def _prevents_start(self, fault: Fault) -> bool:
         # Ignoring a mistyped 'unprivileged' would run the container as the node's root.
-        return fault.essential or (
-            "unprivileged" not in self.settings and is_near_miss(fault.key, "unprivileged")
-        )
+        return fault.essential or self._hides_unprivileged(fault)
+
+    def _hides_unprivileged(self, fault: Fault) -> bool:
+        return "unprivileged" not in self.settings and is_near_miss(fault.key, "unprivileged")
+
+    def _with_advice(self, fault: Fault) -> Fault:
+        if not self._hides_unprivileged(fault):
+            return fault
+        return replace(fault, advice="correct the spelling in the file, as in 'unprivileged: 1'")
+
+    @property
+    def mistyped_unprivileged(self) -> Fault | None:
+        """The fault of an ``unprivileged`` line whose key or value is mistyped, if there is one."""
+        return next(filter(self._hides_unprivileged, self.faults), None)
 
     def with_pending(self, pending: Pending) -> Self:
         return self.with_document(pending.put(self.document.with_raw_lines_of(SECTION)))
