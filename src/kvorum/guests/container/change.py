@@ -55,11 +55,11 @@ class ContainerChanges:
         self._volumes = volumes
         self._unfinished = unfinished
 
-    async def make(self, vmid: int, change: ConfigChange, *, who: str, digest: str = "") -> None:
+    async def make(self, vmid: int, change: ConfigChange, *, who: str, digest: str = "") -> list[str]:
         """Change a container's settings in the store and, as far as possible, in the running container.
 
         An invalid request raises ``KvorumError`` and changes nothing. If the running container refuses a
-        setting, ``ParameterError`` names that setting, and its change stays pending.
+        setting, ``ParameterError`` names that setting, and its change stays pending. Returns the warnings.
         """
         manager = self._manager
         operation = Operation(
@@ -82,19 +82,27 @@ class ContainerChanges:
                 made = {*record.note.volumes} - {*map(str, dropped)}
                 await self._registry.replace(config, after, who=who, digest=digest, rewritten=made)
             if running:
-                await self._apply_live(after, change.changes.keys() | change.delete, who)
+                return await self._apply_live(after, change.changes.keys() | change.delete, who)
+        return []
 
-    async def _apply_live(self, config: ContainerConfig, keys: Iterable[str], who: str) -> None:
+    async def _apply_live(self, config: ContainerConfig, keys: Iterable[str], who: str) -> list[str]:
         runner = cast("LiveChanges", self._manager.runner(GuestType.CONTAINER))
-        errors = {}
+        errors, warnings = {}, list[str]()
+
+        def log_line(text: str) -> None:
+            log.info("%s", text)
+            if text.startswith("WARN: "):
+                warnings.append(text.removeprefix("WARN: "))
+
         # Deletions come first, because a new card may take the name of a deleted one.
         for key in sorted(keys, key=lambda key: (key in config.pending.changes, key)):
             if not is_pending(config, key):
                 continue
             try:
-                is_applied = await runner.change(config.vmid, key, config.pending.changes.get(key), log.info)
+                is_applied = await runner.change(config.vmid, key, config.pending.changes.get(key), log_line)
             except KvorumError as error:
-                errors[key] = f"{error}; the change is pending and takes effect at the next start"
+                reason = str(error).removeprefix(f"{key}: ")  # the answer names the key itself
+                errors[key] = f"{reason}; the change is pending and takes effect at the next start"
                 continue
             if is_applied:
                 after = promoted(config, key)
@@ -103,6 +111,7 @@ class ContainerChanges:
         self._manager.notify_change()
         if errors:
             raise ParameterError(errors)
+        return warnings
 
 
 def _is_free(config: ContainerConfig, key: str, value: str | None) -> bool:

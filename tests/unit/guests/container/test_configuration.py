@@ -379,3 +379,18 @@ async def test_no_change_turns_a_mistyped_unprivileged_into_a_privileged_contain
     with pytest.raises(GuestError, match="correct the spelling in the file") as error:
         world.config.check_complete()
     assert "pct set" not in str(error.value)
+
+
+async def test_a_live_change_passes_on_its_warnings_and_names_a_refused_key_once(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.store.write(FILE, "rootfs: local:500/vm-500-disk-0.raw\n")
+    change, context = run(world, monkeypatch), world.context()
+    monkeypatch.setattr(world, "context", lambda: context)
+    change.side_effect = lambda vmid, key, value, log_line: log_line("WARN: no controller") or True
+    await world.set(memory=64)
+    assert context.warnings == ["no controller"]
+    change.side_effect = GuestError("net1: tag=5 needs an interface")
+    with pytest.raises(ParameterError) as raised:
+        await world.set(net1="name=eth1,bridge=vmbr0,tag=5")
+    assert raised.value.errors["net1"].startswith("tag=5 needs")

@@ -184,7 +184,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
         manager.gate.ask_participants(Operation(Kind.TEMPLATE, p.vmid, Origin.USER))
     changes = ContainerChanges(manager, ctx.service(ContainerVolumes), ctx.service(Unfinished))
     change = ConfigChange(settings, delete, revert)
-    await changes.make(p.vmid, change, who=ctx.identity.name, digest=p.digest or "")
+    ctx.warnings.extend(await changes.make(p.vmid, change, who=ctx.identity.name, digest=p.digest or ""))
 
 
 @method("DELETE", _BASE, permission=_ALLOCATE, where=Where.NODE, protected=True, task=True,
