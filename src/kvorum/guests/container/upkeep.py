@@ -169,6 +169,8 @@ class Upkeep:
             for key, mounted in attachment.mounted.items():
                 if not mounted.read_only and (key == ROOT or not only_root):
                     with attachment.explaining(key, str(mounted.volume)):
+                        # ext4 frees a deleted file's blocks only when its journal is committed.
+                        await programs.run("sync", "--file-system", str(mounted.path))
                         report = await programs.run("fstrim", "--verbose", str(mounted.path))
                     log_line(f"{key}:{report.partition(':')[2]}")
 

@@ -28,10 +28,11 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.upkeep import Upkeep
 from kvorum.guests.container.volumes import ContainerVolumes, attachment
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.container.volumes.problems import VolumeProblems
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.lifecycle import stray_qemus
 from kvorum.guests.status.statistics import encode_records
 from kvorum.interface import Context, Identity, Work
@@ -352,3 +353,30 @@ async def test_no_other_node_mounts_a_container_whose_configuration_was_moved_to
     )
     await node.pct("unmount")
     assert records.strays() == []
+
+
+async def test_a_trim_frees_a_file_that_a_running_container_has_just_deleted(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gone = (await node.volumes.attach(await node.create(), print))["rootfs"].path / "gone"
+    monkeypatch.setattr(Upkeep, "_running", lambda self: node.volumes.attachment(CT))
+    gone.write_bytes(DATA * 8)
+    sh("sync", "--file-system", gone)
+    before = node.file().stat().st_blocks * 512
+    gone.unlink()
+    await node.pct("fstrim")
+    assert node.file().stat().st_blocks * 512 <= before - 7 * MIB
+
+
+async def test_a_folder_that_qemu_may_not_enter_is_named(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    config = await node.create("qcow2")
+    refusal = QmpRefused(f"Could not open '{node.file()}': Permission denied", "GenericError")
+
+    async def refuse(*_: object) -> None:
+        monkeypatch.setattr(node.volumes._node.resources, "identity", lambda vmid: Mock(uid=54321))
+        raise refusal
+
+    monkeypatch.setattr(attachment.Server, "add", refuse)
+    node.file().parent.chmod(0o700)
+    with pytest.raises(GuestError, match=r"CT 100: rootfs: .*uid 54321 may not enter .*; run: chmod"):
+        await node.volumes.attach(config, print)

@@ -27,7 +27,8 @@ from kvorum.guests.container.config import ROOT, ContainerConfig, Mount
 from kvorum.guests.container.volumes import devices, ext4, kernel_nbd, model, mounts, programs
 from kvorum.guests.container.volumes.model import Entry, Mounted, Purpose, Record, Tree, Way
 from kvorum.guests.container.volumes.server import Server, disk_of
-from kvorum.guests.errors import DiskLocked, GuestError
+from kvorum.guests.errors import DiskLocked, GuestError, QmpRefused
+from kvorum.guests.qemu import descriptors
 from kvorum.guests.qemu.drives import Drives
 from kvorum.guests.qemu.host_resources import HostResources
 from kvorum.guests.qemu.open_volumes import GuestVolumes
@@ -153,7 +154,11 @@ class Attachment:
         async with node.storages.volumes.opened.lock(opened.path):
             if entry.is_file and drive.lock is None and not entry.device:
                 await in_own_thread(partial(_check_unused, opened.path))
-            await self.server.add(entry.key, disk, drive)
+            try:
+                await self.server.add(entry.key, disk, drive)
+            except QmpRefused as error:
+                message = descriptors.with_permission_hint(str(error), node.resources.identity(self.vmid))
+                raise QmpRefused(message, error.kind) from error
         await node.drives.record_use([disk])
         return self.server
 
