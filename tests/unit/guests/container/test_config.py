@@ -104,6 +104,7 @@ def test_a_file_without_the_key_is_privileged_and_raw_lines_replace_the_map_of_i
     ("line", "cause"),
     [
         ("mp0: /a", "path inside the container is missing"),
+        ("mp0: /a,mp=/", "mp=/ is the place of rootfs"),
         ("mp0: /a,mp=/b/../..", "'.' or '..'"),
         ("mp0: /a/../b,mp=/b", "'.' or '..'"),
         ("mp0: local:1,mp=/proc", "can't be mounted in /proc"),

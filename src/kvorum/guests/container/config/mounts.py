@@ -57,6 +57,10 @@ class Mount:
             raise ValueError(f"'{self.disk.file}' is neither a volume nor an absolute path")
         Disk(self.disk.file, {key: options[key] for key in options.keys() & {"size"}}).check()
         if self.key != ROOT:
+            if self.path == "/" and options.get("mp"):
+                raise ValueError(
+                    f"mp={options['mp']} is the place of rootfs; choose a path such as /mnt/data"
+                )
             if self.path == "/":
                 raise ValueError("the path inside the container is missing; add for example mp=/mnt/data")
             check_path(options["mp"])
