@@ -40,9 +40,8 @@ def container_space(value: object, presentation: Presentation) -> str:
     cells = [["MP", "Volume", "Size", "Used", "Avail", "Use%", "Path"]]
     for row in value if isinstance(value, list) else []:
         sizes = [size(row[key]) for key in ("size", "used", "avail")]
-        cells.append(
-            [row["key"], row["volume"], *sizes, f"{100 * row['used'] / row['size']:.1f}", row["path"]]
-        )
+        percent = 100 * row["used"] / max(1, row["used"] + row["avail"])  # like df, without the reserve
+        cells.append([row["key"], row["volume"], *sizes, f"{percent:.1f}", row["path"]])
     return _columns(cells, left=2)
 
 

@@ -8,6 +8,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from kvorum.cli.output import Presentation
+from kvorum.cli.output.storages import container_space
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container.config import DEFAULT_ID_MAP, IdMap, IdRange, Mount
 from kvorum.guests.container.volumes import ext4, model
@@ -93,3 +95,8 @@ async def test_a_volume_that_another_server_has_mounted_is_not_called_damaged(
     for work in (lambda: ext4.prepare("i", "pct fsck", print), lambda: ext4.check("i", force=True)):
         with pytest.raises(GuestError, match=r"^another server has it mounted; stop the container there$"):
             await work()
+
+
+def test_df_shows_a_volume_without_available_space_as_full() -> None:
+    row = {"key": "rootfs", "volume": "local:a", "path": "/", "size": 100, "used": 93, "avail": 0}
+    assert container_space([row], Presentation()).split()[-2] == "100.0"
