@@ -20,18 +20,22 @@ from kvorum.node.network_sources import with_sourced
 from kvorum.node.network_steps import Running
 from kvorum.node.network_taps import has_tag
 from kvorum.node.network_tools import Tools, lacks
-from kvorum.store import Store
 
 CHECK = "network"
 
 
-async def find(store: Store, files: HostFiles, host: NetworkHost, change: NetworkChange) -> list[Problem]:
-    """Returns this node's problems. Returns none while a change takes interfaces down and up."""
+async def find(
+    registry: Registry, files: HostFiles, host: NetworkHost, change: NetworkChange
+) -> list[Problem]:
+    """Returns this node's problems. Returns none while a change takes interfaces down and up.
+
+    Pass the same ``registry`` each time, because a new one parses the configurations of all guests.
+    """
     file = await asyncio.to_thread(lambda: with_sourced(files, files.read(CURRENT)))
     tools, running = await asyncio.to_thread(host.tools), await host.running()
     if change.is_busy():
         return []
-    registry, guests, containers = Registry(store), {}, set()
+    guests, containers = {}, set()
     for vmid in registry.vmids():
         with contextlib.suppress(KvorumError):  # a guest that has just left, or whose file is damaged
             config = registry.config(vmid)
@@ -40,7 +44,7 @@ async def find(store: Store, files: HostFiles, host: NetworkHost, change: Networ
                 if config.type is GuestType.CONTAINER:
                     containers.add(vmid)
         await asyncio.sleep(0)  # a node may have a thousand guests
-    return list(problems_of(store.node, file, tools, running, guests, containers))
+    return list(problems_of(registry.store.node, file, tools, running, guests, containers))
 
 
 def problems_of(

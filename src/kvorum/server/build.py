@@ -724,7 +724,7 @@ def _node(
     change = add(NetworkChange, NetworkChange(files, network, probe, paths.run / "network-change.json"))
     add(ResourceRows, ResourceRows(store))
     base.services.checks.add(
-        network_problems.CHECK, lambda: network_problems.find(store, files, network, change)
+        network_problems.CHECK, lambda: network_problems.find(manager.registry, files, network, change)
     )
     control, realm_jobs = (
         add(ServiceControl, ServiceControl()),

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from unittest.mock import Mock
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+from built import daemon_in
 from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC, TAP, TWO, running
 
 from kvorum.core.problems import Object, Problem
+from kvorum.guests import registry
 from kvorum.node.interfaces import Interfaces
 from kvorum.node.network import Link, _with_vlans
-from kvorum.node.network_problems import problems_of
+from kvorum.node.network_host import NetworkHost
+from kvorum.node.network_problems import CHECK, problems_of
 from kvorum.node.network_tools import Tools
+from kvorum.store.memory import MemoryStore
 
 LOOSE = replace(PORT, master=None)
 AWARE, TAGGED, PLAIN = replace(BRIDGE, vlan_aware=True), replace(TAP, untagged=20), replace(PORT, untagged=1)
@@ -86,3 +91,16 @@ def test_a_missing_bridge_names_the_guests_type(containers: tuple[int, ...], nou
     node, guest = problems_of("n1", Interfaces.parse(""), ONE, running(), {100: {"vmbr0"}}, containers)
     assert node.message == f"Node n1 has no bridge, so its {nouns} can't reach the network."
     assert guest.message.startswith(f"{noun} 100 uses") and f"give the {noun} another" in guest.remedy
+
+
+async def test_the_check_parses_an_unchanged_configuration_only_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, parse = MemoryStore("n1"), Mock(wraps=registry.parse_config)
+    await store.write("nodes/n1/lxc/100.conf", "net0: name=eth0,bridge=vmbr7\n")
+    monkeypatch.setattr(registry, "parse_config", parse)
+    monkeypatch.setattr(NetworkHost, "running", AsyncMock(return_value=running(PORT, BRIDGE)))
+    (check,) = (each for each in daemon_in(tmp_path, store).services.checks.all() if each.name == CHECK)
+    for _ in range(2):
+        assert "guest-bridge-missing" in [problem.code for problem in await check.find()]
+    assert parse.call_count == 1
