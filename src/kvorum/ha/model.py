@@ -161,6 +161,8 @@ class Resource:
     """
     max_replica_age: int | None = None
     """How many seconds of writes a failover may lose, or ``None`` for no limit."""
+    is_sync_limit: bool = False
+    """Whether nobody has set ``max_replica_age``, and it is 0 because the guest has a synchronous job."""
     lags: Mapping[str, float] = field(default_factory=dict)
     """Maps each node whose replica does not have everything to the seconds of writes that it may lack."""
     is_intact: bool = False

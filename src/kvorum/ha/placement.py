@@ -330,8 +330,15 @@ class Board:
                 f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
                 f"{resource.node}, unless you accept the loss with 'pvesr recover'."
             )
+        if resource.is_sync_limit:
+            behind = f" ({span(lag)} behind)" if lag >= 1 else ""
+            return (
+                f"Its replica on {node} is not in sync{behind}, and a guest with a synchronous job accepts "
+                f"no loss unless max_replica_age is set. It waits for {resource.node}, unless you accept the "
+                "loss with 'pvesr recover'."
+            )
         return (
-            f"Its replica on {node} is {span(lag)} behind, and max_replica_age allows "
+            f"Its replica on {node} is {span(max(lag, 1))} behind, and max_replica_age allows "
             f"{span(resource.max_replica_age or 0)}. It waits for {resource.node}, unless you accept the "
             f"loss with 'pvesr recover'."
         )

@@ -94,6 +94,11 @@ def test_a_change_before_the_confirmation_ends_the_failover(change: dict[str, ob
     [
         ({"copies": {}}, "No other node that is online has a complete replica"),
         ({"lags": {"n2": 90.0, "n3": 70.0}, "max_replica_age": 60}, "on n3 is 70 s behind"),
+        ({"lags": {"n2": 0.1, "n3": 9.0}, "max_replica_age": 0}, "on n2 is 1 s behind"),
+        (
+            {"lags": {"n2": 0.1, "n3": 9.0}, "max_replica_age": 0, "is_sync_limit": True},
+            "on n2 is not in sync, and a guest with a synchronous job accepts no loss unless",
+        ),
         ({"max_relocate": 0}, "max_relocate is 0"),
     ],
 )

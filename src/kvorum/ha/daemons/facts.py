@@ -81,6 +81,7 @@ class GuestFacts:
                 size=size,
                 copies=copies,
                 max_replica_age=limit,
+                is_sync_limit=is_sync and own_age is None and default_age is None,
                 lags=self.replicas.lags(vmid_of(sid), file, until) if copies and minds_age else {},
                 is_intact=is_intact,
                 fit=fit,
