@@ -165,6 +165,10 @@ class Prospects:
         usable = (replica for replica in self.replicas(vmid) if replica.node == node and replica.usable)
         return max(usable, key=lambda replica: replica.at, default=None)
 
+    def accepts_no_loss(self, sid: str) -> bool:
+        """Returns whether a resource of the last ``outlooks`` fails over only without a loss."""
+        return sid in self._resources and self._resources[sid].max_replica_age == 0
+
     def left_behind(self, sid: str, target: str) -> list[str]:
         """Returns a sentence for each thing that a resource would lose in a failover to ``target``.
 

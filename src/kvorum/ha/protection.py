@@ -19,7 +19,8 @@ from kvorum.ha.config import RESOURCES
 from kvorum.ha.model import sid_of, vmid_of
 from kvorum.ha.node_loss import Loss
 from kvorum.ha.prospects import Prospects
-from kvorum.replication.jobs.freshness import Neglect
+from kvorum.replication.jobs.freshness import Freshness, Neglect
+from kvorum.replication.sync.reports import SyncState
 from kvorum.store import Store
 
 _ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED})
@@ -118,9 +119,26 @@ class Gaps:
             yield Gap(Kind.IMMOVABLE, vmid_of(sid), "", node, reason)
         for sid, target in outlook.moves.items():
             replica = self._prospects.replica_on(vmid_of(sid), target)
-            if replica is not None and replica.neglect in _ABANDONED:
+            if replica is not None and self._is_leaving_sync(sid, replica):
+                reason = (
+                    f"Job {replica.job} is disabled, so its replica leaves sync, and the guest accepts no "
+                    "loss. Enable the job, or allow a loss with max_replica_age."
+                )
+                yield Gap(Kind.STAYS_OFF, vmid_of(sid), Cause.TOO_OLD, node, reason)
+            elif replica is not None and replica.neglect in _ABANDONED and not self._is_replaced(replica):
                 reason = f"{replica.neglect_text[0].upper()}{replica.neglect_text[1:]}."
                 yield Gap(Kind.NEGLECTED, vmid_of(sid), str(replica.neglect), node, reason)
+
+    def _is_leaving_sync(self, sid: str, replica: Freshness) -> bool:
+        """Returns whether a job was just disabled, so that HA will refuse its replica in a moment."""
+        is_in_sync = replica.sync is not None and replica.sync.state is SyncState.IN_SYNC
+        return is_in_sync and replica.neglect is Neglect.DISABLED and self._prospects.accepts_no_loss(sid)
+
+    def _is_replaced(self, replica: Freshness) -> bool:
+        """Returns whether a synchronous job was just deleted, and another job's replica will be used."""
+        if not (replica.session and replica.neglect is Neglect.REMOVING):
+            return False
+        return any(each.usable and not each.neglect for each in self._prospects.replicas(replica.vmid))
 
 
 def _of_node(loss: Loss) -> Gap | None:

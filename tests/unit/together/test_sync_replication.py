@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import time
 from collections.abc import AsyncIterator
@@ -16,6 +17,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.guests import GuestManager
 from kvorum.ha import closing
+from kvorum.interface import Identity
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.sync import problems, source
@@ -201,3 +203,43 @@ async def test_a_failover_takes_no_restore_point_for_a_replica_that_has_lost_its
     await cluster["n2"].service(Receiver).replicas.set_session(JOB, "")
     await world.ha_waits()
     assert not cluster.runs_on(100)
+
+
+async def test_a_guest_that_needs_a_restart_is_alone_during_its_first_run(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def endless(*_: object, **__: object) -> None:
+        await asyncio.Event().wait()
+
+    await world.create()
+    await world.operate("POST", "status/start")
+    monkeypatch.setattr(source.Sessions, "_join", endless)
+    await world.add_job()
+    await until(lambda: "qm reboot 100" in world.state.text())
+    assert (await world.status())["sync_state"] == "alone"
+
+
+async def test_disabling_and_deleting_the_job_say_what_a_failover_then_does(world: World) -> None:
+    cluster, path = world.cluster, f"/cluster/replication/{JOB}"
+
+    async def warnings_of(verb: str, **parameters: object) -> str:
+        warnings: list[str] = []
+        await cluster.answer(Identity("root@pam"), verb, path, parameters, "", warnings)
+        return " ".join(warnings)
+
+    await world.start()
+    await world.add_job(id="100-1", target="n3", mode="async")
+    await cluster.run("POST", "/kvorum/nodes/n1/replication/100-1/run")
+    await cluster.manage(100)
+    session = await world.in_sync()
+
+    said = await warnings_of("PUT", disable=1)
+    assert "can't start on another node" in said and "no job keeps fresh" not in said
+    await until(lambda: "because job 100-0 is disabled" in world.state.text())
+    assert world.state.text().count("is disabled") == 1
+    assert "is not in sync" in str(await cluster.call("GET", "/kvorum/cluster/ha/outlook"))
+
+    await cluster.call("PUT", path, {"disable": 0})
+    await world.in_sync(after=session)
+    said = await warnings_of("DELETE")
+    assert "HA now accepts that loss" in said and "no job keeps fresh" not in said

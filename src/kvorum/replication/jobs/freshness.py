@@ -151,6 +151,8 @@ class Freshness:
             text = f"the replica is {span(self.behind_s(until))} behind"
         if self.sync is not None and self.sync.state in (SyncState.CATCHING_UP, SyncState.ALONE):
             text = f"{self.sync.text(until)}; {text}"
+            if self.sync.reason == self.neglect_text:
+                return text
         return f"{text}; {self.neglect_text}" if self.neglect else text
 
 

@@ -304,11 +304,24 @@ async def delete(ctx: Context, p: DeleteParameters) -> None:
     at once, and the replica stays.
     """
     _check_right(ctx, int(p.id.partition("-")[0]))
+    synchronous = sync_job(ctx.store, int(p.id.partition("-")[0]))
     if p.force or p.keep:
         await _edit_job(ctx, p.id, lambda text: without(text, p.id))
     else:
         await _check_not_last_copy(ctx, p.id)
         await _edit_job(ctx, p.id, lambda text: changed(text, p.id, {"remove_job": "full"}))
+    if synchronous is not None and synchronous.id == p.id:
+        _warn_about_loss(ctx, synchronous.vmid)
+
+
+def _warn_about_loss(ctx: Context, vmid: int) -> None:
+    """Warn if the deletion of a guest's synchronous job has left it with asynchronous ones."""
+    others = [job for job in jobs(ctx.store).values() if job.vmid == vmid and not job.removing]
+    if others and not any(job.is_sync for job in others):
+        ctx.warnings.append(
+            f"VM {vmid} has no synchronous job any more, so a failover loses the writes since the last "
+            "restore point. HA now accepts that loss, unless max_replica_age limits it."
+        )
 
 
 def _check_only_sync_job(store: Store, p: CreateParameters | UpdateParameters) -> None:

@@ -70,6 +70,8 @@ class _Followed:
     task: asyncio.Task[None] | None = None
     obstacle: str = ""
     """Why this QEMU can't join."""
+    foreseen: str | None = None
+    """The obstacle that the first run will find; ``None`` before the first look. Only reports use it."""
     may_ask: bool = True
     """Whether ``is_due`` may ask for a run. After a failed run, the scheduler tries again by itself."""
     is_running: bool = False
@@ -255,7 +257,7 @@ class Sessions(Participant):
         job, session = base.job, followed.session
         if session.guest is None or self._of(job.vmid) is not followed:
             return
-        followed.obstacle = await self.guest_obstacle(job.vmid)
+        followed.obstacle, followed.foreseen = await self.guest_obstacle(job.vmid), ""
         if reason := self._why_alone(job, followed):
             log.line(f"VM {job.vmid} is not in sync, because {reason}")
         elif session.leaves == leaves:
@@ -409,6 +411,10 @@ class Sessions(Participant):
                 elif session.is_in_sync:
                     followed.may_ask = True
                     await self._check_state_disks(followed)
+                elif session.is_alone and (
+                    followed.foreseen is None or (followed.foreseen and followed.is_running)
+                ):
+                    await self._foresee(followed)
                 last_error = ""
             except KvorumError as error:
                 if str(error) != last_error:
@@ -417,6 +423,15 @@ class Sessions(Participant):
                 await asyncio.sleep(HOLDING_TICK_S if session.is_broken else TICK_S)
                 continue
             await session.changed.wait()
+
+    async def _foresee(self, followed: _Followed) -> None:
+        """Look for an obstacle before the first run has ended, which can take hours."""
+        with contextlib.suppress(KvorumError, TimeoutError):  # the run reports that
+            async with asyncio.timeout(TICK_S):
+                obstacle = await self.guest_obstacle(followed.session.vmid)
+            if followed.foreseen not in ("", obstacle):
+                followed.foreseen = obstacle
+                self._woken.set()
 
     def _has_lost_target(self, session: Session) -> bool:
         """Returns whether a release need not wait for the writes that are on their way to the replica."""
@@ -476,7 +491,7 @@ class Sessions(Participant):
         if session.is_in_sync:
             return None
         percent = self._sender.progress[job.id].percent if followed.is_running else 0
-        reason = self._why_alone(job, followed) or ("" if percent else followed.error)
+        reason = self._why_alone(job, followed) or followed.foreseen or ("" if percent else followed.error)
         reason = reason or ("" if followed.is_running or session.may_rejoin else session.reason)
         if reason:
             return Report(SyncState.ALONE, since, reason)
