@@ -93,6 +93,7 @@ async def test_a_guest_migrates_back_and_forth_and_is_in_sync_throughout(world: 
             print(log)
             assert "nothing is sent" in log and "WARN" not in log and "leaves sync" not in log
             assert ("this node copies it" in log) == (storage == "local" and number == 0)
+            assert not {Do.MIRROR.value, Do.FINISH_DISKS.value, Do.FREE_DISKS.value} & {*log.splitlines()}
             await world.in_sync(after=session)
             await settled(world)
             await world.assert_equal_disks()

@@ -223,7 +223,8 @@ class Migration:
 
     async def _attempt(self, state: State, current: Do) -> tuple[Outcome, str, bool]:
         """Carry out one step. Returns its outcome, the error message, and whether the user has cancelled."""
-        if current not in (Do.CHECK, Do.LOCK, Do.COMMIT, Do.STOP_SOURCE, Do.RESUME_TARGET):
+        untrue = (Do.MIRROR, Do.FINISH_DISKS, Do.FREE_DISKS) if self._turn is not None else ()  # in sync
+        if current not in (Do.CHECK, Do.LOCK, Do.COMMIT, Do.STOP_SOURCE, Do.RESUME_TARGET, *untrue):
             self._log.line(current.value)
         task = asyncio.create_task(self._carry_out(current))
         cancelled = False
