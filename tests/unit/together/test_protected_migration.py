@@ -30,6 +30,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.replication.copies.point_snapshots import expiring
 from kvorum.replication.jobs.following import Follower
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.migration import ReplicaCopies
 from kvorum.replication.transfer.old_disks import NewReplica
@@ -373,6 +374,26 @@ async def test_migrations_back_and_forth_keep_as_many_restore_points_as_the_job(
     assert await history(cluster) == states[2:]
     await guest.run("POST", f"snapshot/{next(iter(tree.snapshots(cluster.config(100))))}/rollback")
     assert await disk(cluster) in states[2:]
+
+
+async def test_a_stopped_guests_replica_has_everything_after_a_run_that_expires_a_restore_point(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node that shuts down makes no further run, and HA would wait for that node."""
+    cluster, guest = three_nodes, await running(three_nodes, "local")
+    await cluster.replicate(100, "n2")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"points": 2})
+    for byte in (1, 2):
+        await new_point(guest, byte)
+    await migrate_and_run(guest, "n2")
+    monkeypatch.setattr(Follower, "due", AsyncMock(return_value=[]))
+    await guest.run("POST", "status/stop")
+    before = expiring(cluster.config(100), "100-0")
+    for _ in range(3):
+        await asyncio.sleep(1)  # restore points are compared by their seconds
+        log = (await cluster.run_replication(100)).log
+        assert FreshnessReader(cluster["n2"].store).on_node("100-0", "n1").is_marked, log
+    assert len(expiring(cluster.config(100), "100-0")) < len(before)
 
 
 async def test_restore_points_keep_the_states_of_the_efi_disk_and_the_tpm(three_nodes: ThreeNodes) -> None:

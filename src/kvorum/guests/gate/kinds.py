@@ -238,6 +238,8 @@ class Operation:
     """Whether a start is the second half of a reboot."""
     stays_in_sync: bool = False
     """As in ``Rules``, for an operation whose kind usually leaves sync."""
+    keeps_content: bool = False
+    """Whether the disks keep their present content, although the kind may change it."""
 
     def __post_init__(self) -> None:
         assert self.origin in self.kind.rules.origins, f"{self.kind} does not declare {self.origin}"

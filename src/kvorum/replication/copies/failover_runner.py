@@ -27,6 +27,7 @@ from kvorum.replication.copies import failover, failover_steps, primary
 from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import LocalCopy, Promoter
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import announcement, contents
@@ -294,8 +295,7 @@ class Failovers:
                 is_new = time.monotonic() < self._switched_at.get(vmid, -math.inf) + TIDY_AFTER_S
                 if may_wait and is_new and self._manager.running(vmid) is None:
                     return False
-                operation = Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")
-                async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job):
+                async with self._manager.gate.hold(removal(vmid)), self._receiver.exclusive(record.job):
                     return await self._promoter.tidy(record, log)
             case Step.HAND_OVER:
                 await self._receiver.release_promoted(vmid)

@@ -16,10 +16,10 @@ from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
 from kvorum.guests import GuestManager, disk_ids
 from kvorum.guests.configs import parse_config
 from kvorum.guests.errors import StillInSync
-from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.replication.copies import failover, legacy, off_nodes, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.record import Record, Refused
 from kvorum.replication.jobs.config import FILE, Job, jobs, jobs_of
@@ -186,9 +186,7 @@ class CopyKeeper:
 
     async def _remove(self, replica: Replica, *, stays_in_sync: bool) -> None:
         vmid = replica.vmid
-        operation = Operation(
-            Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points", stays_in_sync=stays_in_sync
-        )
+        operation = removal(vmid, stays_in_sync=stays_in_sync)
         async with self._manager.gate.hold(operation), self._receiver.exclusive(replica.job):
             if not self._is_here(vmid):
                 return

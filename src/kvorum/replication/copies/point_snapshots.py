@@ -203,6 +203,14 @@ def _as_snapshot(point: Point, config: GuestConfig, job: str, parent: str) -> tr
     return tree.Snapshot(config.vmid, point.snapshot, dict(sorted(settings.items())), _note(job))
 
 
+def removal(vmid: int, *, stays_in_sync: bool = False) -> Operation:
+    """Returns the operation that removes restore points from a guest's disks. A mark stays true."""
+    return Operation(
+        Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points", stays_in_sync=stays_in_sync,
+        keeps_content=True,
+    )  # fmt: skip
+
+
 async def expire(
     manager: GuestManager, storages: Storages, job: Job, times: Sequence[int], log: TaskLog
 ) -> None:
@@ -222,7 +230,7 @@ async def expire(
     # A migration that has just renewed the replica would take this operation for a change of the disks.
     if oldest() is None or manager.gate.busy(vmid) is not None:
         return
-    async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
+    async with manager.gate.hold(removal(vmid)):
         while (snapshot := oldest()) is not None:
             await Disks(storages, vmid, manager.qemu(vmid)).delete(snapshot.disks, snapshot.name, log)
             config = registry.config(vmid)

@@ -26,7 +26,8 @@ _REWIND = frozenset({Kind.ROLLBACK, Kind.RESTORE})
 
 def may_write(operation: Operation) -> bool:
     """Returns whether an operation may change a guest's disks, or let the guest change them."""
-    return operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE) and operation.kind not in _ONLY_READ
+    uses_disks = operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE)
+    return uses_disks and operation.kind not in _ONLY_READ and not operation.keeps_content
 
 
 class Marks(Participant):
