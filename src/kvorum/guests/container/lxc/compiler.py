@@ -120,6 +120,7 @@ def _confinement(config: ContainerConfig, node: Node, files: Files) -> Lines:
         yield "lxc.cap.drop", ""
         yield "lxc.tty.dir", ""
     yield "lxc.seccomp.profile", str(files.seccomp)
+    yield "lxc.seccomp.allow_nesting", "1"  # or LXC drops the profile on a node that is a container itself
     yield "lxc.apparmor.profile", "generated" if node.has_apparmor else "unconfined"
     if features.nesting:
         yield "lxc.apparmor.allow_nesting", "1"  # it also mounts the /proc and /sys that Docker needs
