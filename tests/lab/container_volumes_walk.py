@@ -15,11 +15,16 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from typing import IO
 
 from kvorum.core.paths import Paths
+from kvorum.core.recovery import DaemonLog
+from kvorum.guests.container import inside
 from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.volumes import ContainerVolumes, devices, ext4, problems, service
+from kvorum.guests.container.volumes import ContainerVolumes, devices, ext4, freezing, problems, service
 from kvorum.guests.container.volumes.attachment import Attachment
+from kvorum.guests.container.volumes.views import Export, Views
+from kvorum.guests.point_in_time import running
 from kvorum.guests.qemu import host_resources
 from kvorum.guests.qemu.process import Identity
 from kvorum.storage import Storages
@@ -164,6 +169,35 @@ async def qcow2() -> None:
         await volumes.attach(config, print)
         check_files("before", "after")
         await volumes.release(CT)
+
+
+async def points() -> None:
+    """A point in time has what was in the page cache, and nothing later. Its view leaves no device."""
+    for format in ("raw", "qcow2"):
+        async with daemon() as volumes:
+            config, scratch = (
+                await started(volumes, "dir: s1\n\tpath /var/lib/vz", format),
+                Path("/tmp/scratch"),
+            )
+            host, files = await attachment_of(volumes).host(), list[IO[bytes]]()
+            assert host is not None
+            (ROOT / "note").write_bytes(DATA)
+            switch = await running.prepare_served(host, running.BACKUP, ["rootfs"], scratch, files, "t.1")
+            async with freezing.frozen(attachment_of(volumes), DaemonLog()):
+                await switch()
+            await running.export(host, running.BACKUP, {"rootfs": "point"}, {})
+            await asyncio.to_thread(sh, f"echo later >{ROOT}/note; sync")
+            (copy := Path(f"/tmp/copy-{format}")).mkdir()
+            exports = {"rootfs": Export(host.address, "point")}
+            async with Views(Path("/tmp/views"), scratch).mounted(config, exports) as view:
+                await inside.copy(view.tree, inside.Tree(inside.Volume(copy)), DaemonLog())
+            assert (copy / "note").read_bytes() == DATA
+            await running.end(host, [running.BACKUP], host.address)
+            await asyncio.to_thread(write, "after", sync=True)
+            check_files("after")
+            await volumes.release(CT)
+            await until(lambda: not list(Path("/sys/block").glob("nbd*/backend")))
+            check_nothing_is_left()
 
 
 async def direct(storage: str) -> None:

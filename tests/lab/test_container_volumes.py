@@ -25,6 +25,11 @@ def test_served_volumes_survive_what_they_can_and_never_hang(real_kernel: Vm) ->
     walk(real_kernel, "raw", "qcow2")
 
 
+@soak_only("takes minutes on an emulated processor")
+def test_a_point_in_time_is_taken_and_mounted_through_the_kernels_driver(real_kernel: Vm) -> None:
+    walk(real_kernel, "points")
+
+
 @soak_only("LVM and btrfs are slow on an emulated processor")
 def test_the_kernel_mounts_volumes_on_storages_with_snapshots(real_kernel: Vm) -> None:
     real_kernel.run("tee", "/usr/lib/udev/rules.d/59-kvorum-guest-disks.rules", input=RULES.read_text())

@@ -16,7 +16,9 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.guests.container.runner import disk_host
 from kvorum.guests.errors import GuestError
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disk_host import DiskHost
 from kvorum.interface import TaskLog
@@ -161,3 +163,10 @@ class Disks:
         if self._guest is None or taken_by is not SnapshotBy.QEMU:
             return None
         return next((key for key, file in self._guest.drives.items() if file == str(volume)), None)
+
+
+async def present_disks(manager: GuestManager, storages: Storages, vmid: int) -> Disks:
+    """Returns the manager of a guest's snapshots, whether the guest runs or not. Raises ``GuestError``."""
+    host = await disk_host(manager, vmid)
+    has_ended = host is not None and host.process.ended.is_set()
+    return Disks(storages, vmid, None if has_ended else host, manager.type_of(vmid))

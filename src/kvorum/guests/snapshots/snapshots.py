@@ -24,7 +24,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.container.runner import attachment_of, disk_host, volumes_of
+from kvorum.guests.container.runner import attachment_of, volumes_of
 from kvorum.guests.container.volumes import freezing
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -33,7 +33,7 @@ from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
-from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.snapshots.disks import Disks, present_disks
 from kvorum.guests.snapshots.memory_file import for_loading
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
@@ -393,9 +393,7 @@ class Snapshots:
             self.finisher.needs_recovery.set()
 
     async def _disks(self, vmid: int) -> Disks:
-        host = await disk_host(self._manager, vmid)
-        ended = host is not None and host.process.ended.is_set()
-        return Disks(self._storages, vmid, None if ended else host, self._registry.type_of(vmid))
+        return await present_disks(self._manager, self._storages, vmid)
 
     def _closed(self, vmid: int) -> Disks:
         """Returns the disks for checks, and for work on a stopped guest."""

@@ -21,8 +21,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Protection
 from kvorum.guests.migration.request import Request
 from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import Disks
-from kvorum.guests.snapshots.snapshots import disk_host
+from kvorum.guests.snapshots.disks import present_disks
 from kvorum.guests.snapshots.tree import awake
 from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
@@ -204,6 +203,14 @@ def _as_snapshot(point: Point, config: GuestConfig, job: str, parent: str) -> tr
     return tree.Snapshot(config.vmid, point.snapshot, dict(sorted(settings.items())), _note(job))
 
 
+def removal(vmid: int, *, stays_in_sync: bool = False) -> Operation:
+    """Returns the operation that removes restore points from a guest's disks. A mark stays true."""
+    return Operation(
+        Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points", stays_in_sync=stays_in_sync,
+        keeps_content=True,
+    )  # fmt: skip
+
+
 async def expire(
     manager: GuestManager, storages: Storages, job: Job, times: Sequence[int], log: TaskLog
 ) -> None:
@@ -223,18 +230,13 @@ async def expire(
     # A migration that has just renewed the replica would take this operation for a change of the disks.
     if oldest() is None or manager.gate.busy(vmid) is not None:
         return
-    async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
+    async with manager.gate.hold(removal(vmid)):
         while (snapshot := oldest()) is not None:
             disks = await present_disks(manager, storages, vmid)
             await disks.delete(snapshot.disks, snapshot.name, log)
             config = registry.config(vmid)
             await registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
             log.line(f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}")
-
-
-async def present_disks(manager: GuestManager, storages: Storages, vmid: int) -> Disks:
-    """Returns the manager of a guest's snapshots, whether the guest runs or not."""
-    return Disks(storages, vmid, await disk_host(manager, vmid), manager.type_of(vmid))
 
 
 async def delete_point_snapshots(

@@ -262,8 +262,8 @@ class Recoveries:
         if source and copy.session:
             log.line(f"the replica was in sync, so the VM has all that it has flushed on node '{source}'")
         elif source and copy.at:
-            lost = span(max(record.lost_s, 1))
-            log.line(f"the {before.type.noun} lacks up to {lost} of its writes on node '{source}'")
+            lag = span(max(record.lost_s, 1))
+            log.line(f"the {before.type.noun} lacks up to {lag} of its writes on node '{source}'")
         place = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
         for newer in survey.copies[:place]:
             log.warn(f"{newer.describe(survey.now)} has newer data, and stays; see 'pvesr copies {vmid}'")
