@@ -51,7 +51,7 @@ def resource_rows(world: World) -> list[Json]:
     rows = [guest_row(vmid, guest) for vmid, guest in world.guests.items()]
     for row in rows:
         row["node"] = world.listed_on.get(row["vmid"], row["node"])
-        if state := world.ha.state(f"vm:{row['vmid']}"):
+        if state := world.ha.state(world.sid(row["vmid"])):
             row["hastate"] = state
     for name, available in world.storages.items():
         row = {"id": f"storage/pve/{name}", "type": "storage", "node": "pve", "storage": name}

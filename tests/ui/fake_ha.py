@@ -64,7 +64,7 @@ async def outlook(request: web.Request) -> web.Response:
         ]
         fates = []
         for vmid in running:
-            managed = f"vm:{vmid}" in world.ha.resources
+            managed = world.sid(vmid) in world.ha.resources
             fates.append({"vmid": vmid} | ({"target": "pve3"} if managed else {"cause": "unmanaged"}))
         quorate = sum(world.votes.get(other, 0) for other in world.online - {node}) >= world.needed
         row = {"node": node, "quorate": int(quorate), "guests": fates, "stopped": [], "resets": []}

@@ -307,7 +307,7 @@ async def move_disk(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     vmid, guest = guest_of(request)
     form, details = await request.post(), details_of(request)
-    disk = str(form["disk"])
+    disk = str(form.get("disk") or form["volume"])
 
     def on_done() -> None:
         value = str(details.settings.pop(disk))

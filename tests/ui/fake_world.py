@@ -254,6 +254,10 @@ class World:
         del fresh["streams"]  # a stream may be ending just now, so only the server's thread may write this
         self.__dict__.update(fresh)
 
+    def sid(self, vmid: int) -> str:
+        """Returns a guest's id in HA."""
+        return f"{'ct' if self.guests[vmid].get('type') == 'lxc' else 'vm'}:{vmid}"
+
     def details_of(self, vmid: int, guest: Json) -> GuestDetails:
         if vmid not in self.details:
             self.details[vmid] = GuestDetails(fake_guests.first_settings(vmid, guest["name"]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -12,6 +13,8 @@ from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(120)
 PATH = "/nodes/pve/lxc/130"
+MOUNTS = {"mp0": "/mnt/media,mp=/media", "mp1": "local:130/vm-130-disk-1.raw,mp=/cache,size=1G"}
+BOUND = "The bind mount mp0 (/mnt/media) is in no backup, snapshot or replica."
 
 
 @pytest.fixture(autouse=True)
@@ -34,16 +37,19 @@ def add(page: Page, item: str) -> None:
 
 def test_a_container_has_its_own_tabs_and_actions(page: Page, server: Any) -> None:
     page.get_by_role("treeitem", name="dns").click()
-    tabs = ["Summary", "Console", "Resources", "Network", "Options", "Tasks"]
+    tabs = ["Summary", "Console", "Resources", "Network", "Options", "Snapshots", "Backup", "Replication",
+            "Tasks"]  # fmt: skip
     expect(page.locator(".kv-tabs").get_by_role("tab")).to_have_text(tabs)
     expect(page.get_by_role("region", name="Status")).to_contain_text("192.0.2.130")
     expect(page.get_by_role("region", name="Configuration")).to_contain_text("debian, unprivileged")
-    expect(page.get_by_role("region", name="Protection")).to_contain_text("Not protected")
-    expect(page.get_by_role("toolbar").get_by_role("button")).to_have_text(["Shutdown", "Reboot", "More"])
+    expect(page.get_by_role("region", name="Protection")).to_contain_text("Protect this container")
+    buttons = ["Shutdown", "Reboot", "Migrate", "More"]
+    expect(page.get_by_role("toolbar").get_by_role("button")).to_contain_text(buttons)
     click_tab(page, "Console")
     expect(page.locator(".xterm")).to_contain_text("login:")
     page.get_by_role("button", name="More").click()
-    expect(page.get_by_role("menuitem")).to_have_text(["Start", "Stop", "Delete…"])
+    items = ["Start", "Stop", "Protect", "HA", "Clone", "template", "Delete"]
+    expect(page.get_by_role("menuitem")).to_have_text([re.compile(item) for item in items])
     page.get_by_role("menuitem", name="Stop").click()
     expect(page.get_by_role("dialog")).to_contain_text("All programs in the container")
     press(page, "Stop")
@@ -59,18 +65,23 @@ def test_a_container_has_its_own_tabs_and_actions(page: Page, server: Any) -> No
     ]
 
 
-def test_lists_have_containers_and_call_none_protected(page: Page, server: Any) -> None:
+def test_lists_have_containers_and_name_what_protection_leaves_out(page: Page, server: Any) -> None:
     server.world.backup_jobs["all"] = {"all": 1, "storage": "local", "schedule": "02:00"}
+    server.world.details[130].settings |= MOUNTS
     go_to(page, "#/datacenter/coverage")
-    expect(row(page, "130 dns").get_by_text("not possible for containers")).to_have_count(3)
-    expect(row(page, "130 dns").get_by_role("button")).to_have_count(0)
+    expect(row(page, "130 dns")).to_contain_text("leaves out mp0 (/mnt/media), mp1 (/cache)")
+    expect(row(page, "130 dns")).to_contain_text("kept on its node by mp0 (/mnt/media)")
+    expect(row(page, "130 dns").get_by_role("button")).to_have_count(1)
+    expect(row(page, "all guests")).to_be_visible()
     go_to(page, "#/datacenter/guests")
     expect(row(page, "dns")).to_contain_text("192.0.2.130")
-    expect(row(page, "dns")).to_contain_text("not protected")
     for name in ("100 web", "130 dns"):
         page.get_by_label(f"Select {name}").check()
     page.get_by_role("button", name="Back up…").click()
-    expect(page.get_by_role("dialog")).to_contain_text("Left out130 dns")
+    expect(page.get_by_role("dialog")).to_contain_text("100 web, 130 dns")
+    press(page, "Cancel")
+    page.get_by_role("button", name="Migrate…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("started again on the target: 130 dns")
     press(page, "Cancel")
     page.get_by_role("button", name="Tags…").click()
     page.locator("#tags").fill("lan")
@@ -78,6 +89,78 @@ def test_lists_have_containers_and_call_none_protected(page: Page, server: Any) 
     assert last_request(server) == ("PUT", f"{PATH}/config", {"tags": "lan"})
     page.get_by_role("combobox", name="Search").fill("container")
     expect(page.locator("#found").get_by_role("option")).to_contain_text(["130 dns", "Create container"])
+
+
+def more(page: Page, item: str) -> None:
+    page.get_by_role("toolbar").get_by_role("button", name="More").click()
+    page.get_by_role("menuitem", name=item).click()
+
+
+def test_a_container_gets_snapshots_a_backup_and_a_clone(page: Page, server: Any) -> None:
+    server.world.details[130].settings |= MOUNTS
+    dialog = page.get_by_role("dialog")
+    visit(page, "130/snapshots")
+    page.get_by_role("button", name="Take snapshot").click()
+    expect(dialog).to_contain_text(BOUND)
+    expect(dialog.get_by_role("button", name="rootfs")).to_be_disabled()
+    page.locator("#snapname").fill("before")
+    assert save(page, server, "Take snapshot") == {"snapname": "before"}
+    assert last_request(server)[1] == f"{PATH}/snapshot"
+    expect(row(page, "before")).to_be_visible()
+    click_tab(page, "Backup")
+    page.get_by_role("button", name="Back up now").click()
+    expect(dialog).to_contain_text(BOUND)
+    expect(dialog).to_contain_text("The volume mp1 (/cache) is in no backup.")
+    assert save(page, server, "Back up now")["vmid"] == "130"
+    more(page, "Clone")
+    page.get_by_label("Host name").fill("dns2")
+    assert save(page, server, "Clone") == {"newid": "103", "hostname": "dns2", "full": "1"}
+
+
+def test_a_container_migrates_by_a_restart_and_moves_a_volume_while_off(page: Page, server: Any) -> None:
+    add_container(server.world, 131, {"hostname": "off"})
+    server.world.guests[131]["status"] = "stopped"
+    page.reload()
+    visit(page, "131/resources")
+    choose(page, "Root volume rootfs", "Move to another storage…")
+    page.get_by_role("dialog").get_by_label("Storage").select_option("local")
+    page.get_by_label("Format").select_option("qcow2")
+    assert save(page, server, "Move") == {"volume": "rootfs", "storage": "local", "format": "qcow2"}
+    visit(page, "130/resources")
+    expect(page.locator("#main h1")).to_contain_text("dns")
+    choose(page, "Root volume rootfs", "Move to another storage…")
+    expect(page.get_by_role("dialog")).to_contain_text("Shut the container down first.")
+    press(page, "Cancel")
+    page.get_by_role("toolbar").get_by_role("button", name="Migrate").click()
+    page.get_by_role("radio", name="pve3").check()
+    assert save(page, server, "Migrate") == {"target": "pve3", "restart": "1"}
+    assert last_request(server)[1] == f"{PATH}/migrate"
+
+
+def test_protection_gives_a_container_ha_once_its_bind_mount_is_shared(page: Page, server: Any) -> None:
+    server.world.details[130].settings |= MOUNTS
+    dialog = page.get_by_role("dialog")
+    visit(page, "130")
+    expect(page.get_by_role("region", name="Protection")).to_contain_text(f"{BOUND} It keeps the container")
+    more(page, "Protect…")
+    expect(dialog).to_contain_text("These bind mounts keep the container on its node: mp0 (/mnt/media).")
+    expect(dialog.get_by_label("Mode")).to_have_count(0)
+    dialog.get_by_role("link", name="Open Resources").click()
+    choose(page, "Mount point mp1", "Edit")
+    page.get_by_label("Include in backups").check()
+    assert save(page, server) == {"mp1": f"{MOUNTS['mp1']},backup=1"}
+    choose(page, "Directory of the node mp0", "Edit")
+    page.get_by_label("Shared").check()
+    assert save(page, server) == {"mp0": f"{MOUNTS['mp0']},shared=1"}
+    server.world.details[130].started()
+    page.reload()
+    more(page, "Protect…")
+    expect(dialog.get_by_role("checkbox", name="High availability")).to_be_checked()
+    expect(dialog).to_contain_text(BOUND)
+    press(page, "Protect")
+    expect(dialog.get_by_role("status")).to_contain_text("If pve fails: 130 dns starts on pve3.")
+    assert list(server.world.ha.resources) == ["ct:130"]
+    assert [job["id"] for job in server.world.replication] == ["130-0"]
 
 
 def test_resources_are_added_enlarged_and_reverted(page: Page, server: Any) -> None:

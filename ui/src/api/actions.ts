@@ -2,7 +2,7 @@
 
 import type { Parameters } from "./client";
 import { callAndRefresh } from "./live";
-import { guestPath, nodePath, taskPath, vmPath, type GuestPlace } from "./paths";
+import { containerPath, guestPath, nodePath, taskPath, vmPath, type GuestPlace } from "./paths";
 
 export type PowerAction = "start" | "resume" | "shutdown" | "reboot" | "hibernate" | "stop" | "reset";
 
@@ -29,12 +29,18 @@ export async function power(guest: GuestPlace, action: PowerAction): Promise<str
 
 export interface Migration {
   target: string;
+  /** Whether the guest runs. A VM then keeps running, and a container is restarted on the target. */
   online: boolean;
   withLocalDisks: boolean;
 }
 
 /** Starts the task that migrates a guest to another node, and returns the task's UPID. */
-export async function migrate(node: string, vmid: number, migration: Migration): Promise<string> {
+export async function migrate({ type, node, vmid }: GuestPlace, migration: Migration): Promise<string> {
+  if (type === "lxc")
+    return callAndRefresh("POST", `${containerPath(node, vmid)}/migrate`, {
+      target: migration.target,
+      restart: migration.online ? 1 : undefined,
+    });
   return callAndRefresh("POST", `${vmPath(node, vmid)}/migrate`, {
     target: migration.target,
     online: migration.online ? 1 : undefined,

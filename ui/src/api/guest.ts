@@ -3,8 +3,8 @@
 import { useQueries } from "@tanstack/react-query";
 import type { Answer, Having, Row } from "./answers";
 import { call } from "./client";
-import { callAndRefresh, refreshAll, startTask, useGuest, useLive } from "./live";
-import { guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
+import { callAndRefresh, readConfig, refreshAll, startTask, useGuest, useLive } from "./live";
+import { containerPath, guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
 
 /**
  * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start.
@@ -42,8 +42,19 @@ export const usePending = (guest: GuestPlace) =>
     return [...rows, { key: "digest", value: digest }];
   });
 
-export const useSnapshots = (node: string, vmid: number) =>
-  useLive(["snapshots", vmid, node], `${vmPath(node, vmid)}/snapshot`, {
+/** Returns the configurations of these guests by id, as far as they have arrived. */
+export function useGuestConfigs(guests: readonly GuestPlace[]) {
+  const answers = useQueries({
+    queries: guests.map((guest) => ({
+      queryKey: ["config", guest.vmid, guest.node],
+      queryFn: () => readConfig(guestPath(guest)),
+    })),
+  });
+  return new Map(guests.map(({ vmid }, index) => [vmid, answers[index]?.data]));
+}
+
+export const useSnapshots = (guest: GuestPlace) =>
+  useLive(["snapshots", guest.vmid, guest.node], `${guestPath(guest)}/snapshot`, {
     missing: null,
   });
 
@@ -123,9 +134,15 @@ export async function growDisk(
   return startTask("PUT", `${guestPath(guest)}/resize`, { disk, size, digest });
 }
 
-/** Moves a disk to another storage, even while the guest runs. `delete` removes the old volume. */
-export async function moveDisk(node: string, vmid: number, disk: string, options: Settings): Promise<string> {
-  return startTask("POST", `${vmPath(node, vmid)}/move_disk`, { disk, ...options });
+/** Moves a VM's disk, or a stopped container's volume, to another storage. `delete` removes the old volume. */
+export async function moveDisk(
+  { type, node, vmid }: GuestPlace,
+  disk: string,
+  options: Settings,
+): Promise<string> {
+  return type === "lxc"
+    ? startTask("POST", `${containerPath(node, vmid)}/move_volume`, { volume: disk, ...options })
+    : startTask("POST", `${vmPath(node, vmid)}/move_disk`, { disk, ...options });
 }
 
 export async function enrollEfiKeys(node: string, vmid: number): Promise<string> {
@@ -156,37 +173,34 @@ export async function destroyGuest(guest: GuestPlace): Promise<string> {
   return startTask("DELETE", guestPath(guest));
 }
 
-export async function cloneGuest(node: string, vmid: number, options: Settings): Promise<string> {
-  return startTask("POST", `${vmPath(node, vmid)}/clone`, options);
+export async function cloneGuest(guest: GuestPlace, options: Settings): Promise<string> {
+  return startTask("POST", `${guestPath(guest)}/clone`, options);
 }
 
-export async function makeTemplate(node: string, vmid: number): Promise<string> {
-  return startTask("POST", `${vmPath(node, vmid)}/template`);
+/** Converts a guest to a template. Returns the task's UPID; a container's conversion has no task. */
+export async function makeTemplate({ type, node, vmid }: GuestPlace): Promise<string | undefined> {
+  if (type === "qemu") return startTask("POST", `${vmPath(node, vmid)}/template`);
+  await callAndRefresh("POST", `${containerPath(node, vmid)}/template`);
 }
 
-export async function takeSnapshot(node: string, vmid: number, options: Settings): Promise<string> {
-  return startTask("POST", `${vmPath(node, vmid)}/snapshot`, options);
+export async function takeSnapshot(guest: GuestPlace, options: Settings): Promise<string> {
+  return startTask("POST", `${guestPath(guest)}/snapshot`, options);
 }
 
-export async function rollBack(node: string, vmid: number, name: string, start: boolean): Promise<string> {
-  return startTask("POST", `${snapshotPath(node, vmid, name)}/rollback`, { start: start ? 1 : undefined });
+export async function rollBack(guest: GuestPlace, name: string, start: boolean): Promise<string> {
+  return startTask("POST", `${snapshotPath(guest, name)}/rollback`, { start: start ? 1 : undefined });
 }
 
-export async function deleteSnapshot(node: string, vmid: number, name: string): Promise<string> {
-  return startTask("DELETE", snapshotPath(node, vmid, name));
+export async function deleteSnapshot(guest: GuestPlace, name: string): Promise<string> {
+  return startTask("DELETE", snapshotPath(guest, name));
 }
 
-export async function describeSnapshot(
-  node: string,
-  vmid: number,
-  name: string,
-  text: string,
-): Promise<void> {
-  await callAndRefresh("PUT", `${snapshotPath(node, vmid, name)}/config`, { description: text });
+export async function describeSnapshot(guest: GuestPlace, name: string, text: string): Promise<void> {
+  await callAndRefresh("PUT", `${snapshotPath(guest, name)}/config`, { description: text });
 }
 
-function snapshotPath(node: string, vmid: number, name: string) {
-  return `${vmPath(node, vmid)}/snapshot/${encodeURIComponent(name)}` as const;
+function snapshotPath(guest: GuestPlace, name: string) {
+  return `${guestPath(guest)}/snapshot/${encodeURIComponent(name)}` as const;
 }
 
 /** Removes a guest's lock. The server refuses while an operation is working on the guest. */

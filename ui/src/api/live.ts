@@ -9,7 +9,7 @@ import type { Answer, Known } from "./answers";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
-import { guestPath, nodePath, vmPath, type GuestPath, type GuestPlace } from "./paths";
+import { guestPath, nodePath, type GuestPath, type GuestPlace } from "./paths";
 import type { ServerEvent } from "./sse";
 import { listen, useFeed } from "./stream";
 import type { ClusterStatusRow, GuestConfig, GuestStatus, Resource, TaskRow } from "./types";
@@ -137,8 +137,8 @@ ${value}`
   return config;
 }
 
-export const useMigrationCheck = (node: string, vmid: number) =>
-  useLive(["migrate", vmid, node], `${vmPath(node, vmid)}/migrate`, {
+export const useMigrationCheck = (guest: GuestPlace) =>
+  useLive(["migrate", guest.vmid, guest.node], `${guestPath(guest)}/migrate`, {
     missing: null,
   });
 

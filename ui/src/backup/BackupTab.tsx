@@ -14,6 +14,7 @@ import {
 import { useStorages } from "../api/guest";
 import { useRights } from "../api/rights";
 import { deleteVolume } from "../api/storage";
+import { MountGaps, useMountGaps } from "../guest/MountGaps";
 import type { Refusal } from "../guest/refusal";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes, dateAndTime } from "../i18n/units";
@@ -164,6 +165,7 @@ function BackupDialog({
   const t = useText();
   const { follow } = useTaskFocus();
   const [storage, setStorage] = useState(storages[0] ?? "");
+  const gaps = useMountGaps(guest);
   const [mode, setMode] = useState("snapshot");
   const [notes, setNotes] = useState("");
   const [isProtected, setProtected] = useState(false);
@@ -215,6 +217,7 @@ function BackupDialog({
         error={errors["notes-template"]}
       />
       <CheckField id="protected" label={t.backup.protected} checked={isProtected} onChange={setProtected} />
+      <MountGaps gaps={gaps} />
     </Dialog>
   );
 }

@@ -10,7 +10,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
-import { isVm, labelOf, type Cluster } from "../tree/model";
+import { labelOf, type Cluster } from "../tree/model";
 import {
   activeRules,
   FLAGS,
@@ -155,9 +155,7 @@ function GuestSelection({ cluster, form, errors, onChange }: GuestSelectionProps
   const { backupJobs: t } = useText();
   const pools = usePools().data ?? [];
   const { choice, vmids } = form;
-  const guestLabels = new Map(
-    cluster.guests.filter(isVm).map((guest) => [String(guest.vmid), labelOf(guest)]),
-  );
+  const guestLabels = new Map(cluster.guests.map((guest) => [String(guest.vmid), labelOf(guest)]));
   return (
     <>
       <SelectField

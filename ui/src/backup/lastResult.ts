@@ -1,15 +1,15 @@
-/** The result of a backup job's last run, derived from the last backups of its VMs. Pure. */
+/** The result of a backup job's last run, derived from the last backups of its guests. Pure. */
 
 import type { LastBackup } from "../api/backup";
 import type { BackupJob } from "../api/backupJobs";
 import type { Guest } from "../tree/model";
 
 export interface LastResult {
-  /** The job's VMs whose last backup failed. */
+  /** The job's guests whose last backup failed. */
   failed: Guest[];
-  /** The job's VMs without a recent backup. */
+  /** The job's guests without a recent backup. */
   overdue: Guest[];
-  /** When the newest good backup of any of the job's VMs began, in Unix seconds. */
+  /** When the newest good backup of any of the job's guests began, in Unix seconds. */
   last: number | undefined;
 }
 
@@ -29,9 +29,9 @@ export function lastResult(
 }
 
 /** Returns whether a job includes a guest. */
-export function covers(job: BackupJob, { type, vmid, node, resource }: Guest): boolean {
+export function covers(job: BackupJob, { vmid, node, resource }: Guest): boolean {
   const lists = (key: "vmid" | "exclude") => (job[key] ?? "").split(/[\s,;]+/).includes(String(vmid));
-  if (type === "lxc" || (job.node ?? node) !== node) return false;
+  if ((job.node ?? node) !== node) return false;
   if (job.pool !== undefined) return job.pool === resource.pool;
   return job.vmid === undefined ? !lists("exclude") : lists("vmid");
 }

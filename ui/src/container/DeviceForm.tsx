@@ -4,6 +4,7 @@ import { useState } from "react";
 import { useContainerDevices } from "../api/containers";
 import { setOptions, type PendingRow, type Settings } from "../api/guest";
 import { Edited } from "../guest/Edited";
+import { isOn } from "../guest/mounts";
 import { freeKey, printProperties, readProperties } from "../guest/properties";
 import { usedKeysOf, type Values } from "../hardware/model";
 import { useContainerText } from "../i18n/containers";
@@ -107,7 +108,14 @@ function Mount(props: Props) {
   return (
     <Frame
       {...props}
-      initial={{ ...proposed, gib: "8", ...before, owners: before.idmap === "passthrough" ? "1" : "0" }}
+      initial={{
+        ...proposed,
+        gib: "8",
+        ...before,
+        owners: before.idmap === "passthrough" ? "1" : "0",
+        backup: isOn(before.backup) ? "1" : "0",
+        shared: isOn(before.shared) ? "1" : "0",
+      }}
       fields={() => [
         isNewVolume && fields.storage,
         isNewVolume && fields.gib,
@@ -115,12 +123,15 @@ function Mount(props: Props) {
         { name: "mp", label: f.path, placeholder: "/data", isRequired: true },
         isBound &&
           !hasOwnMap && { name: "owners", label: f.sameOwners, kind: "check", hint: f.sameOwnersHint },
+        isBound && { name: "shared", label: f.shared, kind: "check", hint: f.sharedHint },
+        !isBound && !isNewVolume && { name: "backup", label: f.backup, kind: "check" },
         { name: "ro", label: f.readOnly, kind: "check" },
       ]}
       names={[key]}
-      toSettings={({ storage = "", gib = "", owners, ro, ...options }) =>
+      toSettings={({ storage = "", gib = "", owners, ro, shared, backup, ...options }) =>
         toSettings({
           ...options,
+          ...(isBound ? { shared: flag(shared) } : { backup: flag(backup) }),
           ...(isNewVolume && { volume: `${storage}:${gib}`, backup: "1" }),
           ...(owners !== undefined && { idmap: owners === "1" ? "passthrough" : "" }),
           ro: flag(ro),
@@ -146,7 +157,13 @@ function HostDevice(props: Props) {
   return (
     <Frame
       {...props}
-      initial={{ found: found[0] ?? "", ...before, open: isNew || wasOpen ? "1" : "0" }}
+      initial={{
+        found: found[0] ?? "",
+        ...before,
+        open: isNew || wasOpen ? "1" : "0",
+        backup: isOn(before.backup) ? "1" : "0",
+        shared: isOn(before.shared) ? "1" : "0",
+      }}
       fields={(values) => [
         isNew && {
           name: "found",

@@ -8,6 +8,7 @@ import { rightFor, type Refusal } from "../guest/refusal";
 import { GrowDialog, RemoveDialog } from "../hardware/DeviceDialog";
 import { DeviceTable } from "../hardware/DeviceTable";
 import { devicesOf, nextSettingsOf, type Device } from "../hardware/model";
+import { MoveDialog } from "../hardware/MoveDialog";
 import { useContainerText } from "../i18n/containers";
 import { useText } from "../i18n/text";
 import { Loading } from "../shell/Loading";
@@ -17,7 +18,7 @@ import type { Guest } from "../tree/model";
 import { DeviceForm } from "./DeviceForm";
 import { describe, formName, formOf, LAYOUT, type Form } from "./model";
 
-type Action = "edit" | "grow" | "remove";
+type Action = "edit" | "grow" | "move" | "remove";
 type Request = { action: "add"; form: Form } | { action: Action; device: Device };
 
 interface Props {
@@ -86,6 +87,9 @@ export function DevicesTab({ tab, guest, refusal }: Props) {
         <DeviceForm {...common} rows={rows} form={formOf(request.device)} editedKey={request.device.key} />
       )}
       {request?.action === "grow" && <GrowDialog {...common} disk={request.device.key} />}
+      {request?.action === "move" && (
+        <MoveDialog guest={guest} disk={request.device.key} toGuest={false} onClose={common.onClose} />
+      )}
       {request?.action === "remove" && <RemoveDialog {...common} device={request.device} />}
     </Panel>
   );
@@ -99,12 +103,12 @@ interface ActionsProps {
 }
 
 function Actions({ form, label, refused, onChoose }: ActionsProps) {
-  const { hardware: h, options, guest } = useText();
+  const { hardware: h, options, guest, parts } = useText();
   const items: Record<Form, Partial<Record<Action, string>>> = {
     memory: { edit: h.edit },
     cpu: { edit: h.edit },
-    rootfs: { grow: h.grow },
-    mp: { edit: h.edit, grow: h.grow, remove: h.detach },
+    rootfs: { grow: h.grow, move: parts.move },
+    mp: { edit: h.edit, grow: h.grow, move: parts.move, remove: h.detach },
     bind: { edit: h.edit, remove: h.detach },
     dev: { edit: h.edit, remove: h.remove },
     nic: { edit: h.edit, remove: h.remove },

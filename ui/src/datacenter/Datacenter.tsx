@@ -3,14 +3,14 @@
 import type { ReactNode } from "react";
 import { useRights } from "../api/rights";
 import { AllGuestsTable } from "../guest/GuestsTable";
-import { useText } from "../i18n/text";
+import { useText, WordsFor } from "../i18n/text";
 import { ProblemsPanel } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
 import { sectionOf, type DatacenterRoute, type Tab } from "../shell/route";
 import { TasksPanel } from "../tasks/TasksPanel";
-import type { Cluster } from "../tree/model";
+import { isVm, type Cluster } from "../tree/model";
 import { NodesPanel, Summary } from "./Summary";
 
 /** These tabs are loaded lazily, because they have many dialogs that most sessions never open. */
@@ -97,7 +97,9 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
         )}
       </header>
       <PlaceTabs route={route} />
-      {views[route.tab ?? "summary"]()}
+      <WordsFor type={cluster.guests.every(isVm) ? "qemu" : "both"}>
+        {views[route.tab ?? "summary"]()}
+      </WordsFor>
     </>
   );
 }

@@ -116,6 +116,9 @@ function Migrate(props: FormProps) {
     targets.find((name) => props.guests.every(({ node }) => node !== name)) ?? targets[0] ?? "",
   );
   const guests = props.guests.filter(({ node }) => node !== target);
+  const restarted = guests.filter(
+    (guest) => !isVm(guest) && guest.state !== "stopped" && guest.state !== "template",
+  );
   const send = () => actOnMany("migrate", idsOf(guests), { target, online: 1, "with-local-disks": 1 });
   return (
     <Frame {...props} guests={guests} ready={target !== ""} send={send}>
@@ -128,6 +131,7 @@ function Migrate(props: FormProps) {
         hint={t.bulk.migrateText}
         error={target === "" ? t.migrate.noTarget : undefined}
       />
+      {restarted.length > 0 && <p>{t.containers.restarted(labelsOf(restarted, MAX_NAMED))}</p>}
     </Frame>
   );
 }
@@ -166,6 +170,7 @@ function Backup(props: FormProps) {
         hint={t.bulk.backupText}
         error={storage === "" ? t.bulk.noStorage : undefined}
       />
+      {!props.guests.every(isVm) && <p>{t.containers.backupRule}</p>}
     </Frame>
   );
 }

@@ -122,10 +122,9 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
       {status.error && reachable && <ReadFailure error={status.error} />}
-      {!reachable &&
-        isVm(guest) &&
-        guest.state !== "template" &&
-        !HA_RECOVERS.has(guest.resource.hastate ?? "") && <Recovery guest={guest} cluster={cluster} />}
+      {!reachable && guest.state !== "template" && !HA_RECOVERS.has(guest.resource.hastate ?? "") && (
+        <Recovery guest={guest} cluster={cluster} />
+      )}
       <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} type={guest.type} />
       {readOnly && (
         <Alert

@@ -79,12 +79,7 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
         ...(showNode ? [[t.column.node, ({ node }: Guest) => node] as const] : []),
         ...(hasPools ? [[wide(t.pools.pool), ({ resource }: Guest) => resource.pool] as const] : []),
         ...(details
-          ? [
-              [
-                wide(t.guest.protection),
-                (guest: Guest) => details.safeguardsOf(guest).filter(({ isGap }) => !isGap).length,
-              ] as const,
-            ]
+          ? [[wide(t.guest.protection), (guest: Guest) => details.safeguardsOf(guest).length] as const]
           : []),
         [wide(t.column.cpu), figure("cpu")],
         [wide(t.column.memory), figure("mem")],

@@ -1,4 +1,4 @@
-/** Migrates a guest: online while it runs, or else offline. */
+/** Migrates a guest: a running VM online, a running container by a restart, or else offline. */
 
 import { useState } from "react";
 import { Alert, FormGroup, Radio } from "@patternfly/react-core";
@@ -18,6 +18,8 @@ import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { LocalCds } from "./LocalCds";
 import { localCds, localDisks, targetsFor, type Target } from "./migration";
+import { MountGaps } from "./MountGaps";
+import { mountGaps } from "./mounts";
 
 interface Props {
   guest: Guest;
@@ -30,7 +32,7 @@ interface Props {
 export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
-  const { data: check, isPending } = useMigrationCheck(guest.node, guest.vmid);
+  const { data: check, isPending } = useMigrationCheck(guest);
   const config = useGuestConfig(guest).data;
   const replicas = (useGuestJobs(guest) ?? []).filter((job) => job.last_sync).map((job) => job.target);
   const [initialNodes] = useState(cluster.nodes);
@@ -51,7 +53,7 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
     attempt(async () => {
       if (!target) return;
       const withLocalDisks = online && disks.length > 0;
-      follow(await migrate(guest.node, guest.vmid, { target: target.name, online, withLocalDisks }));
+      follow(await migrate(guest, { target: target.name, online, withLocalDisks }));
       onClose();
     });
   const describe = ({ name, obstacle, freeMemory }: Target): string =>
@@ -80,6 +82,7 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
       onClose={onClose}
     >
       <LocalCds guest={guest} check={check} />
+      <MountGaps gaps={mountGaps(config).filter(({ kind }) => kind === "local")} />
       {resources.length > 0 && (
         <Alert
           isInline

@@ -11,7 +11,7 @@ import { Field, useAttempt } from "../shell/form";
 import { goTo } from "../shell/route";
 import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
-import { labelOf, type Guest } from "../tree/model";
+import { contentOf, isVm, labelOf, type Guest } from "../tree/model";
 
 interface Props {
   guest: Guest;
@@ -57,7 +57,8 @@ export function TemplateDialog({ guest, onClose }: Props) {
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      follow(await makeTemplate(guest.node, guest.vmid));
+      const upid = await makeTemplate(guest);
+      if (upid !== undefined) follow(upid);
       onClose();
     });
   return (
@@ -77,7 +78,7 @@ export function CloneDialog({ guest, onClose }: Props) {
   const t = useText();
   const { follow } = useTaskFocus();
   const isTemplate = guest.state === "template";
-  const snapshots = (useSnapshots(guest.node, guest.vmid).data ?? []).filter(({ name }) => name !== CURRENT);
+  const snapshots = (useSnapshots(guest).data ?? []).filter(({ name }) => name !== CURRENT);
   const [newid, setNewid] = useState("");
   const [name, setName] = useState("");
   const [fullChoice, setFullChoice] = useState<boolean>();
@@ -89,16 +90,17 @@ export function CloneDialog({ guest, onClose }: Props) {
   const nodes = (useResources().data ?? [])
     .filter((row) => row.type === "node" && row.status === "online")
     .map((row) => row.node ?? "");
-  const { errors, attempt, ...state } = useAttempt("target", "newid", "name", "storage", "snapname", "full");
+  const nameKey = isVm(guest) ? "name" : "hostname";
+  const { errors, attempt, ...state } = useAttempt("target", "newid", nameKey, "storage", "snapname", "full");
   useEffect(() => {
     void nextId().then((id) => setNewid((current) => (current === "" ? id : current)));
   }, []);
   const submit = () =>
     attempt(async () => {
       follow(
-        await cloneGuest(guest.node, guest.vmid, {
+        await cloneGuest(guest, {
           newid,
-          name: name === "" ? undefined : name,
+          [nameKey]: name === "" ? undefined : name,
           full: full ? 1 : 0,
           snapname: snapshot === "" ? undefined : snapshot,
           storage: full && storage !== "" ? storage : undefined,
@@ -126,10 +128,10 @@ export function CloneDialog({ guest, onClose }: Props) {
       />
       <Field
         id="clonename"
-        label={t.options.names.name}
+        label={t.options.names[nameKey]}
         value={name}
         onChange={setName}
-        error={errors.name}
+        error={errors[nameKey]}
       />
       {nodes.length > 1 && (
         <SelectField
@@ -164,7 +166,7 @@ export function CloneDialog({ guest, onClose }: Props) {
       {full && (
         <StorageField
           node={guest.node}
-          content="images"
+          content={contentOf(guest)}
           value={storage}
           emptyLabel={t.guest.sameStorage}
           onChange={setStorage}

@@ -4,14 +4,15 @@ import type { ReactNode } from "react";
 import { useLastBackups } from "../api/backup";
 import { useGuestJobs, type ReplicationRow } from "../api/replication";
 import { stateLabel } from "../ha/model";
-import { useLanguage, useText } from "../i18n/text";
+import { useLanguage } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Act, Facts, Panel } from "../shell/parts";
 import { KeptReplicas } from "../replication/KeptReplicas";
 import { isOutOfSync, newestPoint, stateOf, syncText } from "../replication/model";
 import { hrefOf } from "../shell/route";
-import { isHibernated, isOffline, isVm, type Cluster, type Guest } from "../tree/model";
+import { isHibernated, isOffline, type Cluster, type Guest } from "../tree/model";
 import { privilegeFor } from "./choices";
+import { MountGaps, useMountGaps } from "./MountGaps";
 import { useGuestActions } from "./GuestActions";
 import { useRefusal } from "./refusal";
 
@@ -20,22 +21,13 @@ interface Props {
   cluster: Cluster;
 }
 
-export function Protection(props: Props) {
-  const t = useText();
-  if (isVm(props.guest)) return <VmProtection {...props} />;
-  return (
-    <Panel title={t.guest.protection}>
-      <p className="kv-late">{t.containers.unprotectedText}</p>
-    </Panel>
-  );
-}
-
-function VmProtection({ guest, cluster }: Props) {
+export function Protection({ guest, cluster }: Props) {
   const { t, language } = useLanguage();
   const { vmid, state, resource } = guest;
   const backup = useLastBackups().data?.find((row) => row.vmid === vmid);
   const canMove = cluster.nodes.length > 1;
   const jobs = useGuestJobs(guest, canMove && state !== "unknown");
+  const gaps = useMountGaps(guest, !isOffline(cluster, guest.node));
   const { begin } = useGuestActions();
   const refused = useRefusal(guest, cluster)(privilegeFor("protect"));
   const isOffered = state !== "template" && state !== "unknown" && !isHibernated(guest);
@@ -73,7 +65,7 @@ function VmProtection({ guest, cluster }: Props) {
     if (isOffline(cluster, guest.node)) return <KeptReplicas guest={guest} cluster={cluster} />;
     return jobs?.length === 0 ? link("replication", t.guest.notReplicated) : jobs?.map(replicaFact);
   };
-  if (backup === undefined && !canMove) return null;
+  if (backup === undefined && !canMove && gaps.length === 0) return null;
   const { hastate } = resource;
   const ha =
     hastate === undefined
@@ -97,6 +89,7 @@ function VmProtection({ guest, cluster }: Props) {
           [t.tab.ha, canMove ? ha : undefined],
         ]}
       />
+      <MountGaps gaps={gaps} />
     </Panel>
   );
 }

@@ -10,8 +10,6 @@ import type { Guest } from "../tree/model";
 interface Safeguard {
   name: string;
   isFailing?: boolean;
-  /** Whether the entry says that protection is missing. */
-  isGap?: boolean;
 }
 
 /** Returns a function that lists a guest's backup, replication job and HA, as far as it has them. */
@@ -22,8 +20,7 @@ export function useSafeguards(guests: readonly Guest[]): (guest: Guest) => Safeg
     useAllJobs().data?.flatMap(({ id, disable }) => (disable ? [] : [parseInt(id)])),
   );
   const syncJobs = useSyncJobs(guests);
-  return ({ type, vmid, resource: { hastate } }) => {
-    if (type === "lxc") return [{ name: t.containers.unprotected, isGap: true }];
+  return ({ vmid, resource: { hastate } }) => {
     const { last, failed, overdue } = backups.get(vmid) ?? {};
     const syncJob = syncJobs.get(vmid);
     return [
@@ -41,8 +38,8 @@ export function Safeguards({ list }: { list: readonly Safeguard[] }) {
   const t = useText();
   return (
     <span className="kv-safeguards">
-      {list.map(({ name, isFailing, isGap }) => (
-        <span key={name} className={isFailing ? "kv-bad" : isGap ? "kv-late" : undefined}>
+      {list.map(({ name, isFailing }) => (
+        <span key={name} className={isFailing ? "kv-bad" : undefined}>
           {isFailing ? t.lists.failing(name) : name}
         </span>
       ))}

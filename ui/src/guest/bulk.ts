@@ -1,7 +1,7 @@
 /** Decides which of the selected guests an action on many guests reaches. Pure. */
 
 import type { May } from "../api/rights";
-import { isHibernated, isVm, type Guest } from "../tree/model";
+import { isHibernated, type Guest } from "../tree/model";
 
 export const BULK_ACTIONS = ["start", "shutdown", "migrate", "backup", "tags", "pool"] as const;
 export type BulkAction = (typeof BULK_ACTIONS)[number];
@@ -9,13 +9,13 @@ export type BulkAction = (typeof BULK_ACTIONS)[number];
 const RULES: Record<BulkAction, [privilege: string, suits: (guest: Guest) => boolean]> = {
   start: ["VM.PowerMgmt", ({ state }) => state === "stopped" || state === "paused"],
   shutdown: ["VM.PowerMgmt", ({ state }) => state === "running"],
-  migrate: ["VM.Migrate", (guest) => isVm(guest) && guest.state !== "unknown" && !isHibernated(guest)],
-  backup: ["VM.Backup", (guest) => isVm(guest) && guest.state !== "unknown"],
+  migrate: ["VM.Migrate", (guest) => guest.state !== "unknown" && !isHibernated(guest)],
+  backup: ["VM.Backup", (guest) => guest.state !== "unknown"],
   tags: ["VM.Config.Options", ({ state }) => state !== "unknown"],
   pool: ["VM.Allocate", () => true],
 };
 
-/** Returns the guests whose type and state suit the action, and for which the user has its privilege. */
+/** Returns the guests whose state suits the action, and for which the user has its privilege. */
 export function reachedBy(action: BulkAction, guests: readonly Guest[], may: May): Guest[] {
   const [privilege, suits] = RULES[action];
   return guests.filter((guest) => suits(guest) && may(`/vms/${guest.vmid}`, privilege));

@@ -49,7 +49,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     choice("clone", !hibernated),
     choice("template", guest.state === "stopped" && !hibernated),
     choice("remove", !running),
-  ].filter(({ action }) => isVm(guest) || CONTAINER_ACTIONS.has(action));
+  ].filter(({ action }) => isVm(guest) || !VM_ACTIONS.has(action));
 }
 
 /** Moves actions into the menu until the buttons fit one row. Only the first possible action stays. */
@@ -71,14 +71,8 @@ export function needsConfirmation(action: GuestAction): action is ConfirmedActio
 /** Returns whether the action can destroy data. */
 export const isDangerous = (action: GuestAction): boolean => ["stop", "reset", "remove"].includes(action);
 
-const CONTAINER_ACTIONS: ReadonlySet<GuestAction> = new Set([
-  "start",
-  "resume",
-  "shutdown",
-  "reboot",
-  "stop",
-  "remove",
-]);
+/** The actions that a container lacks. */
+const VM_ACTIONS: ReadonlySet<GuestAction> = new Set(["reset", "hibernate"]);
 
 const MENU_ACTIONS: ReadonlySet<GuestAction> = new Set([
   "stop",

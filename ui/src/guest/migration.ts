@@ -4,7 +4,7 @@ import type { HaRule } from "../api/ha";
 import type { GuestConfig, MigrationCheck } from "../api/types";
 import { byPriority, splitList } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
-import type { Guest, Node } from "../tree/model";
+import { sidOf, type Guest, type Node } from "../tree/model";
 import { printProperties, readProperties } from "./properties";
 
 export interface Target {
@@ -99,11 +99,14 @@ export function withoutCds(
   return { ...Object.fromEntries(keys.map((key) => [key, emptied(key)])), digest: config.digest };
 }
 
-/** Returns a guest's disks and CD drives, as pairs of key and volume. */
+/** Returns a VM's disks and CD drives, or a container's mount points, as pairs of key and volume. */
 export function drivesOf(config: GuestConfig): [string, string][] {
   return Object.entries(config)
-    .filter(([key]) => /^(ide|sata|scsi|virtio|efidisk|tpmstate)\d+$/.test(key))
-    .map(([key, value]) => [key, readProperties(String(value), "file").file ?? ""]);
+    .filter(([key]) => /^(ide|sata|scsi|virtio|efidisk|tpmstate|mp)\d+$|^rootfs$/.test(key))
+    .map(([key, value]) => [
+      key,
+      readProperties(String(value), "file").file ?? readProperties(String(value), "volume").volume ?? "",
+    ]);
 }
 
 /** Returns the name of the strict HA rule that forbids a node for a guest, if there is one. */
@@ -114,7 +117,7 @@ function forbiddingRule(guest: Guest, node: string, rules: readonly HaRule[]): s
       rule.strict &&
       !rule.disable &&
       rule["kvorum-trouble"] === undefined &&
-      splitList(rule.resources).includes(`vm:${guest.vmid}`) &&
+      splitList(rule.resources).includes(sidOf(guest)) &&
       byPriority(rule.nodes).flat().includes(node) === (rule.affinity === "negative"),
   )?.rule;
 }

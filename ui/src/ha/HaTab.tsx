@@ -11,7 +11,7 @@ import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
-import type { Cluster, Guest } from "../tree/model";
+import { sidOf, type Cluster, type Guest } from "../tree/model";
 import { ConfirmOffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
 import { EnableHa } from "./EnableHa";
 import {
@@ -41,7 +41,7 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
   const ha = readHa(status.data, cluster.nodes);
   const managedIds = new Set(ha.managed.filter(({ request }) => request !== undefined).map(({ sid }) => sid));
   const unmanaged = cluster.guests.filter(
-    ({ type, vmid, state }) => type === "qemu" && state !== "template" && !managedIds.has(`vm:${vmid}`),
+    (guest) => guest.state !== "template" && !managedIds.has(sidOf(guest)),
   );
   const rightsRefusal = hasRight("/", "Sys.Console") ? undefined : t.rights.lacks("Sys.Console");
   const refused = cluster.quorate ? rightsRefusal : t.cluster.needsQuorum;

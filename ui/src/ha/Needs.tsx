@@ -5,6 +5,8 @@ import { useMigrationCheck } from "../api/live";
 import { useGuestJobs } from "../api/replication";
 import { LocalCds } from "../guest/LocalCds";
 import { localDisks } from "../guest/migration";
+import { MountGaps, useMountGaps } from "../guest/MountGaps";
+import { bindMounts } from "../guest/mounts";
 import { useText } from "../i18n/text";
 import { Act } from "../shell/parts";
 import { goTo } from "../shell/route";
@@ -13,8 +15,9 @@ import type { Guest } from "../tree/model";
 /** `onLeave` is called when a button leads to another view. */
 export function Needs({ guest, onLeave }: { guest: Guest; onLeave: () => void }) {
   const t = useText();
-  const check = useMigrationCheck(guest.node, guest.vmid).data;
+  const check = useMigrationCheck(guest).data;
   const jobs = useGuestJobs(guest);
+  const gaps = bindMounts(useMountGaps(guest));
   const disks = localDisks(check, { inUse: true });
   const replicate = () => {
     onLeave();
@@ -23,6 +26,7 @@ export function Needs({ guest, onLeave }: { guest: Guest; onLeave: () => void })
   return (
     <>
       <LocalCds guest={guest} check={check} />
+      <MountGaps gaps={gaps} />
       {disks.length > 0 && jobs?.length === 0 && (
         <Alert
           isInline

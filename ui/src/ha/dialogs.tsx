@@ -21,7 +21,7 @@ import { Field, Help, useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
 import { Act } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import type { Cluster, Guest } from "../tree/model";
+import { labelOf, sidOf, type Cluster, type Guest } from "../tree/model";
 import { EnableHa } from "./EnableHa";
 import { Needs } from "./Needs";
 import {
@@ -52,7 +52,7 @@ export function GuestDialog({
   const t = useText();
   const resources = useHaResources();
   const [removing, setRemoving] = useState(false);
-  const sid = `vm:${guest.vmid}`;
+  const sid = sidOf(guest);
   const name = nameOf(sid, [guest]);
   if (!resources.data) {
     return (
@@ -93,7 +93,7 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
   const t = useText();
   // Keep the values from when the dialog opened. Only the differences from them are sent.
   const [{ guests, managed }] = useState(props);
-  const [sid, setSid] = useState(managed?.sid ?? `vm:${guests[0]?.vmid ?? ""}`);
+  const [sid, setSid] = useState(managed?.sid ?? guests.map(sidOf)[0] ?? "");
   const [request, setRequest] = useState(managed?.request ?? "started");
   const [maxRestart, setMaxRestart] = useState(String(managed?.maxRestart ?? 1));
   const [maxRelocate, setMaxRelocate] = useState(String(managed?.maxRelocate ?? 1));
@@ -112,7 +112,7 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
   const [typedAge, setMaxAge] = useState<string>();
   const maxAge = typedAge ?? storedAge;
   const name = nameOf(sid, guests);
-  const guest = cluster.guests.find(({ vmid }) => `vm:${vmid}` === sid);
+  const guest = cluster.guests.find((other) => sidOf(other) === sid);
   const status = useHaStatus().data;
   const rules = (useHaRules().data ?? []).filter(({ resources }) => splitList(resources).includes(sid));
   const [excluded, setExcluded] = useState<readonly string[]>([]);
@@ -176,9 +176,9 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
       {!managed && (
         <SelectField
           id="sid"
-          label="VM"
+          label={t.anyGuest}
           value={sid}
-          options={guests.map(({ vmid }) => ({ value: `vm:${vmid}`, label: nameOf(`vm:${vmid}`, guests) }))}
+          options={guests.map((other) => ({ value: sidOf(other), label: labelOf(other) }))}
           onChange={setSid}
           error={errors.sid}
         />

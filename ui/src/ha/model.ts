@@ -250,17 +250,20 @@ function logSentence(message: string, { outage: { log } }: Dictionary): string {
   const patterns: [RegExp, (...parts: string[]) => string][] = [
     [/^node (\S+) is lost;/, log.lost],
     [/^node (\S+) is off or has lost its lease/, log.fenced],
-    [/^vm:(\d+) is recovered from (\S+) to (\S+)$/, log.recovered],
-    [/^vm:(\d+) can't start on (\S+), because a disk is missing or damaged$/, log.damaged],
-    [/^vm:(\d+) goes to (\S+) although that node is in maintenance/, log.lastResort],
-    [/^vm:(\d+) continues from its replica on (\S+), .* no write .* on node (\S+) is lost$/, log.lossless],
+    [/^(?:vm|ct):(\d+) is recovered from (\S+) to (\S+)$/, log.recovered],
+    [/^(?:vm|ct):(\d+) can't start on (\S+), because a disk is missing or damaged$/, log.damaged],
+    [/^(?:vm|ct):(\d+) goes to (\S+) although that node is in maintenance/, log.lastResort],
     [
-      /^vm:(\d+) continues from its replica on (\S+), .* the last (\d+) s before (?:a disk on )?node (\S+) failed/,
+      /^(?:vm|ct):(\d+) continues from its replica on (\S+), .* no write .* on node (\S+) is lost$/,
+      log.lossless,
+    ],
+    [
+      /^(?:vm|ct):(\d+) continues from its replica on (\S+), .* the last (\d+) s before (?:a disk on )?node (\S+) failed/,
       (vmid = "", node = "", lost = "", former = "") =>
         log.replica(vmid, node, duration(Number(lost)), former),
     ],
     [
-      /^vm:(\d+) was switched by hand to (its replica|a copy of its disks) on ([^\s:]+)(?:: it lacks up to (\d+) s of its writes on node (\S+))?$/,
+      /^(?:vm|ct):(\d+) was switched by hand to (its replica|a copy of its disks) on ([^\s:]+)(?:: it lacks up to (\d+) s of its writes on node (\S+))?$/,
       (vmid = "", copy = "", node = "", lost = "", former = "") =>
         [log.switched(vmid, node, copy === "its replica"), lost && log.lacks(duration(Number(lost)), former)]
           .filter(Boolean)
@@ -318,7 +321,7 @@ export const vmidOf = (sid: string): number => Number(sid.slice(sid.indexOf(":")
 
 /** Returns a resource's display name, such as "100 web". For an unknown guest, returns the resource id. */
 export function nameOf(sid: string, guests: readonly Guest[]): string {
-  const guest = sid.startsWith("vm:") ? guests.find(({ vmid }) => vmid === vmidOf(sid)) : undefined;
+  const guest = guests.find(({ vmid }) => vmid === vmidOf(sid));
   return guest ? labelOf(guest) : sid;
 }
 

@@ -1,6 +1,7 @@
 /** Moves a disk to another storage, or to another guest. */
 
 import { useState } from "react";
+import { Alert } from "@patternfly/react-core";
 import { moveDisk } from "../api/guest";
 import { useResources } from "../api/live";
 import { useText } from "../i18n/text";
@@ -8,7 +9,7 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
-import { labelOf, type Guest } from "../tree/model";
+import { contentOf, isVm, labelOf, mustStopToMove, type Guest } from "../tree/model";
 import { FORMATS, StorageField } from "./drives";
 
 interface Props {
@@ -31,6 +32,7 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
   const [storage, setStorage] = useState("");
   const [format, setFormat] = useState("");
   const [deleteSource, setDeleteSource] = useState(false);
+  const mustStop = mustStopToMove(guest);
   const { errors, attempt, ...state } = useAttempt("storage", "format");
   const submit = () =>
     attempt(async () => {
@@ -39,7 +41,7 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
         format: format === "" ? undefined : format,
         delete: deleteSource ? 1 : undefined,
       };
-      follow(await moveDisk(guest.node, guest.vmid, disk, parameters));
+      follow(await moveDisk(guest, disk, parameters));
       onClose();
     });
   return (
@@ -47,14 +49,15 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
       title={t.parts.moveOf(disk)}
       attempt={state}
       submit={t.parts.moveWord}
-      ready={storage !== ""}
+      ready={storage !== "" && !mustStop}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
       <p>{t.parts.moveText}</p>
+      {mustStop && <Alert isInline variant="warning" title={t.containers.stopToMove} />}
       <StorageField
         node={guest.node}
-        content="images"
+        content={contentOf(guest)}
         value={storage}
         onChange={setStorage}
         error={errors.storage}
@@ -63,7 +66,10 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
         id="format"
         label={t.hardware.format}
         value={format}
-        options={[{ value: "", label: t.parts.sameFormat }, ...plain(FORMATS)]}
+        options={[
+          { value: "", label: t.parts.sameFormat },
+          ...plain(FORMATS.filter((name) => isVm(guest) || name !== "vmdk")),
+        ]}
         onChange={setFormat}
         error={errors.format}
       />
@@ -89,7 +95,7 @@ function MoveToGuest({ guest, disk, onClose }: DiskProps) {
   const { errors, attempt, ...state } = useAttempt("target-vmid", "target-disk");
   const submit = () =>
     attempt(async () => {
-      follow(await moveDisk(guest.node, guest.vmid, disk, { "target-vmid": target, "target-disk": key }));
+      follow(await moveDisk(guest, disk, { "target-vmid": target, "target-disk": key }));
       onClose();
     });
   return (

@@ -27,6 +27,10 @@ const en = {
     path: "Path in the container",
     source: "Directory on the node",
     readOnly: "Read-only",
+    backup: "Include in backups",
+    shared: "Shared: every node has this directory, with the same files",
+    sharedHint:
+      "Without this, the container stays on its node. The directory is in no backup, snapshot or replica.",
     sameOwners: "Keep the owners of the files",
     sameOwnersHint:
       "User 1000 in the container is user 1000 in this directory, and root is root. Without this, the files belong to “nobody” in an unprivileged container.",
@@ -99,6 +103,10 @@ const de: ContainerText = {
     path: "Pfad im Container",
     source: "Verzeichnis auf dem Knoten",
     readOnly: "Nur lesen",
+    backup: "In Sicherungen aufnehmen",
+    shared: "Gemeinsam: Jeder Knoten hat dieses Verzeichnis mit denselben Dateien",
+    sharedHint:
+      "Sonst bleibt der Container auf seinem Knoten. Das Verzeichnis ist in keiner Sicherung, keinem Snapshot und keinem Replikat.",
     sameOwners: "Eigentümer der Dateien beibehalten",
     sameOwnersHint:
       "Benutzer 1000 im Container ist in diesem Verzeichnis Benutzer 1000, und Root ist Root. Sonst gehören die Dateien in einem unprivilegierten Container „nobody“.",

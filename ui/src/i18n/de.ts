@@ -23,16 +23,26 @@ export const de: Dictionary = {
   guestCount: (running, others) => `${running} von ${running + others} Gästen laufen`,
   standalone: "Einzelner Knoten",
   noGuests: "Es gibt noch keine VMs und Container.",
-  noVms: "Es gibt noch keine VMs.",
+  anyGuest: "VM",
   guestTypes: { qemu: "VM", lxc: "Container" },
   containers: {
     create: "Container erstellen",
     createFrom: (name) => `Container aus ${name} erstellen`,
     templates: "Vorlagen",
     pull: "OCI-Image laden",
-    unprotected: "ungeschützt",
-    unprotectedText:
-      "Ungeschützt. Für Container gibt es noch keine Sicherungen, Snapshots, Replikation oder HA.",
+    gaps: {
+      local: (name) =>
+        `Der Bind-Mount ${name} ist in keiner Sicherung, keinem Snapshot und keinem Replikat. Er bindet den Container an seinen Knoten, weil er nicht als gemeinsam markiert ist.`,
+      shared: (name) =>
+        `Der Bind-Mount ${name} ist in keiner Sicherung, keinem Snapshot und keinem Replikat.`,
+      noBackup: (name) =>
+        `Das Volume ${name} ist in keiner Sicherung. Sie können es unter Ressourcen aufnehmen.`,
+    },
+    backupRule:
+      "In der Sicherung eines Containers fehlen Bind-Mounts und Volumes, die nicht zum Sichern markiert sind.",
+    restarted: (names) => `Diese Container fahren herunter und starten auf dem Ziel neu: ${names}.`,
+    stopToMove:
+      "Fahren Sie den Container zuerst herunter. Im Betrieb lassen sich seine Volumes nicht verschieben.",
   },
   cancel: "Abbrechen",
   close: "Schließen",
@@ -467,6 +477,12 @@ export const de: Dictionary = {
       vzsuspend: "Container {id} anhalten",
       vzresume: "Container {id} fortsetzen",
       vzdestroy: "Container {id} löschen",
+      vzmigrate: "Container {id} migrieren",
+      vzclone: "Container {id} klonen",
+      vzsnapshot: "Snapshot von Container {id} erstellen",
+      vzdelsnapshot: "Snapshot von Container {id} löschen",
+      vzrollback: "Container {id} auf einen Snapshot zurücksetzen",
+      move_volume: "Volume von Container {id} verschieben",
       ociregistrypull: "OCI-Image laden nach",
       qmcreate: "VM {id} erstellen",
       qmstart: "VM {id} starten",

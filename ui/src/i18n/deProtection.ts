@@ -32,6 +32,8 @@ export const deProtection: ProtectionText = {
       noTarget: (storages) => `Kein anderer Knoten ist online und hat diese Storages: ${storages}.`,
       excluded: (disks) =>
         `Die Replikation lässt diese lokalen Disks aus: ${disks}. Nehmen Sie sie auf, oder verschieben Sie sie auf ein gemeinsames Storage.`,
+      bound: (mounts) =>
+        `Diese Bind-Mounts binden den Container an seinen Knoten: ${mounts}. Markieren Sie sie als gemeinsam, wenn jeder Knoten dieselben Dateien hat.`,
       unfit: (reason) => `Kein anderer Knoten könnte die VM starten: ${reason}.`,
     },
     open: (tab) => `${tab} öffnen`,
@@ -88,7 +90,8 @@ export const deProtection: ProtectionText = {
     title: "Absicherung der Gäste",
     gaps: (count, all) => `Lücken bei ${count} von ${all} Gästen`,
     noGaps: "Kein Gast hat eine Lücke",
-    onlyVms: "für Container nicht möglich",
+    without: (mounts) => `ohne ${mounts}`,
+    bound: (mounts) => `durch ${mounts} an den Knoten gebunden`,
     levels: { fine: "in Ordnung", neutral: "Hinweis", gap: "Lücke", broken: "Problem" },
     replica: "Replikat",
     failure: "Bei Ausfall",

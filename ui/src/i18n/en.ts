@@ -23,15 +23,25 @@ export const en = {
   guestCount: (running: number, others: number) => `${running} of ${running + others} guests running`,
   standalone: "Standalone node",
   noGuests: "There are no VMs or containers yet.",
-  noVms: "There are no VMs yet.",
+  /** The label of a list of guests. `WordsFor` changes it where the list has containers. */
+  anyGuest: "VM",
   guestTypes: { qemu: "VM", lxc: "Container" },
   containers: {
     create: "Create container",
     createFrom: (name: string) => `Create container from ${name}`,
     templates: "Templates",
     pull: "Pull OCI image",
-    unprotected: "not protected",
-    unprotectedText: "Not protected. Containers have no backups, snapshots, replication or HA yet.",
+    gaps: {
+      local: (name: string) =>
+        `The bind mount ${name} is in no backup, snapshot or replica. It keeps the container on its node, because it is not marked as shared.`,
+      shared: (name: string) => `The bind mount ${name} is in no backup, snapshot or replica.`,
+      noBackup: (name: string) => `The volume ${name} is in no backup. You can include it under Resources.`,
+    },
+    backupRule:
+      "A container's backup leaves out its bind mounts, and the volumes that are not marked for backups.",
+    restarted: (names: string) =>
+      `These containers are shut down, and started again on the target: ${names}.`,
+    stopToMove: "Shut the container down first. Its volumes can't move while it runs.",
   },
   cancel: "Cancel",
   close: "Close",
@@ -449,6 +459,12 @@ export const en = {
       vzsuspend: "Suspend container",
       vzresume: "Resume container",
       vzdestroy: "Delete container",
+      vzmigrate: "Migrate container",
+      vzclone: "Clone container",
+      vzsnapshot: "Take snapshot of container",
+      vzdelsnapshot: "Delete snapshot of container",
+      vzrollback: "Roll back container",
+      move_volume: "Move volume of container",
       ociregistrypull: "Pull an OCI image to",
       qmcreate: "Create VM",
       qmstart: "Start VM",

@@ -28,6 +28,8 @@ export const enProtection = {
       noTarget: (storages: string) => `No other node is online and has these storages: ${storages}.`,
       excluded: (disks: string) =>
         `Replication leaves out these local disks: ${disks}. Include them, or move them to a shared storage.`,
+      bound: (mounts: string) =>
+        `These bind mounts keep the container on its node: ${mounts}. Mark them as shared if every node has the same files.`,
       unfit: (reason: string) => `No other node could start the VM: ${reason}.`,
     },
     open: (tab: string) => `Open ${tab}`,
@@ -83,7 +85,8 @@ export const enProtection = {
     title: "Protection of each guest",
     gaps: (count: number, all: number) => `Gaps in ${count} of ${all} guests`,
     noGaps: "No guest has a gap",
-    onlyVms: "not possible for containers",
+    without: (mounts: string) => `leaves out ${mounts}`,
+    bound: (mounts: string) => `kept on its node by ${mounts}`,
     levels: { fine: "fine", neutral: "note", gap: "gap", broken: "problem" },
     replica: "Replica",
     failure: "If its node fails",

@@ -1,20 +1,12 @@
 /** The sentences of the views for both types of guests that differ for a container. `WordsFor` applies them. */
 
 import type { Dictionary } from "./en";
+import type { Rewording } from "./reworded";
 
-type Area = "guest" | "console" | "hardware" | "backup";
-type Rewording = { [Name in Area]: Partial<Dictionary[Name]> };
-
-export const reworded = (t: Dictionary, words: Rewording): Dictionary => ({
-  ...t,
-  guest: { ...t.guest, ...words.guest },
-  console: { ...t.console, ...words.console },
-  hardware: { ...t.hardware, ...words.hardware },
-  backup: { ...t.backup, ...words.backup },
-});
-
-export const enForContainers: Rewording = {
+export const enForContainers: Rewording<Dictionary> = {
+  anyGuest: "Container",
   guest: {
+    protectThis: "Protect this container",
     agentSilent: "unknown",
     noTasks: "No task of this container has run yet.",
     noOwnTasks: "You have not started a task of this container yet.",
@@ -41,11 +33,68 @@ export const enForContainers: Rewording = {
     copy: "A new container is created, with new MAC addresses.",
     away: (node) => `The backup is on node ${node}, so the new container is created there.`,
     start: "Start the container afterwards",
+    none: "There is no backup of this container yet.",
+    earlier: "Belongs to another guest with this ID",
+    modes: { snapshot: "Keep the container running", stop: "Shut the container down and start it again" },
+    deleteText: "The container does not change.",
+  },
+  migrate: {
+    online: "Restart",
+    onlineText: "The container is shut down, and started again on the target.",
+    offlineText: "The container is off and stays off.",
+    onlineNeedsRunning: "Only a running container is restarted.",
+    offlineNeedsStopped: "Shut the container down first.",
+    notAllowed: "can't take this container",
+    warnings: (node) => `The container can move to ${node}, but will have trouble there`,
+    localResources: (names) => `The container uses what only its node has: ${names}.`,
+    toHardware: "Open the resources",
+  },
+  parts: {
+    moveText: "The volume is copied. On a file storage, snapshots need the format qcow2.",
+    goesText: "Otherwise it is kept as an unused volume.",
+  },
+  snapshots: {
+    formats: (volumes) =>
+      `${volumes}: this format does not support snapshots. Convert it first, while the container is off.`,
+    rollbackText:
+      "The volumes and settings of the container return to this state. All later changes are lost.",
+    start: "Start the container afterwards",
+    deleteText: "The container does not change. You can no longer roll back to this snapshot.",
+  },
+  replication: {
+    none: "This container is not replicated. Add a job to keep a recent copy of its volumes on another node.",
+    noTarget: "There is no other node without a replica of this container.",
+    unusable: {
+      "other-guest": "The replica belongs to an earlier guest with this ID.",
+      "no-disks": "The container has no volume to replicate.",
+    },
+    keptHint: "You can roll the container back to each of them.",
+    bootTestHint:
+      "The target starts the newest restore point without a network, then deletes the test container.",
+    removeText: "This also deletes the copy on the target node. The container does not change.",
+  },
+  ha: {
+    enableText: "Once HA runs a guest on a node, that node restarts by itself whenever it loses quorum.",
+    groupText: "The nodes that may run the container. If you leave one out, the container gets a rule.",
+    groupFailed: (reason) => `The container may run on any node, because its rule was refused: ${reason}`,
+    anyNode: "The container may run on any node.",
+    removeText:
+      "The container stays as it is, but is no longer restarted when its node fails. It is also taken out of the HA rules.",
+    requests: {
+      started: "HA keeps the container running, on another node if its own fails.",
+      stopped: "HA keeps the container off. If its node fails, another one takes it over.",
+      disabled: "HA keeps the container off and leaves it on its node.",
+      ignored: "HA does nothing with the container: start and stop it yourself.",
+    },
+    maxAgeText:
+      "How many seconds of writes a failover may lose. With an older replica, the container waits for its node. Empty: the cluster's default.",
   },
 };
 
-export const deForContainers: Rewording = {
+export const deForContainers: Rewording<Dictionary> = {
+  anyGuest: "Container",
   guest: {
+    protectThis: "Diesen Container absichern",
     agentSilent: "unbekannt",
     noTasks: "Für diesen Container lief noch kein Task.",
     noOwnTasks: "Sie haben für diesen Container noch keinen Task gestartet.",
@@ -75,5 +124,66 @@ export const deForContainers: Rewording = {
     copy: "Es entsteht ein neuer Container mit neuen MAC-Adressen.",
     away: (node) => `Die Sicherung liegt auf Knoten ${node}, daher entsteht der neue Container dort.`,
     start: "Container danach starten",
+    none: "Von diesem Container gibt es noch keine Sicherung.",
+    earlier: "Gehört zu einem anderen Gast mit dieser ID",
+    modes: { snapshot: "Container läuft weiter", stop: "Container herunterfahren und wieder starten" },
+    running: (name) =>
+      `${name} läuft. Fahren Sie den Container zuerst herunter, oder geben Sie eine andere ID ein.`,
+    deleteText: "Der Container ändert sich nicht.",
+  },
+  migrate: {
+    online: "Neustart",
+    onlineText: "Der Container fährt herunter und startet auf dem Ziel neu.",
+    offlineText: "Der Container ist aus und bleibt aus.",
+    onlineNeedsRunning: "Nur ein laufender Container wird neu gestartet.",
+    offlineNeedsStopped: "Fahren Sie den Container zuerst herunter.",
+    notAllowed: "kann diesen Container nicht aufnehmen",
+    warnings: (node) => `Der Container kann nach ${node} umziehen, wird dort aber Probleme haben`,
+    localResources: (names) => `Der Container verwendet, was nur sein Knoten hat: ${names}.`,
+    toHardware: "Ressourcen öffnen",
+  },
+  parts: {
+    moveText: "Das Volume wird kopiert. Auf einem Datei-Storage brauchen Snapshots das Format qcow2.",
+    goesText: "Sonst bleibt es als ungenutztes Volume erhalten.",
+  },
+  snapshots: {
+    formats: (volumes) =>
+      `${volumes}: Dieses Format unterstützt keine Snapshots. Wandeln Sie es zuerst um. Der Container muss dafür aus sein.`,
+    rollbackText:
+      "Volumes und Einstellungen des Containers bekommen wieder diesen Stand. Alle späteren Änderungen gehen verloren.",
+    start: "Container danach starten",
+    deleteText:
+      "Der Container ändert sich nicht. Sie können ihn nicht mehr auf diesen Snapshot zurücksetzen.",
+  },
+  replication: {
+    none: "Dieser Container wird nicht repliziert. Fügen Sie einen Job hinzu, damit ein anderer Knoten eine aktuelle Kopie seiner Volumes hat.",
+    noTarget: "Es gibt keinen anderen Knoten ohne Replikat dieses Containers.",
+    unusable: {
+      "other-guest": "Das Replikat gehört zu einem früheren Gast mit dieser ID.",
+      "no-disks": "Der Container hat kein Volume, das repliziert wird.",
+    },
+    keptHint: "So viele bleiben erhalten. Sie können den Container auf jeden zurücksetzen.",
+    bootTestHint:
+      "Das Ziel startet den neuesten Wiederherstellungspunkt ohne Netzwerk und löscht den Test-Container danach.",
+    removeText: "Das löscht auch die Kopie auf dem Zielknoten. Der Container ändert sich nicht.",
+  },
+  ha: {
+    enableText:
+      "Sobald HA auf einem Knoten einen Gast betreibt, startet dieser Knoten von selbst neu, wenn er das Quorum verliert.",
+    groupText:
+      "Die Knoten, auf denen der Container laufen darf. Lassen Sie einen weg, bekommt er eine Regel.",
+    groupFailed: (reason) =>
+      `Der Container darf auf jedem Knoten laufen, weil seine Regel abgelehnt wurde: ${reason}`,
+    anyNode: "Der Container darf auf jedem Knoten laufen.",
+    removeText:
+      "Der Container bleibt, wie er ist, wird beim Ausfall seines Knotens aber nicht mehr neu gestartet. Er wird auch aus den HA-Regeln genommen.",
+    requests: {
+      started: "HA hält den Container in Betrieb, beim Ausfall seines Knotens auf einem anderen.",
+      stopped: "HA hält den Container ausgeschaltet. Fällt sein Knoten aus, übernimmt ihn ein anderer.",
+      disabled: "HA hält den Container ausgeschaltet und lässt ihn auf seinem Knoten.",
+      ignored: "HA tut nichts mit dem Container: Sie starten und stoppen ihn selbst.",
+    },
+    maxAgeText:
+      "Wie viele Sekunden bei einem Failover verloren gehen dürfen. Ist das Replikat älter, wartet der Container auf seinen Knoten. Leer: Vorgabe des Clusters.",
   },
 };

@@ -2,7 +2,9 @@
 
 import { createContext, useContext, useLayoutEffect, useMemo, useState, type ReactNode } from "react";
 import type { GuestType } from "../api/paths";
-import { deForContainers, enForContainers, reworded } from "./forContainers";
+import { deForContainers, enForContainers } from "./forContainers";
+import { deForGuests, enForGuests } from "./forGuests";
+import { reworded } from "./reworded";
 import { de } from "./de";
 import { setWords } from "./current";
 import { en, type Dictionary } from "./en";
@@ -15,7 +17,11 @@ export const LANGUAGES: Record<Language, { name: string; dictionary: Dictionary 
 
 const STORAGE_KEY = "kvorum.language";
 
+/** The type of the guests that a view is about. */
+export type Subject = GuestType | "both";
+
 interface LanguageState {
+  subject: Subject;
   language: Language;
   t: Dictionary;
   setLanguage: (language: Language) => void;
@@ -33,6 +39,7 @@ export function TextProvider({ children }: { children: ReactNode }) {
   const state = useMemo<LanguageState>(
     () => ({
       language,
+      subject: "qemu",
       t: LANGUAGES[language].dictionary,
       setLanguage: (next) => {
         localStorage.setItem(STORAGE_KEY, next);
@@ -44,15 +51,20 @@ export function TextProvider({ children }: { children: ReactNode }) {
   return <LanguageContext value={state}>{children}</LanguageContext>;
 }
 
-const FOR_CONTAINERS = { en: reworded(en, enForContainers), de: reworded(de, deForContainers) };
+const WORDS: Record<Subject, Record<Language, Dictionary>> = {
+  qemu: { en, de },
+  lxc: { en: reworded(en, enForContainers), de: reworded(de, deForContainers) },
+  both: { en: reworded(en, enForGuests), de: reworded(de, deForGuests) },
+};
 
-/** Makes the views that both types of guests share speak of a container, if `type` is one. */
-export function WordsFor({ type, children }: { type: GuestType; children: ReactNode }) {
+/** Makes the views that both types of guests share speak of VMs, of a container, or of guests. */
+export function WordsFor({ type, children }: { type: Subject; children: ReactNode }) {
   const state = useLanguage();
   const value = useMemo(
     () => ({
       ...state,
-      t: type === "lxc" ? FOR_CONTAINERS[state.language] : LANGUAGES[state.language].dictionary,
+      subject: type,
+      t: WORDS[type][state.language],
     }),
     [state, type],
   );

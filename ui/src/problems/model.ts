@@ -117,8 +117,7 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
     return isOffline(cluster, String(values.target))
       ? undefined
       : { kind: "replicate", node: guest.node, job: String(values.job) };
-  if (PROTECTION_CODES.has(code) && guest.type === "qemu")
-    return { kind: "guest", vmid: guest.vmid, action: "protect" };
+  if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
   if (code === "guest-without-kvm") return { kind: "guest", vmid: guest.vmid, action: "reboot" };
   return code === "ha-error" || code === "ha-replica-age"
     ? { kind: "guest", vmid: guest.vmid, action: "ha" }

@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { useBackups, useLastBackups, type BackupRow } from "../api/backup";
 import { useJobs, type BackupJob } from "../api/backupJobs";
+import { useGuestConfigs } from "../api/guest";
 import { useOutlook } from "../api/ha";
 import { useAllJobs, useJobStates } from "../api/replication";
 import { useRights } from "../api/rights";
@@ -45,6 +46,9 @@ export function CoverageTab({ cluster }: { cluster: Cluster }) {
   const lastBackups = useLastBackups();
   const jobs = useAllJobs();
   const outlook = useOutlook();
+  const configs = useGuestConfigs(
+    cluster.guests.filter((guest) => !isVm(guest) && !isOffline(cluster, guest.node)),
+  );
   const replicated = new Set(jobs.data?.map(({ id }) => parseInt(id)));
   const sources = cluster.nodes.filter(
     ({ state, guests }) => state !== "offline" && guests.some(({ vmid }) => replicated.has(vmid)),
@@ -66,6 +70,7 @@ export function CoverageTab({ cluster }: { cluster: Cluster }) {
     jobs: jobs.data,
     outlook: outlook.data,
     states,
+    configs,
     language,
     now: Math.max(now, outlook.dataUpdatedAt / 1000, lastBackups.dataUpdatedAt / 1000),
   };
@@ -86,7 +91,7 @@ function Guests({ rows, cluster }: { rows: readonly Coverage[]; cluster: Cluster
   const hasPeers = cluster.nodes.length > 1;
   const open = rows.filter(({ worst }) => needsUser(worst)).length;
   const columns: [string, (row: Coverage) => Finding[]][] = [
-    [t.tab.backup, ({ backup }) => [backup]],
+    [t.tab.backup, ({ backup, mounts }) => [backup, ...mounts]],
     [p.replica, ({ replicas }) => replicas],
     [p.failure, ({ ha }) => ha],
   ];
@@ -127,7 +132,7 @@ function Guests({ rows, cluster }: { rows: readonly Coverage[]; cluster: Cluster
                   </td>
                 ))}
                 <td className="kv-acts">
-                  {needsUser(row.worst) && isVm(guest) && !isOffline(cluster, guest.node) && (
+                  {needsUser(row.worst) && !isOffline(cluster, guest.node) && (
                     <Act
                       name={t.guest.protect}
                       label={p.protect(labelOf(guest))}

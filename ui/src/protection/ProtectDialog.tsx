@@ -9,6 +9,8 @@ import { useHaResources, useHaStatus, useOutlook } from "../api/ha";
 import { refreshAll, useGuestConfig, useMigrationCheck } from "../api/live";
 import { useReplication } from "../api/replication";
 import { useRights } from "../api/rights";
+import { MountGaps } from "../guest/MountGaps";
+import { mountGaps } from "../guest/mounts";
 import { readHa } from "../ha/model";
 import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
@@ -19,8 +21,8 @@ import { Dialog } from "../shell/Dialog";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
-import { hrefOf } from "../shell/route";
-import { labelOf, type Cluster, type Guest } from "../tree/model";
+import { hrefOf, tabFor } from "../shell/route";
+import { isVm, labelOf, sidOf, type Cluster, type Guest } from "../tree/model";
 import { PARTS, planFor, type Choices, type Facts, type Obstacle, type Part, type Plan } from "./plan";
 import { Mark, Progress, type Run } from "./Progress";
 import { carryOut } from "./steps";
@@ -82,6 +84,7 @@ export function ProtectDialog({ guest, cluster, onClose }: Props) {
       onClose={onClose}
     >
       <Parts facts={facts} plan={plan} choices={choices} onChange={setChoices} onLeave={onClose} />
+      <MountGaps gaps={mountGaps(facts.config)} />
     </Dialog>
   );
 }
@@ -91,7 +94,7 @@ function useFacts(guest: Guest, cluster: Cluster): { facts?: Facts; error?: Erro
   const { node, vmid } = guest;
   const may = useRights();
   const config = useGuestConfig(guest);
-  const check = useMigrationCheck(node, vmid);
+  const check = useMigrationCheck(guest);
   const jobs = useReplication(node, vmid);
   const status = useHaStatus();
   const resources = useHaResources();
@@ -112,7 +115,7 @@ function useFacts(guest: Guest, cluster: Cluster): { facts?: Facts; error?: Erro
     check: check.data ?? null,
     jobs: jobs.data ?? [],
     ha: readHa(status.data ?? [], cluster.nodes),
-    resource: resources.data?.find(({ sid }) => sid === `vm:${vmid}`),
+    resource: resources.data?.find(({ sid }) => sid === sidOf(guest)),
     outlook: outlook.data?.find((row) => row.node === node),
     backupJobs: backupJobs.data ?? [],
     lastBackup: lastBackups.data?.find((row) => row.vmid === vmid),
@@ -136,7 +139,7 @@ interface PartsProps {
 function Parts({ facts, plan, choices, onChange, onLeave }: PartsProps) {
   const t = useText();
   const { protect: p } = useProtectionText();
-  const { node, vmid } = facts.guest;
+  const { node } = facts.guest;
   const newJob = plan.replica.steps.find((step) => step.kind === "addJob");
   const schedule = plan.backup.steps.find((step) => step.kind === "schedule");
   const notes = (part: Part) =>
@@ -163,7 +166,9 @@ function Parts({ facts, plan, choices, onChange, onLeave }: PartsProps) {
             onChange={(value) => onChange({ ...choices, schedule: value })}
           />
         </div>
-        <ModeField value={choices.mode} onChange={(mode) => onChange({ ...choices, mode })} />
+        {isVm(facts.guest) && (
+          <ModeField value={choices.mode} onChange={(mode) => onChange({ ...choices, mode })} />
+        )}
       </>
     ),
     ha: <p>{t.ha.enableText}</p>,
@@ -188,7 +193,9 @@ function Parts({ facts, plan, choices, onChange, onLeave }: PartsProps) {
           <Mark state={obstacle || lagging ? "blocked" : "done"} />
           <div>
             <strong>{p.parts[part]}</strong>
-            <p>{obstacle ? <Reason obstacle={obstacle} vmid={vmid} onLeave={onLeave} /> : done[part]}</p>
+            <p>
+              {obstacle ? <Reason obstacle={obstacle} guest={facts.guest} onLeave={onLeave} /> : done[part]}
+            </p>
             <SyncLine job={lagging} />
           </div>
         </div>
@@ -226,20 +233,21 @@ const REMEDY_TABS: Partial<Record<Obstacle["kind"], "cluster" | "storage">> = {
 };
 
 /** Says why a part is not possible, and links to the view that mends it. */
-function Reason({ obstacle, vmid, onLeave }: { obstacle: Obstacle; vmid: number; onLeave: () => void }) {
+function Reason({ obstacle, guest, onLeave }: { obstacle: Obstacle; guest: Guest; onLeave: () => void }) {
   const t = useText();
   const { protect: p } = useProtectionText();
   if (obstacle.kind === "right") return t.rights.lacks(obstacle.value);
   if (obstacle.kind === "needsReplica") return p.obstacles.needsReplica();
   const tab = REMEDY_TABS[obstacle.kind];
+  const devices = tabFor(guest.type, "hardware");
   return (
     <>
       {p.obstacles[obstacle.kind]("value" in obstacle ? obstacle.value : "")}{" "}
       <a
-        href={hrefOf(tab ? { view: "datacenter", tab } : { view: "guest", vmid, tab: "hardware" })}
+        href={hrefOf(tab ? { view: "datacenter", tab } : { view: "guest", vmid: guest.vmid, tab: devices })}
         onClick={onLeave}
       >
-        {p.open(t.tab[tab ?? "hardware"])}
+        {p.open(t.tab[tab ?? devices])}
       </a>
     </>
   );

@@ -5,14 +5,16 @@ import type { BackupLocation, BackupRow, LastBackup } from "../api/backup";
 import type { BackupJob } from "../api/backupJobs";
 import type { NodeOutlook } from "../api/ha";
 import type { ReplicationRow } from "../api/replication";
+import type { GuestConfig } from "../api/types";
 import { covers } from "../backup/lastResult";
+import { bindMounts, localMounts, mountGaps, type MountGap } from "../guest/mounts";
 import { fatesOf, outcomeText, stateLabel, type Fate } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import type { ProtectionText } from "../i18n/protection";
 import type { Language } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { isOutOfSync, stateOf, syncText } from "../replication/model";
-import { isOffline, isVm, sharedStorages, type Cluster, type Guest } from "../tree/model";
+import { isOffline, sharedStorages, type Cluster, type Guest } from "../tree/model";
 
 /** How much a finding needs the user, the least first. */
 export const LEVELS = ["fine", "neutral", "gap", "broken"] as const;
@@ -26,6 +28,8 @@ export interface Finding {
 export interface Coverage {
   guest: Guest;
   backup: Finding;
+  /** The mount points of a container that its backups leave out. */
+  mounts: Finding[];
   /** One for each job. Empty on a single node, like `ha`. */
   replicas: Finding[];
   ha: Finding[];
@@ -39,6 +43,8 @@ export interface Sources {
   /** The jobs with their states, by id. A silent node's jobs are missing. */
   states: ReadonlyMap<string, ReplicationRow>;
   outlook: readonly NodeOutlook[];
+  /** The configurations of the containers, by id, as far as they are known. */
+  configs: ReadonlyMap<number, GuestConfig | undefined>;
   /** In Unix seconds. */
   now: number;
   language: Language;
@@ -61,27 +67,30 @@ export function coverageOf(cluster: Cluster, sources: Sources, t: Dictionary, p:
   const rows = cluster.guests
     .filter(({ state }) => state !== "template")
     .map((guest) => {
-      if (!isVm(guest)) return containerCoverage(guest, hasPeers, p);
       const fate = fates.get(guest.vmid);
       const hasJob = enabled.some((job) => covers(job, guest));
       const backup = backupFinding(backups.get(guest.vmid), hasJob, sources.now, t, p);
       const own = jobs.get(guest.vmid)?.map((job) => replicaFinding(job, sources, t, p));
       const isShared = fate?.target !== undefined && !fate.replica;
       const none: Finding = { level: "neutral", text: isShared ? p.coverage.needless : p.coverage.none };
-      const replicas = hasPeers ? (own ?? [none]) : [];
-      const ha = hasPeers ? [haFinding(guest, fate, cluster, t, p)] : [];
-      const all = [backup, ...replicas, ...ha];
+      const leftOut = mountGaps(sources.configs.get(guest.vmid));
+      const mounts = gapOf(namesOf(leftOut), p.coverage.without);
+      const unreplicated = own ? gapOf(namesOf(bindMounts(leftOut)), p.coverage.without) : [];
+      const replicas = hasPeers ? [...(own ?? [none]), ...unreplicated] : [];
+      const bound = gapOf(localMounts(leftOut), p.coverage.bound);
+      const ha = hasPeers ? [haFinding(guest, fate, cluster, t, p), ...bound] : [];
+      const all = [backup, ...mounts, ...replicas, ...ha];
       const gaps = all.filter(({ level }) => needsUser(level)).length;
-      return { guest, backup, replicas, ha, worst: LEVELS[rankOf(all)] ?? "fine", gaps };
+      return { guest, backup, mounts, replicas, ha, worst: LEVELS[rankOf(all)] ?? "fine", gaps };
     });
   return rows.sort((a, b) => Number(b.worst === "broken") - Number(a.worst === "broken") || b.gaps - a.gaps);
 }
 
-function containerCoverage(guest: Guest, hasPeers: boolean, p: ProtectionText): Coverage & { gaps: number } {
-  const gap: Finding = { level: "gap", text: p.coverage.onlyVms };
-  const others = hasPeers ? [gap] : [];
-  return { guest, backup: gap, replicas: others, ha: others, worst: "gap", gaps: 1 + others.length };
-}
+const namesOf = (gaps: readonly MountGap[]): string[] => gaps.map(({ name }) => name);
+
+/** Returns one finding that names these mount points, or none if there are none. */
+const gapOf = (names: readonly string[], text: (names: string) => string): Finding[] =>
+  names.length > 0 ? [{ level: "gap", text: text(names.join(", ")) }] : [];
 
 function backupFinding(
   backup: LastBackup | undefined,

@@ -9,11 +9,12 @@ import type { GuestConfig, MigrationCheck } from "../api/types";
 import { covers } from "../backup/lastResult";
 import { selectionModeOf } from "../backup/jobForm";
 import { drivesOf, localCds, localDisks } from "../guest/migration";
+import { localMounts, mountGaps } from "../guest/mounts";
 import { readProperties } from "../guest/properties";
 import { nodesToEnable, type HaStatus } from "../ha/model";
 import type { Mode } from "../replication/ModeField";
 import { nextId } from "../replication/model";
-import type { Cluster, Guest, Node } from "../tree/model";
+import { isVm, type Cluster, type Guest, type Node } from "../tree/model";
 
 export const PARTS = ["replica", "ha", "backup"] as const;
 export type Part = (typeof PARTS)[number];
@@ -55,7 +56,7 @@ export interface Choices {
 
 export type Obstacle =
   | { kind: "alone" | "needsReplica" | "noStorage" }
-  | { kind: "right" | "noTarget" | "excluded" | "unfit"; value: string };
+  | { kind: "right" | "noTarget" | "excluded" | "unfit" | "bound"; value: string };
 
 export type Step =
   | { kind: "eject"; drives: [key: string, volume: string][] }
@@ -105,12 +106,13 @@ export function planFor(facts: Facts, choices: Choices): Plan {
 const isActive = (job: ReplicationRow): boolean => !job.disable && job.remove_job === undefined;
 const storageOf = (volume: string): string => volume.split(":")[0] ?? "";
 
-/** Returns the disks that only the guest's node has, as pairs of key and volume. */
-function localDrives({ check, config }: Facts): [string, string][] {
+/** Returns the disks that only the guest's node has, as pairs of key and volume. A bind mount is no disk. */
+function localDrives({ guest, check, config }: Facts): [string, string][] {
   const volumes = localDisks(check, { inUse: true });
   return drivesOf(config).filter(
     ([key, volume]) =>
-      !String(config[key]).includes("media=cdrom") && (volumes.includes(volume) || volume.startsWith("/")),
+      !String(config[key]).includes("media=cdrom") &&
+      (volume.startsWith("/") ? isVm(guest) : volumes.includes(volume)),
   );
 }
 
@@ -176,6 +178,8 @@ function haSteps(facts: Facts, hasDisksElsewhere: boolean): Step[] | Obstacle {
   const enable: Step[] = nodes.length > 0 ? [{ kind: "enableHa", nodes }] : [];
   if (resource && !["ignored", "disabled"].includes(resource.state)) return enable;
   if (check === null) return { kind: "right", value: "VM.Migrate" };
+  const bound = localMounts(mountGaps(config));
+  if (bound.length > 0) return { kind: "bound", value: bound.join(", ") };
   const copied = copiedDrives(facts).map(([key]) => key);
   const excluded = localDrives(facts).flatMap(([key]) => (copied.includes(key) ? [] : [key]));
   if (excluded.length > 0) return { kind: "excluded", value: excluded.join(", ") };

@@ -9,6 +9,7 @@ import { NEW_JOB, printJob } from "../backup/jobForm";
 import { withoutCds } from "../guest/migration";
 import { nodesToEnable, readHa } from "../ha/model";
 import type { ProtectionText } from "../i18n/protection";
+import { sidOf } from "../tree/model";
 import { BACKUP_SCHEDULE, type Choices, type Facts, type Step } from "./plan";
 
 export interface Outcome {
@@ -55,7 +56,7 @@ export async function carryOut(
       await waitForHa(facts, p);
       return {};
     case "manage": {
-      const [sid, settings] = [`vm:${vmid}`, { state: step.state }];
+      const [sid, settings] = [sidOf(facts.guest), { state: step.state }];
       if (step.isListed) {
         await changeResource(sid, settings);
         return {};

@@ -47,10 +47,10 @@ function Jobs({ cluster }: { cluster: Cluster }) {
   const nodes = [...new Set(rows.map(({ guest }) => guest.node))].filter((node) => !isOffline(cluster, node));
   const { states, now, isPending } = useJobStates(nodes);
   const candidates = cluster.guests.filter(
-    ({ type, vmid, state }) => type === "qemu" && state !== "template" && may(`/vms/${vmid}`, "VM.Replicate"),
+    ({ vmid, state }) => state !== "template" && may(`/vms/${vmid}`, "VM.Replicate"),
   );
   const refusal = () => {
-    if (!cluster.guests.some(({ type }) => type === "qemu")) return t.noVms;
+    if (cluster.guests.length === 0) return t.noGuests;
     return candidates.length === 0 ? t.rights.lacks("VM.Replicate") : undefined;
   };
   return (
@@ -66,7 +66,7 @@ function Jobs({ cluster }: { cluster: Cluster }) {
           rows={rows}
           hasActions={false}
           columns={[
-            [t.guestTypes.qemu, ({ guest }) => labelOf(guest)],
+            [t.anyGuest, ({ guest }) => labelOf(guest)],
             [wide(t.column.node), ({ guest }) => guest.node],
             [t.replication.target, ({ job }) => job.target],
             [t.replication.newest, ({ job }) => newestPoint(states.get(job.id))],
@@ -120,7 +120,7 @@ function ChooseGuest({ guests, onClose }: { guests: readonly Guest[]; onClose: (
     >
       <SelectField
         id="guest"
-        label={t.guestTypes.qemu}
+        label={t.anyGuest}
         value={vmid}
         options={guests.map((guest) => ({ value: String(guest.vmid), label: labelOf(guest) }))}
         onChange={setVmid}

@@ -13,6 +13,8 @@ import {
   useReplication,
   type ReplicationRow,
 } from "../api/replication";
+import { MountGaps, useMountGaps } from "../guest/MountGaps";
+import { bindMounts } from "../guest/mounts";
 import type { Refusal } from "../guest/refusal";
 import { useLanguage, useText } from "../i18n/text";
 import { duration } from "../i18n/units";
@@ -23,7 +25,7 @@ import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
-import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
+import { isVm, isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
 import { Copies } from "./Copies";
 import { KeptReplicas } from "./KeptReplicas";
 import { ModeField, type Mode } from "./ModeField";
@@ -209,6 +211,7 @@ function JobDialog({
   onClose: () => void;
 }) {
   const t = useText();
+  const gaps = bindMounts(useMountGaps(guest));
   const usedNodes = new Set([guest.node, ...jobs.map((other) => other.target)]);
   const targets = cluster.nodes.map(({ name }) => name).filter((name) => !usedNodes.has(name));
   const [target, setTarget] = useState(job?.target ?? targets[0] ?? "");
@@ -267,7 +270,8 @@ function JobDialog({
         onChange={setTarget}
         error={errors.target}
       />
-      <ModeField value={mode} onChange={setMode} error={errors.mode} />
+      {isVm(guest) && <ModeField value={mode} onChange={setMode} error={errors.mode} />}
+      <MountGaps gaps={gaps} />
       <SelectField
         id="schedule"
         label={t.replication.schedule}

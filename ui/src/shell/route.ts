@@ -60,19 +60,10 @@ export const TABS = {
 
 export type Tab<View extends keyof typeof TABS = keyof typeof TABS> = (typeof TABS)[View][number];
 
-const CONTAINER_TABS: readonly Tab<"guest">[] = [
-  "summary",
-  "console",
-  "resources",
-  "network",
-  "options",
-  "tasks",
-];
-
 /** Returns the tab that a type of guest has in place of `tab`. Links don't know their guest's type. */
 export function tabFor(type: GuestType, tab: Tab<"guest">): Tab<"guest"> {
   if (type === "qemu") return tab === "resources" || tab === "network" ? "hardware" : tab;
-  return tab === "hardware" ? "resources" : CONTAINER_TABS.includes(tab) ? tab : "summary";
+  return tab === "hardware" ? "resources" : tab === "cloudinit" ? "summary" : tab;
 }
 
 export const guestTabs = (type: GuestType): Tab<"guest">[] =>

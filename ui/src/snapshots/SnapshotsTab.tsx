@@ -12,6 +12,8 @@ import {
   type SnapshotRow,
 } from "../api/guest";
 import { useGuestConfig } from "../api/live";
+import { MountGaps, useMountGaps } from "../guest/MountGaps";
+import { bindMounts } from "../guest/mounts";
 import type { Refusal } from "../guest/refusal";
 import { useDefaultFormat } from "../hardware/defaultFormat";
 import { useLanguage, useText } from "../i18n/text";
@@ -23,14 +25,14 @@ import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
-import { labelOf, type Guest } from "../tree/model";
+import { isVm, labelOf, mustStopToMove, type Guest } from "../tree/model";
 import { isValidName, CURRENT, treeOf } from "./model";
 
 type DialogState = { action: "take" } | { action: "rollback" | "delete" | "describe"; row: SnapshotRow };
 
 export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal: Refusal }) {
   const { t, language } = useLanguage();
-  const snapshots = useSnapshots(guest.node, guest.vmid);
+  const snapshots = useSnapshots(guest);
   const [dialog, setDialog] = useState<DialogState>();
   if (snapshots.data === undefined) return <Loading error={snapshots.error} />;
   if (snapshots.data === null) return <p className="kv-quiet">{t.snapshots.absent}</p>;
@@ -61,7 +63,7 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
           columns={[
             t.column.name,
             t.snapshots.taken,
-            wide(t.snapshots.memory),
+            ...(isVm(guest) ? [wide(t.snapshots.memory)] : []),
             wide(t.snapshots.description),
           ]}
         >
@@ -71,7 +73,7 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
                 {row.name === CURRENT ? t.snapshots.now : row.name}
               </th>
               <td>{row.snaptime !== undefined && dateAndTime(row.snaptime, language)}</td>
-              <td className="kv-wide">{row.vmstate ? t.options.yes : ""}</td>
+              {isVm(guest) && <td className="kv-wide">{row.vmstate ? t.options.yes : ""}</td>}
               <td className="kv-wide kv-notes">{row.name === CURRENT ? "" : row.description}</td>
               <td className="kv-acts">
                 <span>
@@ -105,18 +107,19 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
 function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const running = guest.state !== "stopped";
+  const hasMemory = isVm(guest) && guest.state !== "stopped";
+  const gaps = bindMounts(useMountGaps(guest));
   const [name, setName] = useState("");
   const [text, setText] = useState("");
-  const [withMemory, setWithMemory] = useState(running);
+  const [withMemory, setWithMemory] = useState(hasMemory);
   const { errors, attempt, ...state } = useAttempt("snapname", "description", "vmstate");
   const submit = () =>
     attempt(async () => {
       follow(
-        await takeSnapshot(guest.node, guest.vmid, {
+        await takeSnapshot(guest, {
           snapname: name,
           description: text === "" ? undefined : text,
-          vmstate: withMemory && running ? 1 : undefined,
+          vmstate: withMemory && hasMemory ? 1 : undefined,
         }),
       );
       onClose();
@@ -139,7 +142,7 @@ function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
         hint={t.snapshots.nameHint}
         error={errors.snapname ?? nameError}
       />
-      {running && (
+      {hasMemory && (
         <CheckField
           id="vmstate"
           label={t.snapshots.withMemory}
@@ -149,6 +152,7 @@ function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
         />
       )}
       <DescriptionField text={text} onChange={setText} />
+      <MountGaps gaps={gaps} />
       <ConvertOffer guest={guest} onDone={onClose} />
     </Dialog>
   );
@@ -163,13 +167,13 @@ function ConvertOffer({ guest, onDone }: { guest: Guest; onDone: () => void }) {
   const { formatOn } = useDefaultFormat(guest.node);
   const disks = Object.entries(config).flatMap(([key, value]) => {
     const [, storage = "", file = ""] = /^([^:,]+):([^,]+)/.exec(String(value)) ?? [];
-    const needsConversion = /^(scsi|virtio|sata|ide)\d+$/.test(key) && /\.(raw|vmdk)$/.test(file);
+    const needsConversion = /^(scsi|virtio|sata|ide|mp)\d+$|^rootfs$/.test(key) && /\.(raw|vmdk)$/.test(file);
     return needsConversion && formatOn(storage) === "qcow2" ? [{ key, storage }] : [];
   });
   if (disks.length === 0) return null;
   const convert = (disk: string, storage: string) =>
     attempt(async () => {
-      follow(await moveDisk(guest.node, guest.vmid, disk, { storage, format: "qcow2", delete: 1 }));
+      follow(await moveDisk(guest, disk, { storage, format: "qcow2", delete: 1 }));
       onDone();
     });
   return (
@@ -182,7 +186,7 @@ function ConvertOffer({ guest, onDone }: { guest: Guest; onDone: () => void }) {
           key={key}
           size="sm"
           variant="secondary"
-          isDisabled={working}
+          isDisabled={working || mustStopToMove(guest)}
           onClick={() => void convert(key, storage)}
         >
           {t.snapshots.convert(key)}
@@ -221,7 +225,7 @@ function DescribeDialog({ guest, row, onClose }: SnapshotProps) {
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      await describeSnapshot(guest.node, guest.vmid, row.name, text);
+      await describeSnapshot(guest, row.name, text);
       onClose();
     });
   return (
@@ -241,10 +245,11 @@ function RollbackDialog({ guest, row, onClose }: SnapshotProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [start, setStart] = useState(false);
+  const gaps = bindMounts(useMountGaps(guest));
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      follow(await rollBack(guest.node, guest.vmid, row.name, start));
+      follow(await rollBack(guest, row.name, start));
       onClose();
     });
   return (
@@ -257,6 +262,7 @@ function RollbackDialog({ guest, row, onClose }: SnapshotProps) {
       onClose={onClose}
     >
       <p>{t.snapshots.rollbackText}</p>
+      <MountGaps gaps={gaps} />
       {!row.vmstate && (
         <CheckField id="start" label={t.snapshots.start} checked={start} onChange={setStart} />
       )}
@@ -270,7 +276,7 @@ function DeleteDialog({ guest, row, onClose }: SnapshotProps) {
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      follow(await deleteSnapshot(guest.node, guest.vmid, row.name));
+      follow(await deleteSnapshot(guest, row.name));
       onClose();
     });
   return (

@@ -20,6 +20,17 @@ export interface Guest {
 /** Only VMs have snapshots, backups, replication, migration and HA. */
 export const isVm = ({ type }: Pick<Guest, "type">): boolean => type === "qemu";
 
+/** Returns a guest's id in HA, such as `vm:100` or `ct:200`. */
+export const sidOf = (guest: Pick<Guest, "type" | "vmid">): string =>
+  `${isVm(guest) ? "vm" : "ct"}:${guest.vmid}`;
+
+/** Returns whether a guest must be shut down before a volume can move. Only a VM's disks move while it runs. */
+export const mustStopToMove = (guest: Guest): boolean =>
+  !isVm(guest) && (guest.state === "running" || guest.state === "paused");
+
+/** Returns the content type of the storages that can hold a guest's volumes. */
+export const contentOf = (guest: Pick<Guest, "type">) => (isVm(guest) ? "images" : "rootdir");
+
 /**
  * Returns whether the guest is hibernated: its memory is saved on disk, and the next start resumes from it.
  */

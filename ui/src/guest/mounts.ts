@@ -1,0 +1,31 @@
+/** Finds the mount points of a container that backups, snapshots or replicas leave out. Pure. */
+
+import type { GuestConfig } from "../api/types";
+import { readProperties } from "./properties";
+
+export interface MountGap {
+  /** `local` is a bind mount without `shared=1`. `noBackup` is a volume without `backup=1`. */
+  kind: "local" | "shared" | "noBackup";
+  /** The key, and the node's directory or the volume's path in the container, such as "mp0 (/mnt/media)". */
+  name: string;
+}
+
+export const isOn = (flag = ""): boolean => /^(1|yes|on|true)$/i.test(flag);
+
+export function mountGaps(config: GuestConfig = {}): MountGap[] {
+  return Object.entries(config).flatMap(([key, value]): MountGap[] => {
+    if (!/^mp\d+$/.test(key)) return [];
+    const { volume = "", mp = volume, shared, backup } = readProperties(String(value), "volume");
+    if (volume.startsWith("/"))
+      return [{ kind: isOn(shared) ? "shared" : "local", name: `${key} (${volume})` }];
+    return isOn(backup) ? [] : [{ kind: "noBackup", name: `${key} (${mp})` }];
+  });
+}
+
+/** Returns the names of the bind mounts that keep a container on its node. */
+export const localMounts = (gaps: readonly MountGap[]): string[] =>
+  gaps.filter(({ kind }) => kind === "local").map(({ name }) => name);
+
+/** Returns the gaps that are bind mounts. Snapshots and replicas have all other mount points. */
+export const bindMounts = (gaps: readonly MountGap[]): MountGap[] =>
+  gaps.filter(({ kind }) => kind !== "noBackup");
