@@ -10,7 +10,8 @@ from depth import soak_only
 from lab_cluster import NODES, Cluster, form
 from lab_containers import offered
 
-from kvorum.lab import Plan, templates
+from kvorum.lab import templates
+from kvorum.lab.plan import Plan
 
 pytestmark = [soak_only("needs a lab of its own for some minutes"), pytest.mark.timeout(1200)]
 COUNTER = """#!/bin/sh

@@ -6,10 +6,13 @@ Its disk is either replicated, in sync between two thin pools, or in a volume gr
 from __future__ import annotations
 
 import os
+import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from lab_servers import LIMIT_S, Guest, Server
+from counting_guest import Report, dump_command, parse_dump, write_image
+from lab_servers import LIMIT_S, Server
 
 from kvorum.lab.plan import Plan
 
@@ -19,6 +22,15 @@ pytestmark = [
 ]
 
 TARGET = "iqn.2005-10.org.example:vms"
+DUMP = """
+import json, socket, sys
+with socket.socket(socket.AF_UNIX) as connection:
+    connection.connect("/run/qemu-server/101.mon")
+    dump = {"execute": "human-monitor-command", "arguments": {"command-line": sys.argv[1]}}
+    connection.sendall((json.dumps({"execute": "qmp_capabilities"}) + json.dumps(dump)).encode())
+    answers = (json.loads(line).get("return") for line in connection.makefile())
+    print(next(answer for answer in answers if isinstance(answer, str)))
+"""
 
 
 def prepare_node(server: Server) -> None:
@@ -150,55 +162,65 @@ def add_thin_pools(first: Server, second: Server) -> None:
     second.until("pvesm status --storage thin | grep -qw active")
 
 
-def writes_in_sync(source: Server, guest: Guest) -> dict:
+def counted(server: Server, wanted: Callable[[Report], bool] = lambda report: True) -> Report:
+    """Waits for a report of the counting guest. A Linux guest would take all of an emulated server's time."""
+    deadline = time.monotonic() + LIMIT_S
+    while not (
+        (report := parse_dump(server.run("python3", "-Sc", DUMP, dump_command(1)))) and wanted(report)
+    ):
+        assert time.monotonic() < deadline, report
+    assert not (report.errors or report.damaged)
+    return report
+
+
+def writes_in_sync(source: Server) -> Report:
     """Waits until the guest has flushed writes that no restore point has, and returns its report."""
-    source.until("grep -q session /etc/pve/copies/100 && ! grep -q until /etc/pve/copies/100", timeout_s=300)
-    source.until("pvesr status --verbose | grep -q 'is in sync'")
-    joined = guest.report()["disks"]["vda"]["flushed"]
-    return guest.report(lambda report: report["disks"]["vda"]["flushed"] > joined + 5)
+    source.until("grep -q session /etc/pve/copies/101 && ! grep -q until /etc/pve/copies/101", timeout_s=300)
+    source.until("pvesr status --verbose | grep -q '101-0.*is in sync'")
+    joined = counted(source).flushed
+    return counted(source, lambda report: report.flushed > joined + 5)
 
 
-def assert_nothing_is_missing(guest: Guest, last: dict) -> None:
-    restarted = guest.report(lambda report: report["boot"] != last["boot"], timeout_s=LIMIT_S)
-    assert restarted["disks"]["vda"]["found"] >= last["disks"]["vda"]["flushed"] > 0
+def assert_nothing_is_missing(server: Server, last: Report) -> None:
+    assert counted(server, lambda report: report.boot != last.boot).found[0] >= last.flushed > 0
 
 
 def start_in_sync(first: Server, second: Server) -> None:
-    first.create_guest(100, disk="thin:0.0157")
-    first.run("pvesr", "create-local-job", "100-0", second.name, "--mode", "sync", "--schedule", "2099-1-1")
-    first.run("qm", "start", "100")
+    write_image(first.lab.places.shared / "counting.raw", 1)
+    disk = "thin:0,import-from=/mnt/shared/counting.raw,cache=writethrough"
+    first.run("qm", "create", "101", "--memory", "32", "--kvm", "0", "--vga", "none", "--virtio0", disk)
+    first.run("pvesr", "create-local-job", "101-0", second.name, "--mode", "sync", "--schedule", "2099-1-1")
+    first.run("qm", "start", "101")
 
 
 def cut_the_source(source: Server, target: Server) -> None:
     """HA starts the guest from the replica's present content."""
-    guest = Guest(source.lab, 100)
     for node in (source, target):
         node.run("systemctl", "enable", "-q", "--now", "pve-ha-lrm", "pve-ha-crm")
-    source.run("ha-manager", "add", "100")
-    source.until(f"ha-manager status | grep -q 'vm:100 ({source.name}, started)'")
+    source.run("ha-manager", "add", "101")
+    source.until(f"ha-manager status | grep -q 'vm:101 ({source.name}, started)'")
     source.until("grep -qx active /sys/class/watchdog/*/state")
     for node in (source, target):
         node.run("sync")  # the test's own files
-    last = writes_in_sync(source, guest)
+    last = writes_in_sync(source)
     source.lab.cut(source.name)
-    target.until("qm status 100 | grep -q running", timeout_s=300)
-    assert_nothing_is_missing(guest, last)
-    target.run("ha-manager", "remove", "100")
+    target.until("test -S /run/qemu-server/101.mon", timeout_s=300)
+    assert_nothing_is_missing(target, last)
+    target.run("ha-manager", "remove", "101")
     source.lab.power(source.name)
 
 
 def cut_both(source: Server, target: Server) -> None:
     """The target loses its caches too, and returns alone. So no run can mend the replica."""
-    lab, guest = source.lab, Guest(source.lab, 100)
-    last = writes_in_sync(source, guest)
+    lab, last = source.lab, writes_in_sync(source)
     with ThreadPoolExecutor() as pool:
         list(pool.map(lab.cut, (target.name, source.name)))
     lab.power(target.name)
     target.until("pvecm adopt --yes", timeout_s=300)
-    assert "in sync" not in target.run("pvesr", "copies", "100"), "the source may have gone on alone"
-    target.until("pvesr take-over 100-0 --source-is-off 1", timeout_s=300)
-    target.run("qm", "start", "100")
-    assert_nothing_is_missing(guest, last)
+    assert "in sync" not in target.run("pvesr", "copies", "101"), "the source may have gone on alone"
+    target.until("pvesr take-over 101-0 --source-is-off 1", timeout_s=300)
+    target.run("qm", "start", "101")
+    assert_nothing_is_missing(target, last)
 
 
 def test_a_guest_in_sync_on_thin_pools_loses_no_acknowledged_write_in_a_power_cut(make_lab):

@@ -39,7 +39,14 @@ def with_dashes(words: list[str]) -> list[str]:
 
 def execute(vmid: str, extra_args: Sequence[str], keep_env: str = "1") -> NoReturn:
     """Run a command in a container. Raises ``CommandFailure`` if the container does not run."""
+    if "PATH" in os.environ:
+        os.environ["PATH"] = with_root_folders(os.environ["PATH"])
     _become(lxc_commands.attach(_running(vmid), extra_args, keep_environment=keep_env != "0"))
+
+
+def with_root_folders(path: str) -> str:
+    """Returns a search path with /sbin and /bin. Debian's lacks them, but Alpine has its programs there."""
+    return ":".join([path, *(each for each in ("/sbin", "/bin") if each not in path.split(":"))])
 
 
 def enter(vmid: str, keep_env: str = "1") -> NoReturn:

@@ -34,11 +34,11 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Keeper, Leftover, about_copies
 from kvorum.guests.registry import config_file
 from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import present_disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.failover import Failover
-from kvorum.replication.copies.point_snapshots import present_disks
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
 from kvorum.replication.transfer.replicas import KEPT, ReplicationError

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.cli.containers import with_dashes
+from kvorum.cli.containers import with_dashes, with_root_folders
 from kvorum.guests.container.config import DEFAULT_ID_MAP, ContainerConfig, IdMap, IdRange, Mount
 from kvorum.guests.container.lxc import compiler, host, limits, log, owners, raw_lines, staging
 from kvorum.guests.container.lxc.files import HEADER, Files
@@ -294,3 +294,8 @@ containers.execute("100", [])
     command = [sys.executable, "-c", script, str(leads_the_session)]
     done = subprocess.run(command, input="", capture_output=True, text=True, start_new_session=True)
     assert (done.stdout, done.stderr) == ("ran\n", "")
+
+
+def test_exec_finds_the_programs_of_a_container_without_a_merged_usr() -> None:
+    assert with_root_folders("/usr/sbin:/usr/bin") == "/usr/sbin:/usr/bin:/sbin:/bin"
+    assert with_root_folders("/bin:/opt:/sbin") == "/bin:/opt:/sbin"
