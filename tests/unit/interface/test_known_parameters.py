@@ -22,6 +22,7 @@ PATH = {"node": "n1", "vmid": "100", "storage": "local"}
 HERE = [method for method in packages.methods() if (method.verb, method.path) in known_methods()]
 BETWEEN_NODES = {"migration_type", "with-conntrack-state"}
 REFUSED = {
+    "POST /nodes/{node}/lxc/{vmid}/migrate": {"online"},
     # The documented maximum is 65536, which is no port.
     "POST /cluster/metrics/server/{id}": {"port"},
     "PUT /cluster/metrics/server/{id}": {"port"},
