@@ -118,6 +118,11 @@ class StorageEntry:
         return any(content in DISK_CONTENT for content in self.content)
 
     @property
+    def disk_content(self) -> str:
+        """The content under which the storage takes a copy of a volume that it has, of either type."""
+        return "rootdir" if self.holds_disks and "images" not in self.content else "images"
+
+    @property
     def nodes(self) -> frozenset[str]:
         """The nodes that have this storage. Empty means all nodes."""
         return frozenset(words(self.options.get("nodes", "")))

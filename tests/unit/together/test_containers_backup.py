@@ -120,7 +120,7 @@ async def test_the_mode_stop_restarts_the_container(cluster: ThreeNodes) -> None
     await create(cluster)
     await cluster.run("POST", f"{CT}/status/start")
     task = await cluster.run("POST", DUMP, {"vmid": 200, "mode": "stop", "compress": "lzo"})
-    assert "stopping virtual guest" in task.log
+    assert "stopping virtual guest" in task.log and "resuming" not in task.log  # it is off until the end
     assert cluster["n1"].service(GuestManager).running(200).status == "running"
 
 

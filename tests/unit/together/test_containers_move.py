@@ -20,6 +20,7 @@ from kvorum.guests.container.volumes import ContainerVolumes, freezer
 from kvorum.guests.gate import Origin
 from kvorum.guests.point_in_time import PointDisk, PointsInTime
 from kvorum.guests.registry import Registry
+from kvorum.replication.transfer.migration import ReplicaCopies
 
 # ruff: noqa: F811
 
@@ -129,7 +130,7 @@ async def test_a_rollback_restores_volumes_and_raw_lines_but_no_bind_mount(clust
 
 
 async def test_clones_of_a_running_container_a_snapshot_and_a_template(cluster: ThreeNodes) -> None:
-    await with_qcow2(cluster)
+    await cluster.call("PUT", "/storage/local", {"format": "qcow2", "content": "rootdir"})
     await create(cluster, net0="name=eth0,bridge=vmbr0", start=1)
     await asyncio.to_thread((root_of(cluster, "n1") / "etc/machine-id").write_text, f"{'1' * 32}\n")
     await write(cluster, "old")
@@ -170,6 +171,7 @@ async def test_a_volume_moves_to_another_storage_or_container_but_never_to_a_vm(
 async def test_a_running_container_migrates_by_a_restart(cluster: ThreeNodes, kind: str) -> None:
     await create(cluster, storage="shared" if kind == "shared" else "local")
     if kind == "replica":
+        await cluster.call("PUT", "/storage/local", {"content": "rootdir"})
         await cluster.call("POST", "/cluster/replication", {"id": "200-0", "type": "local", "target": "n2"})
     if kind == "snapshots":
         with pytest.raises(KvorumError, match="pct move-volume 200 rootfs local --format qcow2 --delete 1"):
@@ -217,3 +219,25 @@ async def test_a_container_that_cannot_migrate_keeps_running_or_starts_again(
         await cluster.run("POST", f"{CT}/migrate", request)
     assert manager.running(200) and not config(cluster).lock
     await until(lambda: not cluster["n2"].images())
+
+
+async def test_a_container_that_is_stopped_while_its_data_is_sent_stays_off(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def stopping(*arguments: object) -> None:
+        await cluster["n1"].service(GuestManager).stop(200)
+
+    await create(cluster, start=1)
+    monkeypatch.setattr(ReplicaCopies, "renew", stopping)
+    await cluster.run("POST", f"{CT}/migrate", {"target": "n2", "restart": 1})
+    assert config(cluster).document.file == "nodes/n2/lxc/200.conf" and not mounted(cluster, "n2")
+
+
+async def test_a_release_that_outlasts_a_cancelled_migration_is_complete(cluster: ThreeNodes) -> None:
+    await create(cluster)
+    await (volumes := cluster["n1"].service(ContainerVolumes)).attach(config(cluster), print)
+    async with volumes.lingering(200):
+        releasing = asyncio.create_task(volumes.release(200))
+        await asyncio.sleep(0)
+    await releasing
+    assert not volumes.attachments()

@@ -102,12 +102,14 @@ class GuestBackups:
             await hook.run("pre-stop", *hook_args)
             started_at = time.monotonic()
             stopped = running and options.mode == "stop"
+            # A container has no state between off and booted, so it stays off until ``hold`` ends.
+            restarts = stopped and config.type is GuestType.VM
             async with self._points.restarting(vmid) if stopped else contextlib.nullcontext():
                 if stopped:
                     await self._shut_down(vmid, hold, options, log)
                 log.line(f"creating vzdump archive '{target.name}'")
                 await hook.run("pre-restart", *hook_args)
-                if stopped:
+                if restarts:
                     await self._manager.start(
                         vmid, origin=Origin.BACKUP, skiplock=True, paused=True, log_line=log.line
                     )
@@ -121,9 +123,9 @@ class GuestBackups:
                 base=target.base,
             ) as point:
                 log.line(f"started backup task '{uuid.uuid4()}'")
-                if stopped:
+                if restarts:
                     await self._resume_guest(vmid, hold)
-                if running:
+                if restarts or (running and not stopped):
                     pause = (
                         f" after {time.monotonic() - started_at:.0f} seconds"
                         if options.mode != "snapshot"

@@ -13,6 +13,7 @@ from kvorum.guests.container.runner import volumes_of
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
+from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.interface import TaskLog
 
 
@@ -28,10 +29,12 @@ async def migrate(services: Services, options: MigrationOptions, log: TaskLog) -
             await migration.check_before_shutdown()
             replica = await copies.renew(vmid, target, log) if migration.copies_disks else None
             await migration.check_before_shutdown()  # time has passed
-            if options.origin is not Origin.HA:
+            runs = manager.running(vmid) is not None  # somebody may have stopped it meanwhile
+            if runs and options.origin is not Origin.HA:
                 start = await stack.enter_async_context(services.restarts.afterwards(vmid, log))
             async with volumes_of(manager).lingering(vmid):
-                log.line(f"shutting CT {vmid} down")
-                await manager.shutdown(shutdown, log.line)
+                if runs:
+                    log.line(f"shutting CT {vmid} down")
+                    await run_to_completion(manager.shutdown(shutdown, log.line))  # it can't be taken back
                 replica = await copies.renew(vmid, target, log) if replica else None
         await migration.run_after_shutdown(replica, start)

@@ -17,6 +17,7 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.migration.options import SHUTDOWN_S
 from kvorum.interface import Peers, TaskLog
 
 START_S = 600.0
@@ -73,6 +74,11 @@ class Restarts:
             log.line(f"CT {vmid} runs on node '{node}'")
 
     async def _finish(self, record: Record) -> None:
+        with contextlib.suppress(TimeoutError):  # the shutdown may still be under way
+            async with asyncio.timeout(SHUTDOWN_S):
+                async for _ in self._manager.changes():
+                    if self._manager.running(record.vmid) is None:
+                        break
         self._manager.gate.check_quorum()
         try:
             await self._start(record.vmid, DaemonLog())

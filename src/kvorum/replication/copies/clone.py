@@ -182,7 +182,7 @@ async def copy_volume(
     kind = storages.of(source)
     format = "raw" if key == "tpmstate0" else kind.format(source)
     volume = await Allocation.of(kind).allocate(
-        vmid, await kind.size(source), format, name, operation.record_volume
+        vmid, await kind.size(source), format, name, operation.record_volume, kind.entry.disk_content
     )
     log.line(f"{key}: copying '{source}' to '{volume}'")
     async with (

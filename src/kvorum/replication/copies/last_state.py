@@ -416,7 +416,9 @@ class LastStates(Keeper):
         format, name = snapshot_format(kind), f"vm-{replica.vmid}-{names.suffix(new, replica.vmid)}"
         needs = await conversion_needs(self._storages, old, size, replaces=False)
         async with self._storages.space.reserve(needs) as room:
-            made = await Allocation.of(kind).allocate(replica.vmid, size, format, name, on_reserve)
+            made = await Allocation.of(kind).allocate(
+                replica.vmid, size, format, name, on_reserve, kind.entry.disk_content
+            )
             await room.guard(fill(self._storages, old, made, "a replication"))
         return str(made)
 

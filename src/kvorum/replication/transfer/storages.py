@@ -83,7 +83,9 @@ class StorageVolumes(Volumes):
 
         format = format or snapshot_format(kind)
         return str(
-            await Allocation.of(kind).allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve)
+            await Allocation.of(kind).allocate(
+                vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve, kind.entry.disk_content
+            )
         )
 
     async def exists(self, volume: str) -> bool:

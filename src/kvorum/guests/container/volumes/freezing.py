@@ -25,6 +25,12 @@ _THAW_S = 10.0
 @contextlib.asynccontextmanager
 async def frozen(attachment: Attachment, log: Log) -> AsyncIterator[None]:
     """In the block, the volumes have all that was written, and don't change. Raises ``GuestError``."""
+    async with attachment.closing, _frozen(attachment, log):  # a poweroff inside waits with its unmount
+        yield
+
+
+@contextlib.asynccontextmanager
+async def _frozen(attachment: Attachment, log: Log) -> AsyncIterator[None]:
     label = f"CT {attachment.vmid}"
     if not (folders := _mounted(attachment)):
         yield
@@ -52,8 +58,8 @@ async def frozen(attachment: Attachment, log: Log) -> AsyncIterator[None]:
                 await process.wait()
         if process.returncode is not None and process.returncode < 0:
             await thaw(attachment)
-    if process.returncode:
-        raise GuestError(f"{label} was thawed before its volumes were captured; check its storages")
+    if process.returncode != 0:
+        raise GuestError(f"{label} was not frozen and thawed in time; check its storages")
 
 
 async def thaw(attachment: Attachment) -> None:

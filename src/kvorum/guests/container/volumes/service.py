@@ -137,8 +137,9 @@ class ContainerVolumes:
             with contextlib.suppress(GuestError):
                 async with attachment.closing:
                     await attachment.unmount(PATIENCE_S, by_force=False)
-                self._lingering[vmid] = True
-                return
+                if vmid in self._lingering:  # the block may have ended meanwhile
+                    self._lingering[vmid] = True
+                    return
         try:
             await self._close(vmid, FORCED_PATIENCE_S if force else PATIENCE_S, by_force=True)
         except GuestError as error:

@@ -138,7 +138,7 @@ class BtrfsStorage(DirectoryStorage):
         await self._must_exist(volume)
         if snapshot is not None:
             await self.check_rollback(volume, snapshot)
-        self._check_content_allowed("images")
+        self._check_content_allowed(self.entry.disk_content)
         subvolume = self._subvolume_path(volume)
         source = subvolume if snapshot is None else _snapshot_path(subvolume, snapshot)
 

@@ -312,7 +312,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         if snapshot is not None or not base.is_base:
             raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
-        self._check_content_allowed("images")
+        self._check_content_allowed(self.entry.disk_content)
         new_volume = await self._reserve(vmid, "qcow2", 0, None, on_reserve, base=str(base))
         try:
             await operations.overlay(self.path(new_volume), self._disk(new_volume).backing_file, base.format)

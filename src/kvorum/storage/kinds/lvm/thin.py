@@ -214,7 +214,7 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
     ) -> VolumeId:
         if snapshot is None and not self._name(volume).startswith("base-"):
             raise not_a_base_error(self.id, volume)
-        self._check_content_allowed("images")
+        self._check_content_allowed(self.entry.disk_content)
 
         def claim(new: VolumeId) -> None:
             report = self._check_free(new)

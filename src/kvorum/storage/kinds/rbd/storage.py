@@ -340,7 +340,7 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     ) -> VolumeId:
         if snapshot is not None or not names.is_base(volume):
             raise not_a_base_error(self.id, volume)
-        self._check_content_allowed("images")
+        self._check_content_allowed(self.entry.disk_content)
         base = self._image(volume)
 
         def claim(new: VolumeId) -> None:

@@ -290,7 +290,7 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
         if snapshot is not None or match["kind"] != "base":
             raise not_a_base_error(self.id, volume)
         await self._must_exist(volume)
-        self._check_content_allowed("images")
+        self._check_content_allowed(self.entry.disk_content)
         origin = f"{self._dataset(volume)}@{BASE}"
 
         def claim(new_volume: VolumeId) -> None:
