@@ -33,6 +33,7 @@ from kvorum.guests.fit import ReplicaDisk, Verdict
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.migration import history
 from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import present_disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
@@ -42,7 +43,6 @@ from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
     delete_point_snapshots,
     disks_of,
-    present_disks,
     with_earlier_points,
     with_lost_snapshots,
 )

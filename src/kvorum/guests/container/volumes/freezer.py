@@ -59,8 +59,8 @@ def main(seconds: float, folders: list[str]) -> int:
     (freezing := threading.Thread(target=freeze)).start()
     is_in_time = select.select([0], [], [], seconds)[0]
     is_over.set()
-    for wait in (lambda: None, freezing.join):
-        wait()
+    for timeout in (0, None):  # first those that are frozen by now
+        freezing.join(timeout)
         while frozen:
             _thaw(frozen.pop())
     return 0 if is_in_time else LATE
