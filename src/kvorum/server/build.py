@@ -357,7 +357,7 @@ def build(
     host = HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, around, may_start)
     services.add(HostGuests, host)
     migrations = Migrations(
-        MigrationServices(manager, storages, peers, guests.unfinished, replication.copies, restarts)
+        MigrationServices(manager, storages, peers, guests.unfinished, replication.copies), restarts
     )
     services.add(Migrations, migrations)
     node_guests: NodeGuests = NodeGuests(manager, migrations, host, shutdown, replication.failovers)

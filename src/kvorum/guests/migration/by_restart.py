@@ -12,12 +12,13 @@ from dataclasses import replace
 from kvorum.guests.container.runner import volumes_of
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.options import MigrationOptions
+from kvorum.guests.migration.restarts import Restarts
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.interface import TaskLog
 
 
-async def migrate(services: Services, options: MigrationOptions, log: TaskLog) -> None:
+async def migrate(services: Services, restarts: Restarts, options: MigrationOptions, log: TaskLog) -> None:
     """Raises ``KvorumError``. HA starts its own containers, and this function all others."""
     manager, copies, vmid, target = services.manager, services.copies, options.vmid, options.target
     shutdown = Operation(
@@ -31,7 +32,7 @@ async def migrate(services: Services, options: MigrationOptions, log: TaskLog) -
             await migration.check_before_shutdown()  # time has passed
             runs = manager.running(vmid) is not None  # somebody may have stopped it meanwhile
             if runs and options.origin is not Origin.HA:
-                start = await stack.enter_async_context(services.restarts.afterwards(vmid, log))
+                start = await stack.enter_async_context(restarts.afterwards(vmid, log))
             async with volumes_of(manager).lingering(vmid):
                 if runs:
                     log.line(f"shutting CT {vmid} down")

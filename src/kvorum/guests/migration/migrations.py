@@ -17,6 +17,7 @@ from kvorum.interface import TaskLog, Work
 from kvorum.store.node_versions import check_peers
 
 if TYPE_CHECKING:
+    from kvorum.guests.migration.restarts import Restarts
     from kvorum.guests.migration.source import Services
 
 
@@ -44,7 +45,8 @@ class MigrationRequest:
 class Migrations:
     """Migrates guests away from this node."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Services, restarts: Restarts) -> None:
+        self._restarts = restarts
         self._services = services
         self._manager = services.manager
 
@@ -67,7 +69,7 @@ class Migrations:
 
             log.line(f"starting migration of {label} to node '{target}'")
             if type is GuestType.CONTAINER and options.online and manager.running(vmid) is not None:
-                await by_restart.migrate(self._services, options, log)
+                await by_restart.migrate(self._services, self._restarts, options, log)
             else:
                 await source.Migration(self._services, options, log).run()
 

@@ -52,7 +52,6 @@ from kvorum.guests.migration.request import (
     new_names,
     using_replica,
 )
-from kvorum.guests.migration.restarts import Restarts
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 from kvorum.guests.migration.transfer import (
     MemoryTransfer,
@@ -91,7 +90,6 @@ class Services:
     peers: Peers
     unfinished: Unfinished
     copies: Copies
-    restarts: Restarts
 
 
 class Migration:
