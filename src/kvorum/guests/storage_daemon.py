@@ -61,6 +61,7 @@ async def command(nodes: Nodes, objects: Iterable[str], prefix: Sequence[str] = 
         for part, is_written in _parts(top, not top.get("read-only")):
             has_network |= part.get("driver") in ("nbd", "rbd")
             reads += [part["conf"]] if "conf" in part else []
+            reads += [part["path"]] if part.get("type") == "unix" else []
             (writes if is_written else reads).extend([part["filename"]] if "filename" in part else [])
             if part.get("driver") == "qcow2" and "filename" in part.get("file", ()):
                 reads += await qemu_img.bases(Path(part["file"]["filename"]), "qcow2")

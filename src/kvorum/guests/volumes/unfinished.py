@@ -486,10 +486,11 @@ class Unfinished:
                 f"the old disks are not the VM's replica yet: {error}; they stay, and the node tries again "
                 "every minute (see 'qm disk leftovers')"
             ) from error
+        type = registry.type_of(vmid)
         if unneeded:
-            task_log.line(f"VM {vmid}: its old disks do not become its replica, because {unneeded}")
+            task_log.line(f"{type.label(vmid)}: its old disks do not become its replica, because {unneeded}")
         else:
-            task_log.line(f"VM {vmid}: the disks on this node are now the VM's replica")
+            task_log.line(f"{type.label(vmid)}: the disks on this node are now the {type.noun}'s replica")
         for name in left.earlier:
             if unneeded:
                 task_log.warn(f"snapshot '{name}', a restore point, is not kept, because {unneeded}")

@@ -131,20 +131,15 @@ class Views:
         exports: Mapping[str, Export],
         output: IO[bytes],
     ) -> None:
-        with contextlib.ExitStack() as sockets:
-            listener = sockets.enter_context(socket.socket(socket.AF_UNIX))
+        with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(str(address))
             listener.listen()
-            nodes, passed = {}, [listener.fileno()]
+            nodes = {}
             for key, export in exports.items():
                 overlay = str(self._scratch / f"{name}.{key}.qcow2")
                 size_bytes = await in_own_thread(partial(_size_of, export))
                 await programs.run("qemu-img", "create", "-qf", "qcow2", overlay, str(size_bytes))
-                # The sandbox does not show the export's socket, so it gets a connection.
-                connection = sockets.enter_context(socket.socket(socket.AF_UNIX))
-                await in_own_thread(partial(connection.connect, str(export.socket)))
-                passed.append(connection.fileno())
-                server = {"type": "fd", "str": str(connection.fileno())}
+                server = {"type": "unix", "path": str(export.socket)}
                 nodes[key] = {
                     "driver": "qcow2",
                     "file": {"driver": "file", "filename": overlay, "cache": {"no-flush": True}},
@@ -154,7 +149,7 @@ class Views:
             process = await asyncio.create_subprocess_exec(
                 *await storage_daemon.command(nodes, (), ("setpriv", "--pdeathsig", "KILL")),
                 *storage_daemon.arguments(listener.fileno(), nodes, options, (), "", ""),
-                stdin=DEVNULL, stdout=output, stderr=output, pass_fds=passed,
+                stdin=DEVNULL, stdout=output, stderr=output, pass_fds=[listener.fileno()],
             )  # fmt: skip
             stack.push_async_callback(_end, process)
 
