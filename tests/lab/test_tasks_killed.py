@@ -530,6 +530,17 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/extract-files": "it copies files, like cp; its mounts end with the daemon",
     "POST /nodes/{node}/lxc": "a crash in tests/unit/guests/container/test_configuration.py",
     "DELETE /nodes/{node}/lxc/{vmid}": "the same task as for a VM, which is killed",
+    **dict.fromkeys(
+        (
+            "POST /nodes/{node}/lxc/{vmid}/snapshot",
+            "DELETE /nodes/{node}/lxc/{vmid}/snapshot/{snapname}",
+            "POST /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/rollback",
+            "POST /nodes/{node}/lxc/{vmid}/clone",
+            "POST /nodes/{node}/lxc/{vmid}/move_volume",
+        ),
+        "the same task as for a VM; not killed with a container yet",
+    ),
+    "POST /nodes/{node}/lxc/{vmid}/migrate": "the same task as for a VM; its restart is not killed yet",
     "PUT /nodes/{node}/lxc/{vmid}/resize": "it can be repeated; not killed yet",
     "POST /kvorum/nodes/{node}/lxc/{vmid}/convert": "its new volumes are recorded first; not killed yet",
     **{
