@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 ORDER = (
     "install",
     "cluster",
+    "remove-node",
     "quorum",
     "guests",
     "storage",
@@ -48,6 +49,7 @@ mv /root/.ssh/key.pub /root/.ssh/authorized_keys
     "replication": "qm create 100 --memory 64 --scsi0 local:1,format=qcow2",
     "backup": """
 mount --bind /mnt/nas /mnt/nas
+pvesm add dir nas --path /mnt/nas
 qm create 104 --memory 64 --scsi0 local:1
 """,
     "ha": """

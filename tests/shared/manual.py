@@ -17,7 +17,7 @@ PAGES = sorted(
     path for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")) if ROOT / "docs/api" not in path.parents
 )
 """All pages except the generated ones in docs/api."""
-TRANSLATED = sorted((ROOT / "docs" / "de").glob("*.md"))
+TRANSLATED = sorted((ROOT / "docs" / "de").rglob("*.md"))
 """The German pages, with the same commands as the English ones."""
 
 _BLOCK = re.compile(r"^(?P<indent> *)```(?P<language>[^\n`]*)\n(?P<text>.*?)^(?P=indent)```$", re.M | re.S)

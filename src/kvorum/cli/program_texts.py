@@ -159,7 +159,7 @@ PROGRAMS: Mapping[str, Program] = {
     "qmrestore": Program(
         "restore a virtual machine from a backup",
         "Creates a VM from a backup of vzdump(1), also from one that Proxmox VE made.",
-        "backup.md",
+        "restore.md",
         related=("vzdump", "qm"),
     ),
     "vzdump": Program(

@@ -12,7 +12,8 @@ from manual import PAGES, ROOT, TRANSLATED
 _HEADING = re.compile(r"^(#+) ", re.M)
 _BLOCK = re.compile(r"^ *```.*?^ *```$", re.M | re.S)
 _SPAN = re.compile(r"`([^`]+)`")
-ORIGINALS = [ROOT / "docs" / page.name for page in TRANSLATED if page.name != "README.md"]
+DOCS = ROOT / "docs"
+ORIGINALS = [DOCS / page.relative_to(DOCS / "de") for page in TRANSLATED if page.name != "README.md"]
 
 
 def test_translations_are_pages_of_the_manual() -> None:
@@ -20,9 +21,9 @@ def test_translations_are_pages_of_the_manual() -> None:
     assert set(ORIGINALS) <= set(PAGES)
 
 
-@pytest.mark.parametrize("original", ORIGINALS, ids=lambda page: page.stem)
+@pytest.mark.parametrize("original", ORIGINALS, ids=lambda page: str(page.relative_to(DOCS)))
 def test_a_translation_has_the_originals_parts_and_commands(original: Path) -> None:
-    english, german = (page.read_text() for page in (original, ROOT / "docs" / "de" / original.name))
+    english, german = (page.read_text() for page in (original, DOCS / "de" / original.relative_to(DOCS)))
     assert _BLOCK.findall(german) == _BLOCK.findall(english)
     rest = [_BLOCK.sub("", text) for text in (english, german)]
     headings, spans = ([pattern.findall(text) for text in rest] for pattern in (_HEADING, _SPAN))
@@ -30,10 +31,10 @@ def test_a_translation_has_the_originals_parts_and_commands(original: Path) -> N
     assert {" ".join(span.split()) for span in spans[1]} == {" ".join(span.split()) for span in spans[0]}
 
 
-@pytest.mark.parametrize("original", ORIGINALS, ids=lambda page: page.stem)
+@pytest.mark.parametrize("original", ORIGINALS, ids=lambda page: str(page.relative_to(DOCS)))
 def test_a_translation_has_as_many_paragraphs(original: Path) -> None:
     kinds = []
-    for page in (original, ROOT / "docs" / "de" / original.name):
+    for page in (original, DOCS / "de" / original.relative_to(DOCS)):
         parts = re.split(r"\n\s*\n", _BLOCK.sub("CODE", page.read_text()).strip())
         kinds.append([Counter(line[:2] for line in part.splitlines() if line[:1] in "|-#") for part in parts])
     assert kinds[1] == kinds[0]

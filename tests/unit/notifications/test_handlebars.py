@@ -120,7 +120,7 @@ def test_a_short_backup_report_has_the_table_as_text_and_as_html() -> None:
 
 
 def test_the_built_in_templates_and_the_manual_know_the_same_variables() -> None:
-    manual = (Path(__file__).parents[3] / "docs/notifications.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/reference/notifications.md").read_text()
     for type, templates in wording.BUILT_IN.items():
         assert [problem for text in templates for problem in wording.template_problems(type, text)] == []
         row = [line for line in manual.splitlines() if line.startswith(f"| `{type}` |")][-1]

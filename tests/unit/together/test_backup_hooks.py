@@ -23,7 +23,7 @@ from kvorum.notifications.notifier import Notifier
 from kvorum.store import cluster_log
 from kvorum.tasks import TaskRunner, scheduler
 
-MANUAL = Path(__file__).parents[3] / "docs/backup.md"
+MANUAL = Path(__file__).parents[3] / "docs/reference/backup.md"
 PVESM = """\
 import socket, sys
 with socket.socket(socket.AF_UNIX) as server:
