@@ -153,9 +153,7 @@ def moved_text(
         sent = tree.snapshots(parse_config(request.vmid, request.config))
         config = functools.reduce(tree.deleted, sorted(points.keys() - sent.keys()), config)
     for each in added:
-        config = config.with_document(
-            config.document.with_section(each.name, each.settings, each.description)
-        )
+        config = tree.with_snapshot(config, each)
     names = new_names(request, new_volumes)
     config = tree.with_volumes_renamed(renamed(config, names), names)
     return config.edit({}, frozenset({"lock"})).document.render()

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import NotRequired, TypedDict
 
@@ -83,6 +83,8 @@ class Snapshot:
     name: str
     settings: Mapping[str, str]
     description: str
+    raw: tuple[RawLine, ...] = field(default=(), compare=False)
+    """A container's ``lxc.*`` lines."""
 
     @property
     def parent(self) -> str:
@@ -171,8 +173,15 @@ def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
     for name in config.document.sections:
         if name != SECTION and ":" not in name:
             settings = {key: setting.value for key, setting in config.document.settings(name).items()}
-            by_name[name] = Snapshot(config.vmid, name, settings, config.document.section_description(name))
+            notes = config.document.section_description(name)
+            by_name[name] = Snapshot(config.vmid, name, settings, notes, raw_lines(config, name))
     return by_name
+
+
+def with_snapshot(config: C, added: Snapshot) -> C:
+    """Returns the configuration with a snapshot that comes from a replica."""
+    document = config.document.with_section(added.name, added.settings, added.description)
+    return with_raw_lines(config.with_document(document), added.raw, added.name)
 
 
 def restore_points(config: GuestConfig) -> dict[str, Snapshot]:

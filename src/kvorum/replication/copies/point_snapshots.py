@@ -74,8 +74,8 @@ def with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica)
         del section["snapstate"]
         if parent:
             section["parent"] = parent
-        document = config.document.with_section(point.snapshot, section, text)
-        config, parent = config.with_document(document), point.snapshot
+        added = tree.Snapshot(config.vmid, point.snapshot, section, text, tree.raw_lines(earlier))
+        config, parent = tree.with_snapshot(config, added), point.snapshot
     return config.edit({"parent": parent}) if parent and not is_apart else config
 
 
@@ -96,7 +96,7 @@ def with_lost_snapshots(config: GuestConfig, replica: Replica, shared: Collectio
         snapshot = tree.snapshot(then, name)
         settings = {key: value for key, value in snapshot.settings.items() if key != "parent"}
         settings |= {"parent": snapshot.parent} if snapshot.parent in lost else {}
-        config = config.with_document(config.document.with_section(name, settings, snapshot.description))
+        config = tree.with_snapshot(config, replace(snapshot, settings=settings))
     parent = then.settings.get("parent", "")
     return config.edit({"parent": parent}) if parent in lost else config
 
@@ -200,7 +200,9 @@ def _as_snapshot(point: Point, config: GuestConfig, job: str, parent: str) -> tr
     section = tree.snapshot(tree.begun(then, point.snapshot, int(point.at), ""), point.snapshot).settings
     settings = {key: value for key, value in section.items() if key not in ("snapstate", "parent")}
     settings |= {"parent": parent} if parent else {}
-    return tree.Snapshot(config.vmid, point.snapshot, dict(sorted(settings.items())), _note(job))
+    return tree.Snapshot(
+        config.vmid, point.snapshot, dict(sorted(settings.items())), _note(job), tree.raw_lines(then)
+    )
 
 
 def removal(vmid: int, *, stays_in_sync: bool = False) -> Operation:
