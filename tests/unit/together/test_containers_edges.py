@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import pytest
+from guests_world import Lines
 from plain_containers import cluster, create, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes
 
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestLocked, GuestManager
+from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots import tree
 
 # ruff: noqa: F811
@@ -31,3 +34,15 @@ async def test_restore_points_keep_their_raw_lines_as_snapshots(cluster: ThreeNo
     assert tree.snapshots(config)
     for name in tree.snapshots(config):
         assert [line.value for line in tree.rolled_back(config, name, "").raw] == ["sys_time"]
+
+
+async def test_volumes_that_an_administrator_has_mounted_are_not_read(cluster: ThreeNodes) -> None:
+    await create(cluster, storage="shared")
+    volumes, registry = cluster["n1"].service(ContainerVolumes), cluster["n1"].service(GuestManager).registry
+    await volumes.mount(registry.container_config(200), print)
+    try:
+        with pytest.raises(GuestLocked, match="pct unmount 200"):
+            async with cluster["n1"].service(PointsInTime).take(200, "replication", Lines()):
+                pass
+    finally:
+        await volumes.unmount(200)

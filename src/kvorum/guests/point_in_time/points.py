@@ -21,7 +21,7 @@ from kvorum.core.waiting import until_done
 from kvorum.guests import storage_daemon
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.container.runner import attachment_of, disk_host
+from kvorum.guests.container.runner import attachment_of, disk_host, volumes_of
 from kvorum.guests.container.volumes import freezing
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
@@ -356,8 +356,7 @@ class PointsInTime(Participant):
                 async with self._changing[vmid]:
                     await self._begin_mounted(active, attachment, disks, task_log, tracker, base)
             else:
-                if self._manager.running(vmid) is not None:
-                    raise GuestLocked(f"{active.point.config.label} is restarting; try again")
+                self._check_at_rest(active.point.config)
                 if active.layer == running.REPLICATION:  # a backup may still save what can be read
                     await disk_faults.check_before_replication(self._storages, vmid, disks)
                 await self._serve(active, disks)
@@ -366,6 +365,17 @@ class PointsInTime(Participant):
             raise
         finally:
             active.has_begun.set()
+
+    def _check_at_rest(self, config: GuestConfig) -> None:
+        """Raise ``GuestLocked`` if the kernel may write to a guest's volumes. No lock would tell a reader."""
+        vmid = config.vmid
+        if self._manager.running(vmid) is not None:
+            raise GuestLocked(f"{config.label} is restarting; try again")
+        if config.type is GuestType.CONTAINER and vmid in volumes_of(self._manager).attachments():
+            raise GuestLocked(
+                f"the volumes of {config.label} are mounted on the node; end the programs that use them, "
+                f"and run 'pct unmount {vmid}'"
+            )
 
     async def _serve(
         self, active: _ActivePoint, disks: Mapping[str, Disk], snapshot: str | None = None
