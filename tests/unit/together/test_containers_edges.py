@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+import signal
+
 import pytest
 from guests_world import Lines
 from plain_containers import cluster, create, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes
 
+from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestLocked, GuestManager
-from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.container.volumes import ContainerVolumes, freezing
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots import tree
 
@@ -46,3 +50,30 @@ async def test_volumes_that_an_administrator_has_mounted_are_not_read(cluster: T
                 pass
     finally:
         await volumes.unmount(200)
+
+
+async def test_a_stop_ends_although_a_replication_waits_for_a_dead_storage(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await create(cluster, start=1)
+    server = cluster["n1"].service(ContainerVolumes).attachment(200).server.process
+    frozen, hangs = freezing.frozen, asyncio.Event()
+
+    def hanging(*arguments: object):
+        server.signal(signal.SIGSTOP)
+        hangs.set()
+        return frozen(*arguments)
+
+    monkeypatch.setattr(freezing, "frozen", hanging)
+    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.2)
+    monkeypatch.setattr("kvorum.guests.container.volumes.service.PATIENCE_S", 1.0)
+    point = cluster["n1"].service(PointsInTime).take(200, "replication", Lines())
+    reading = asyncio.create_task(point.__aenter__())
+    try:
+        await hangs.wait()
+        await cluster.run("POST", f"{CT}/status/stop")
+        assert not mounted(cluster, "n1")
+    finally:
+        server.signal(signal.SIGKILL)
+        with pytest.raises(KvorumError):
+            await reading

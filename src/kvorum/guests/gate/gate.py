@@ -191,6 +191,23 @@ class Gate:
                 await participant.prepare(operation)
             yield
 
+    @contextlib.asynccontextmanager
+    async def hold_or_pass_reader(self, operation: Operation) -> AsyncIterator[None]:
+        """Like ``hold``, but goes on without the mutex if a reader has kept it for ``BUSY_WAIT_S``.
+
+        This is only for a stop, because every operation must expect that a guest ends by itself.
+        """
+        assert operation.kind is Kind.STOP
+        async with contextlib.AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(self.hold(operation))
+            except GuestLocked:
+                holder = self._holders.get(operation.vmid)
+                if holder is None or holder.kind is not Kind.READ_DISKS:
+                    raise
+                self._check_all(operation)
+            yield
+
     async def commit_new_disks(self, operation: Operation, before: GuestConfig, after: GuestConfig) -> None:
         """Like ``Registry.replace``, for an operation within ``hold`` that has made all disks anew."""
         self._registry.check_containers_volumes(after, operation.who)  # a participant writes by itself

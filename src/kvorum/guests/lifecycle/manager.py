@@ -211,7 +211,10 @@ class GuestManager:
         remove a lock without quorum. Raises ``GuestError`` if the guest runs on another node.
         """
         operation = Operation(Kind.STOP, vmid, origin, skiplock=skiplock, without_quorum=without_quorum)
-        async with self.gate.hold(operation):
+        # A container's reader holds the mutex while the file systems are written out. On a dead storage,
+        # only the container's end frees that reader.
+        hold = self.gate.hold if self.type_of(vmid) is GuestType.VM else self.gate.hold_or_pass_reader
+        async with hold(operation):
             if guest := self._running.get(vmid):
                 await hooks.run_or_warn(self.storages, guest.config, Phase.PRE_STOP, log_line)
                 await guest.stop("stopped by request")

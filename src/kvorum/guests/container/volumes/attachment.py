@@ -293,6 +293,17 @@ class Attachment:
                         programs.run("sync", "--file-system", str(self.folder / key)), PATIENCE_S
                     )
 
+    async def until_thawed(self, patience_s: float) -> None:
+        """Wait for a freeze, which holds ``closing``. Volumes that hang meanwhile are cut off."""
+
+        async def wait() -> None:
+            async with self.closing:
+                return
+
+        if self.closing.locked():
+            with self._releasing():
+                await self._or_cut(wait(), patience_s)
+
     async def unmount(self, patience_s: float, *, by_force: bool) -> None:
         """End the volumes' file systems. After an error, the call can be repeated.
 

@@ -316,6 +316,8 @@ class ContainerVolumes:
         if (attachment := self.attachment(vmid)) is None:
             return
         try:
+            if by_force:
+                await attachment.until_thawed(patience_s)
             async with attachment.closing:
                 if self._attachments.get(vmid) is not attachment:
                     return
