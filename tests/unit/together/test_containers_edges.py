@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import tarfile
 
 import pytest
 from guests_world import Lines
@@ -77,3 +78,15 @@ async def test_a_stop_ends_although_a_replication_waits_for_a_dead_storage(
         server.signal(signal.SIGKILL)
         with pytest.raises(KvorumError):
             await reading
+
+
+async def test_a_tar_archive_lacks_only_what_was_excluded(cluster: ThreeNodes) -> None:
+    await create(cluster, mp0="local:0.02,mp=/var/tmp/kept,backup=1", start=1)
+    (root_of(cluster, "n1", key="mp0") / "data").touch()
+    for name in ("etc/old first", "etc/.hidden", ".top"):
+        (root_of(cluster, "n1") / name).touch()
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 200, "exclude-path": ["/etc/old first", ".*"]})
+    with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
+        names = {*archive.getnames()}
+    assert {"./etc/first", "./var/tmp/kept/data"} <= names
+    assert not {"./etc/old first", "./etc/.hidden", "./.top"} & names

@@ -35,6 +35,12 @@ def _check_prune_rules(text: str) -> str:
     return text
 
 
+def _split_patterns(texts: tuple[str, ...]) -> tuple[str, ...]:
+    """A path may have blanks. Only commas separate patterns, as in jobs.cfg."""
+    return tuple(part for text in texts for part in text.split(",") if part)
+
+
+Patterns = Annotated[tuple[str, ...], AfterValidator(_split_patterns)]
 Vmids = Annotated[TextList, AfterValidator(_check_vmids), SchemaPattern(list_of(ids.VMID))]
 CONTAINERS = "Has no effect: Kvorum reads a container's volumes from a point in time."
 CHOOSE_GUESTS = "choose the guests in exactly one way: by their ids, by 'pool' or by 'all' (with 'exclude')"
@@ -181,7 +187,7 @@ class BackupParameters(Parameters):
     stdexcludes: Boolean | None = Field(
         None, description="Leave temporary files out of a container's tar archive. Default: yes."
     )
-    exclude_path: TextList | None = Field(
+    exclude_path: Patterns | None = Field(
         None,
         alias="exclude-path",
         description=(

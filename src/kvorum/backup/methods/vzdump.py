@@ -152,6 +152,8 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
     """
     field_names = {field.alias or name for name, field in VzdumpParameters.model_fields.items()} - {"stop"}
     options = {key: value for key, value in job.options.items() if key in field_names}
+    if paths := job.values("exclude-path"):  # Proxmox VE writes a line for each
+        options["exclude-path"] = ",".join(paths)
     if "mailto" in options:
         options["mailto"] = ",".join(Recipients.of(options).mailto)
     options |= {"node": store.node, "job-id": job.id}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 from collections.abc import Collection
 
 from kvorum.backup.errors import BackupError
@@ -44,6 +45,11 @@ def config_text(config: ContainerConfig, omitted: Collection[str]) -> str:
     return ContainerConfig.parse(config.vmid, "").edit(settings | notes).document.render() + raw
 
 
-def excluded(options: BackupOptions) -> tuple[str, ...]:
-    """Returns the patterns of the files that a tar archive leaves out."""
-    return (*(STANDARD_EXCLUDES if options.standard_excludes else ()), *options.excluded)
+def excluded(config: ContainerConfig, options: BackupOptions) -> tuple[str, ...]:
+    """Returns the patterns of the files that a tar archive leaves out.
+
+    No standard pattern hides the files of a mount point that has ``backup=1``.
+    """
+    wanted = [f"{mount.path}/file" for mount in config.mounts.values() if mount.backup]
+    standard = (each for each in STANDARD_EXCLUDES if not fnmatch.filter(wanted, each))
+    return (*(standard if options.standard_excludes else ()), *options.excluded)

@@ -203,7 +203,7 @@ class GuestBackups:
         try:
             async with self._views.mounted(point.config, exports) as view:
                 # A container's devices are made at its start. Proxmox VE can't unpack those in an archive.
-                patterns = ("/dev/?*", *containers.excluded(target.options))
+                patterns = ("/dev/?*", *containers.excluded(point.config, target.options))
                 command = archives.packing(view.tree, [backups.FOLDER], patterns)
                 job = target.tar_job(identity, configs, command, view.used_bytes)
                 return await self._run_job(job, point, progress)

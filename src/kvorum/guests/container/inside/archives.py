@@ -86,9 +86,10 @@ def packing(tree: Tree, without: Sequence[str], patterns: Sequence[str] = (), on
     # In a volume with shifted owners, lost+found belongs to none of the container's users.
     unreadable = [f"{path}/lost+found" for path in ("", *tree.others)]
     words = [*_excluding([*without, *unreadable]), "--wildcards"]
-    for pattern in patterns:
-        anchor, start = ("--anchored", ".") if pattern.startswith("/") else ("--no-anchored", "")
-        words += [anchor, f"--exclude={start}{pattern.rstrip('/')}"]
+    for pattern in filter(None, (each.rstrip("/") for each in patterns)):
+        # With --no-anchored, ".*" would match the "." that every name begins with.
+        starts = (".",) if pattern.startswith("/") else ("./", "./*/")
+        words += [f"--exclude={start}{pattern}" for start in starts]
     return jail.command(tree, _tar(*_CREATE, *words, "--no-unquote", only), read_only=True)
 
 
