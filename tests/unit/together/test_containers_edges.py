@@ -11,7 +11,7 @@ from guests_world import Lines
 from plain_containers import cluster, create, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.container.volumes import ContainerVolumes, freezing
 from kvorum.guests.point_in_time import PointsInTime
@@ -90,3 +90,16 @@ async def test_a_tar_archive_lacks_only_what_was_excluded(cluster: ThreeNodes) -
         names = {*archive.getnames()}
     assert {"./etc/first", "./var/tmp/kept/data"} <= names
     assert not {"./etc/old first", "./etc/.hidden", "./.top"} & names
+
+
+async def test_only_root_mounts_volumes_that_merely_have_a_containers_names(cluster: ThreeNodes) -> None:
+    await create(cluster)
+    await cluster.replicate(200, "n2")
+    stray = {"vmid": 200, "filename": "vm-200-disk-0.raw", "size": "1M"}  # as from an earlier VM
+    await cluster.call("POST", "/nodes/n3/storage/local/content", stray)
+    await cluster.call("POST", "/access/users", {"userid": "ann@pve"})
+    await cluster.call("PUT", "/access/acl", {"path": "/", "users": "ann@pve", "roles": "Administrator"})
+    copy = {"copy": "disks", "node": "n3", "start": 0}
+    for action, more in (("clone", {"newid": 201}), ("recover", {})):
+        with pytest.raises(PermissionDenied, match="only root"):
+            await cluster.run("POST", f"/kvorum/copies/200/{action}", copy | more, user="ann@pve")

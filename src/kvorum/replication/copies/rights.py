@@ -5,8 +5,11 @@ A privilege on a VM covers only that VM's copies. Those of an earlier VM need th
 
 from __future__ import annotations
 
-from kvorum.guests.registry import config_file
+from kvorum.core.errors import PermissionDenied
+from kvorum.core.guest_types import GuestType
+from kvorum.guests.registry import Registry, config_file
 from kvorum.interface import Context
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.transfer.replica import Replica
@@ -33,6 +36,21 @@ def require(ctx: Context, vmid: int, copy: Replica | KeptCopy | LastState, privi
     if not may_use(ctx, vmid, copy, privilege):
         what = f"the replica '{copy.job}'" if isinstance(copy, Replica) else f"the copy '{copy.id}'"
         raise refusal_of_earlier(ctx, vmid, what, f"/vms, {privilege}")
+
+
+def require_mounting(ctx: Context, vmid: int, copy: KeptCopy) -> None:
+    """Raise ``PermissionDenied`` if the node would mount volumes that only have a container's names.
+
+    An earlier VM with this id may have written them, and the kernel trusts what it mounts.
+    """
+    registry = Registry(ctx.store)
+    if ctx.identity.is_root or copy.kind != "disks" or registry.type_of(vmid) is GuestType.VM:
+        return
+    if copy.node != (primary.node_of(ctx.store, vmid) or registry.owner(vmid)):
+        raise PermissionDenied(
+            f"only root can use the volumes on node '{copy.node}', because only their names connect them "
+            f"with CT {vmid}; choose another copy, or ask root"
+        )
 
 
 def require_deletion(ctx: Context, vmid: int, copy: Replica | KeptCopy | LastState, *, force: bool) -> None:

@@ -348,6 +348,7 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     vmid, newid, as_itself = request.source or request.vmid, request.vmid, request.kind is Kind.RESTORE
     manager.gate.check_quorum()
     rights.require(ctx, vmid, copy, "VM.Clone")
+    rights.require_mounting(ctx, vmid, copy)
     if copy.kind in ("replica", "restore-point"):
         _, original = await clone.of_point(replicas, copy.job, copy.id)
     else:
@@ -428,6 +429,7 @@ async def copy_to_take_over(
     ctx.service(GuestManager).gate.check_quorum()
     copy = await ctx.service(Recoveries).find(vmid, id, job)
     rights.require(ctx, vmid, copy, "VM.Replicate")
+    rights.require_mounting(ctx, vmid, copy)
     if id:  # a chosen copy may have to be copied to new volumes
         check_rights(ctx, replace(request, storages=copy.storages))
     return copy
