@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import CONTAINERS
+from kvorum.core.guest_types import GuestType
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.plan import CloneOptions
@@ -18,6 +20,7 @@ from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.vm.preconditions import check_volumes
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import Storages
+from kvorum.store.node_versions import need_feature
 
 
 async def clone(ctx: Context, options: CloneOptions, bwlimit: int | None) -> Work:
@@ -25,6 +28,8 @@ async def clone(ctx: Context, options: CloneOptions, bwlimit: int | None) -> Wor
     type = Registry(ctx.store).type_of(options.vmid)
     request = Request(Kind.CLONE, options.newid, source=options.vmid, pool=options.pool, type=type)
     check_target(ctx, request)
+    if type is GuestType.CONTAINER:
+        await need_feature(ctx.store, CONTAINERS)
     clones, who = ctx.service(Clones), ctx.identity.name
     config, copies = clones.check(options)
     storage_ids = [kind.id for copy in copies for kind in (copy.source, copy.target)]

@@ -12,7 +12,8 @@ from pydantic import Field
 
 from kvorum.core.error_codes import Cause, ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import REPLICA_AGE
+from kvorum.core.features import CONTAINERS, REPLICA_AGE
+from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
 from kvorum.guests import owners
 from kvorum.ha import config
@@ -161,6 +162,8 @@ async def create(ctx: Context, p: Create) -> Added | None:
         raise ParameterError({"type": f"'{sid}' is not a resource of type '{p.type}'"})
     check_peers(store, "High availability")
     check_guests(store, [sid], "sid")
+    if type == GuestType.CONTAINER.prefix:
+        await need_feature(ctx.store, CONTAINERS)
     options = {"state": p.state, **settings(p, *_SETTINGS)}
     owner = owners(store.guests())[int(id)]
 

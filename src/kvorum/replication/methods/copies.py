@@ -15,7 +15,8 @@ from pydantic import Field, field_validator
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, ParameterError, unknown_node
-from kvorum.core.features import COPY_RECORDS
+from kvorum.core.features import CONTAINERS, COPY_RECORDS
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager, owners
 from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle import power
@@ -50,7 +51,7 @@ from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.storage.rights import covers_earlier_vms
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import need_feature, node_versions
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 _DELETABLE = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
@@ -357,6 +358,8 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     new = config if as_itself else clone.cloned(config, newid, (), "")[0]
     settings, raw = clone.own_settings(config) if as_itself else new.settings, tree.raw_lines(new)
     check_rights(ctx, replace(request, inherited=settings, storages=copy.storages, type=config.type, raw=raw))
+    if config.type is GuestType.CONTAINER:
+        await need_feature(ctx.store, CONTAINERS)
     if owner := manager.registry.owner(newid):
         raise ParameterError({"newid": f"{manager.label(newid)} already exists on node '{owner}'"}).because(
             ErrorCode.GUEST_ID_TAKEN, vmid=newid, node=owner

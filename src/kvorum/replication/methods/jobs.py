@@ -12,6 +12,7 @@ from pydantic import Field
 from kvorum.core import sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
+from kvorum.core.features import CONTAINERS
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import owners, read_records
@@ -41,7 +42,7 @@ from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
 from kvorum.storage import SnapshotBy, Storages
 from kvorum.store import Store, edit_file
-from kvorum.store.node_versions import check_peers
+from kvorum.store.node_versions import check_peers, need_feature
 
 Row = dict[str, object]
 _FLAGS = ("disable",)
@@ -220,6 +221,8 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
     _check_type(store, vmid, p)
+    if Registry(store).type_of(vmid) is GuestType.CONTAINER:
+        await need_feature(ctx.store, CONTAINERS)
     if source == p.target:
         raise ParameterError({"target": f"{label} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
