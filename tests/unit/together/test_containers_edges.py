@@ -119,3 +119,10 @@ async def test_nothing_leads_a_container_to_an_old_node(cluster: ThreeNodes) -> 
     ):
         with pytest.raises(KvorumError, match=r"A container needs Kvorum 0\.4"):
             await cluster.call("POST", path, parameters)
+
+
+async def test_a_point_in_time_freezes_only_its_own_volumes(cluster: ThreeNodes) -> None:
+    await create(cluster, mp0="local:0.02,mp=/cache,replicate=0", start=1)
+    attachment, log = cluster["n1"].service(ContainerVolumes).attachment(200), Lines()
+    async with freezing.frozen(attachment, log, ["rootfs"]), asyncio.timeout(20):
+        await asyncio.to_thread((root_of(cluster, "n1", key="mp0") / "note").touch)

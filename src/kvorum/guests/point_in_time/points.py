@@ -435,7 +435,7 @@ class PointsInTime(Participant):
             switch = await running.prepare_served(
                 host, active.layer, served, self._scratch, active.scratch, bitmap
             )
-        async with freezing.frozen(attachment, task_log):
+        async with freezing.frozen(attachment, task_log, disks):
             point.at = time.time()
             if switch is not None:
                 await switch()

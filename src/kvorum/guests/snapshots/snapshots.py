@@ -145,8 +145,9 @@ class Snapshots:
     async def _take_without_machine(self, config: GuestConfig, name: str, log: TaskLog) -> None:
         """Take a snapshot of a stopped guest's disks, or of a running container's frozen volumes."""
         disks, attachment = await self._disks(config.vmid), attachment_of(self._manager, config.vmid)
-        async with freezing.frozen(attachment, log) if attachment else contextlib.nullcontext():
-            await disks.take(tree.disks(config), name)
+        wanted = tree.disks(config)
+        async with freezing.frozen(attachment, log, wanted) if attachment else contextlib.nullcontext():
+            await disks.take(wanted, name)
 
     async def _take_running(self, guest: RunningGuest, config: GuestConfig, name: str, log: TaskLog) -> None:
         """Take a snapshot of a running guest's disks, but not of its memory.

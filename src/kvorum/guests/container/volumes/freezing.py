@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import os
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from functools import partial
 
 from kvorum.core.recovery import Log
@@ -23,16 +23,16 @@ _THAW_S = 10.0
 
 
 @contextlib.asynccontextmanager
-async def frozen(attachment: Attachment, log: Log) -> AsyncIterator[None]:
-    """In the block, the volumes have all that was written, and don't change. Raises ``GuestError``."""
-    async with attachment.closing, _frozen(attachment, log):  # a poweroff inside waits with its unmount
+async def frozen(attachment: Attachment, log: Log, keys: Collection[str]) -> AsyncIterator[None]:
+    """In the block, these volumes have all that was written, and don't change. Raises ``GuestError``."""
+    async with attachment.closing, _frozen(attachment, log, keys):  # a poweroff waits with its unmount
         yield
 
 
 @contextlib.asynccontextmanager
-async def _frozen(attachment: Attachment, log: Log) -> AsyncIterator[None]:
+async def _frozen(attachment: Attachment, log: Log, keys: Collection[str]) -> AsyncIterator[None]:
     label = f"CT {attachment.vmid}"
-    if not (folders := _mounted(attachment)):
+    if not (folders := _mounted(attachment, keys)):
         yield
         return
     process = await asyncio.create_subprocess_exec(
@@ -66,10 +66,11 @@ async def thaw(attachment: Attachment) -> None:
     """Thaw what a killed ``freezer`` has left frozen. Never raises."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_THAW_S):
-            for folder in _mounted(attachment):
+            for folder in _mounted(attachment, attachment.entries):
                 await in_own_thread(partial(freezer.thaw, folder))
 
 
-def _mounted(attachment: Attachment) -> list[str]:
+def _mounted(attachment: Attachment, keys: Collection[str]) -> list[str]:
     """Never returns a folder of the node's own file system."""
-    return [str(each.path) for each in attachment.mounted.values() if os.path.ismount(each.path)]
+    paths = (each.path for key, each in attachment.mounted.items() if key in keys)
+    return [str(path) for path in paths if os.path.ismount(path)]
