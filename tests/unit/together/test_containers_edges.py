@@ -126,3 +126,16 @@ async def test_a_point_in_time_freezes_only_its_own_volumes(cluster: ThreeNodes)
     attachment, log = cluster["n1"].service(ContainerVolumes).attachment(200), Lines()
     async with freezing.frozen(attachment, log, ["rootfs"]), asyncio.timeout(20):
         await asyncio.to_thread((root_of(cluster, "n1", key="mp0") / "note").touch)
+
+
+async def test_a_folder_that_a_raw_line_binds_is_not_hidden(cluster: ThreeNodes) -> None:
+    await create(cluster, storage="shared")
+    entries = ("/tank/photos srv none rbind,create=dir", "/dev/dri dev/dri none bind", "tmpfs a tmpfs rw")
+    lines = "".join(f"lxc.mount.entry: {each}\n" for each in entries)
+    await cluster.store.write(CONFIG, cluster.store.read(CONFIG).text + lines)
+    for answer in (
+        (await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 200})).log,
+        (await cluster.call("GET", f"{CT}/migrate"))["warnings"],
+        await cluster.call("POST", "/cluster/ha/resources", {"sid": "200", "state": "stopped"}),
+    ):
+        assert "/tank/photos" in str(answer) and "/dev/dri" not in str(answer)

@@ -35,6 +35,8 @@ def log_mounts(config: ContainerConfig, log: InfoLog) -> None:
                 f"excluding {mount.source.value} {key} ('{mount.path}', from '{mount.disk.file}') from "
                 f"backup ({reason})"
             )
+    for path in config.raw_binds:
+        log.line(f"excluding bind mount '{path}' (lxc.mount.entry) from backup (not a volume)")
 
 
 def config_text(config: ContainerConfig, omitted: Collection[str]) -> str:

@@ -14,6 +14,7 @@ class ContainerNeeds(Needs):
 
     def __init__(self, config: ContainerConfig) -> None:
         self._bound = [mount for mount in config.mounts.values() if mount.volume is None]
+        self._raw_binds = config.raw_binds
         paths = {key: DeviceNeeds(path=disk.file) for key, disk in config.disks.items() if not disk.volume}
         devices = {key: DeviceNeeds(of_node=True) for key in config.settings if key.startswith("dev")}
         super().__init__(config, paths | devices)
@@ -28,6 +29,10 @@ class ContainerNeeds(Needs):
         return
 
     def check_leaving(self, found: Findings, source: str, way: Way) -> None:
+        for path in self._raw_binds:  # no obstacle, because such a line can't be marked as shared
+            message = f"lxc.mount.entry: the bind mount '{path}' is in no backup, snapshot or replica"
+            remedy = "check that every node has its files, or make it a mount point"
+            found.warnings.append(Finding(Code.PATH, message, remedy, "lxc.mount.entry", path))
         for mount in self._bound:
             key, path = mount.key, mount.disk.file
             start = f"{key}: the {mount.source.value} '{path}' is"

@@ -78,7 +78,7 @@ def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
     warnings += preconditions.cautions(verdicts)
     if type_of(sid) is GuestType.CONTAINER:  # a failover does not bring the data of its bind mounts
         found = (each for verdict in verdicts.values() for each in verdict.warnings)
-        warnings += {each.key: each.sentence for each in found if each.code is Code.PATH}.values()
+        warnings += dict.fromkeys(each.sentence for each in found if each.code is Code.PATH)
     if pinned := fits.fit(vmid, file, fits.cluster()).pinned:
         text = f"HA can't migrate {sid} while it runs. {pinned}"
         warnings.append(CodedWarning(text, ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=pinned)))

@@ -17,7 +17,7 @@ from kvorum.guests.container.config import environment, options
 from kvorum.guests.container.config.cards import Card
 from kvorum.guests.container.config.host_access import Device, Features
 from kvorum.guests.container.config.id_maps import DEFAULT_ID_MAP, IdMap, IdRange
-from kvorum.guests.container.config.mounts import ROOT, Mount
+from kvorum.guests.container.config.mounts import KERNEL_FOLDERS, ROOT, Mount
 from kvorum.guests.errors import GuestConfigError
 
 T = TypeVar("T")
@@ -190,6 +190,13 @@ class ContainerConfig(GuestConfig):
         Those below ``[PENDING]`` count too, because that is where ``>>`` puts them while a change is pending.
         """
         return (*self.document.raw_lines(), *self.document.raw_lines(SECTION))
+
+    @property
+    def raw_binds(self) -> list[str]:
+        """The node's paths that ``lxc.mount.entry`` lines bind, except for devices and the kernel's files."""
+        entries = (line.unquoted.split() for line in self.raw if line.key == "lxc.mount.entry")
+        paths = (each[0] for each in entries if each[3:] and {"bind", "rbind"} & {*each[3].split(",")})
+        return [path for path in paths if path.lstrip("/").partition("/")[0] not in KERNEL_FOLDERS]
 
     @property
     def id_map(self) -> IdMap:
