@@ -7,8 +7,9 @@ import re
 from collections.abc import Iterable, Iterator
 from urllib.parse import quote
 
+from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import readable
-from kvorum.metrics.catalog import Reading
+from kvorum.metrics.catalog import GUESTS, Group, Reading
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _AMBIGUOUS_BACKSLASH = re.compile(r"\\(?=[\\ ,=]|\Z)")
@@ -16,14 +17,24 @@ _TAG_ESCAPES = str.maketrans({" ": r"\ ", ",": r"\,", "=": r"\="})
 _CACHED_NAMES = 4096
 
 
+def _containers(reading: Reading) -> set[str]:
+    guests = (labels for group, rows in reading.tables if group is GUESTS for labels, _ in rows)
+    return {vmid for _, vmid, *rest in guests if rest[-1] == GuestType.CONTAINER.api}
+
+
+def _object(group: Group, labels: tuple[str, ...], containers: set[str]) -> str:
+    """Dashboards tell containers from VMs by the object. A guest's second label is its id."""
+    is_container = group.object == GUESTS.object and labels[1] in containers
+    return GuestType.CONTAINER.api if is_container else group.object
+
+
 def influx(reading: Reading, *, repeats_tags: bool = True) -> Iterator[bytes]:
     """Yields a line for each row. Every number is a float, because a field must keep its type for ever.
 
     Without ``repeats_tags``, a field that has the name of a tag is left out. InfluxDB 3 refuses such a field.
     """
-    end = f" {reading.time}000000000\n"
+    end, containers = f" {reading.time}000000000\n", _containers(reading)
     for group, rows in reading.tables:
-        start = f"{group.measurement},object={group.object}"
         tags = [f",{label.tag}=" if label.tag else "" for label in group.labels]
         names = [figure.field for figure in group.figures]
         omitted = () if repeats_tags else {label.tag for label in group.labels if label.tag}
@@ -34,6 +45,7 @@ def influx(reading: Reading, *, repeats_tags: bool = True) -> Iterator[bytes]:
                 if value is not None and name not in omitted
             )
             if fields:
+                start = f"{group.measurement},object={_object(group, labels, containers)}"
                 texts = (tag + _tag(text) for tag, text in zip(tags, labels, strict=True) if tag and text)
                 yield f"{start}{''.join(texts)} {fields}{end}".encode()
 
@@ -56,11 +68,12 @@ def _quoted(text: str) -> str:
 
 def graphite(reading: Reading, prefix: str) -> Iterator[bytes]:
     """Yields a line for each number."""
-    end = f" {reading.time}\n"
+    end, containers = f" {reading.time}\n", _containers(reading)
     for group, rows in reading.tables:
         label_names = [label.name for label in group.labels]
         for labels, values in rows if group.path else ():
             path = group.path.format_map(dict(zip(label_names, map(_segment, labels), strict=True)))
+            path = path.replace(group.object, _object(group, labels, containers), 1)
             for figure, value in zip(group.figures, values, strict=True):
                 if value is not None and not isinstance(value, str):
                     yield f"{prefix}.{path}.{figure.field} {value}{end}".encode()

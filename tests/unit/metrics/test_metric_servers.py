@@ -302,6 +302,14 @@ async def test_an_invalid_entry_is_reported_and_the_others_work(world: World) ->
     await world.call("DELETE", f"{SERVERS}/bad")
 
 
+def test_a_container_is_not_sent_as_a_vm() -> None:
+    values = (1, *[None] * (len(catalog.GUESTS.figures) - 1))
+    rows = [(("n1", "100", "a", "qemu"), values), (("n1", "200", "b", "lxc"), values)]
+    reading = Reading("n1", "", 9, [Table(catalog.GUESTS, rows)])
+    assert [line.split(b",")[1] for line in lines.influx(reading)] == [b"object=qemu", b"object=lxc"]
+    assert [*lines.graphite(reading, "p")] == [b"p.qemu.100.running 1 9\n", b"p.lxc.200.running 1 9\n"]
+
+
 def test_a_name_is_one_part_of_a_graphite_path() -> None:
     names = ("a.b", "a_b", "a b\nc 1 1", "Größe", "\udcff", "")
     reading = Reading("n1", "", 9, [Table(catalog.NODE_NICS, [(("n1", name), (1, None)) for name in names])])
