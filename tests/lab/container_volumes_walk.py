@@ -183,7 +183,7 @@ async def points() -> None:
             assert host is not None
             (ROOT / "note").write_bytes(DATA)
             switch = await running.prepare_served(host, running.BACKUP, ["rootfs"], scratch, files, "t.1")
-            async with freezing.frozen(attachment_of(volumes), DaemonLog()):
+            async with freezing.frozen(attachment_of(volumes), DaemonLog(), attachment_of(volumes).entries):
                 await switch()
             await running.export(host, running.BACKUP, {"rootfs": "point"}, {})
             await asyncio.to_thread(sh, f"echo later >{ROOT}/note; sync")
