@@ -22,7 +22,7 @@ async def left_behind(storages: Storages, config: GuestConfig, copied: Iterable[
     What can't be examined in time is a finding too, with the code ``UNEXAMINED``.
     """
     disks = {ref.volume: ref.key for ref in reversed(volume_references(config)) if not ref.is_cd}
-    local = [entry.id for entry in storages.with_disks() if not entry.shared]
+    local = [entry.id for entry in storages.with_disks([config.type.content]) if not entry.shared]
     lists = await asyncio.gather(
         *(_snapshots(storages, config, each, disks[each]) for each in dict.fromkeys(copied) if each in disks),
         *(_volumes(storages, config.vmid, storage) for storage in local),

@@ -103,7 +103,7 @@ async def clone_copy(
     async with (
         manager.gate.hold(Operation(Kind.CREATE, newid, origin, f"clone of a copy of {config.vmid}")),
         storages.space.reserve(needs) as room,
-        unfinished.operation(newid, "clone", creates_guest=True, log=log) as operation,
+        unfinished.operation(newid, "clone", creates_guest=True, type=config.type, log=log) as operation,
     ):
         new, warnings = cloned(
             config, newid, volumes.keys(), config.type.config_path(manager.store.node, newid), name
