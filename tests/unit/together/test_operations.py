@@ -1,6 +1,7 @@
 """Tests every kind of operation, from every origin, on a guest in every situation.
 
 The tables come from ``Kind``. A new kind joins the first table by itself, and needs an entry in ``WAYS``.
+A container takes the same ways, or those in ``FOR_CONTAINERS``.
 """
 
 from __future__ import annotations
@@ -10,22 +11,24 @@ import contextlib
 import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Flag, auto
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
 import msgspec
+import plain_containers
 import pytest
 from built import add_participant
+from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
-from kvorum.backup.restore_test import boot
+from kvorum.backup.restore_test import boot, isolation
 from kvorum.backup.worker import client
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import GuestManager, config_path
+from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.snapshots import memory, quiesce
@@ -37,6 +40,7 @@ from kvorum.replication.jobs.config import jobs
 from kvorum.store import Rename
 from kvorum.tasks import TaskRunner
 
+# ruff: noqa: F811
 USER, BULK, HA, HOST = Origin.USER, Origin.BULK, Origin.HA, Origin.HOST
 RECOVERY, REPLICATION, BACKUP = Origin.RECOVERY, Origin.REPLICATION, Origin.BACKUP
 Pair = tuple[Kind, Origin]
@@ -56,8 +60,10 @@ class Is(Flag):
 
 ANYHOW = ~Is(0)
 SITUATIONS = list(Is)
+CONTAINER_SITUATIONS = [Is.PLAIN]
 if os.environ.get("KVORUM_SOAK"):
     SITUATIONS += [Is.UNDER_HA | Is.REPLICATED, Is.UNDER_HA | Is.BACKED_UP]
+    CONTAINER_SITUATIONS = SITUATIONS
 
 TAKEN_BY_HA = {Kind.START, Kind.STOP, Kind.SHUTDOWN, Kind.MIGRATE}
 BESIDE_A_BACKUP = {Kind.DESCRIBE_SNAPSHOT, Kind.CLEAN_UP, Kind.UNFREEZE, Kind.REPLUG}
@@ -105,13 +111,24 @@ class Guest(Participant):
     def manager(self) -> GuestManager:
         return self.cluster[self.node].service(GuestManager)
 
+    @property
+    def path(self) -> str:
+        return self.cluster.vm(100)
+
+    @property
+    def config(self) -> GuestConfig:
+        return self.manager.registry.config(100)
+
+    async def create_both(self) -> None:
+        drives = {"scsi0": f"{self.storage}:{SIZE},format=qcow2", "ide2": "shared:cloudinit"}
+        await self.cluster.create(100, onboot=1, **drives)
+        await self.cluster.create(101)
+
     async def create(self) -> None:
         cluster = self.cluster
         for node in cluster.nodes.values():
             add_participant(node.daemon.services, self)
-        drives = {"scsi0": f"{self.storage}:{SIZE},format=qcow2", "ide2": "shared:cloudinit"}
-        await cluster.create(100, onboot=1, **drives)
-        await cluster.create(101)
+        await self.create_both()
         if Is.REPLICATED in self.situation:
             await cluster.replicate(100, "n2")
         if Is.UNDER_HA in self.situation:
@@ -122,7 +139,7 @@ class Guest(Participant):
 
         ``path`` is relative to the guest unless it begins with a slash. ``NODE`` stands for the guest's node.
         """
-        path = path.replace("NODE", self.node) if path[:1] == "/" else f"{self.cluster.vm(100)}/{path}"
+        path = path.replace("NODE", self.node) if path[:1] == "/" else f"{self.path}/{path}"
         parameters = {name.replace("__", "-"): value for name, value in parameters.items()}
         answer = await self.cluster.call(verb, path.rstrip("/"), parameters)
         if isinstance(answer, str) and answer.startswith("UPID:"):
@@ -175,11 +192,39 @@ class Guest(Participant):
         return not any(node.service(GuestManager).gate.busy(100) for node in nodes)
 
 
+class Container(Guest):
+    """CT 100 in a situation. Its volumes are really mounted, but it has no processes."""
+
+    @property
+    def path(self) -> str:
+        return f"/nodes/{self.node}/lxc/100"
+
+    async def create_both(self) -> None:
+        await plain_containers.create(self.cluster, 100, "shared", onboot=1, memory=16)
+        await self.call("POST", "move_volume", volume="rootfs", storage=self.storage, format="qcow2")
+        await self.cluster.store.write("nodes/n1/lxc/101.conf", "unprivileged: 1\n")
+
+
+@pytest.fixture(params=CONTAINER_SITUATIONS, ids=lambda situation: situation.name)
+async def container(
+    request: pytest.FixtureRequest, cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Guest]:
+    monkeypatch.setattr(isolation, "RESERVE_BYTES", 0)
+    async with created(Container(cluster, request.param), monkeypatch) as guest:
+        yield guest
+
+
 @pytest.fixture(params=SITUATIONS, ids=lambda situation: situation.name)
 async def guest(
     request: pytest.FixtureRequest, three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Guest]:
-    guest, pack = Guest(three_nodes, request.param), client.pack
+    async with created(Guest(three_nodes, request.param), monkeypatch) as guest:
+        yield guest
+
+
+@contextlib.asynccontextmanager
+async def created(guest: Guest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Guest]:
+    pack = client.pack
 
     async def held_up(*arguments: Any) -> Any:
         guest.packing.set()
@@ -290,6 +335,25 @@ async def test_only_the_declared_kinds_run_on_a_node_without_the_primary(guest: 
     assert primary.node_of(guest.cluster.store, 100) == "n1"
 
 
+@needs_mounts
+@pytest.mark.parametrize("container", [Is.REPLICATED], indirect=True, ids=["REPLICATED"])
+async def test_a_container_gets_no_volume_without_its_primary_or_that_its_job_cannot_copy(
+    container: Guest,
+) -> None:
+    place = {"path": str(container.cluster.root / "own"), "nodes": "n1", "content": "rootdir"}
+    await container.cluster.call("POST", "/storage", {"type": "dir", "storage": "own", **place})
+    with pytest.raises(KvorumError, match="job '100-0' could not copy this disk"):
+        await container.call("PUT", "config", mp0="own:0.02,mp=/a")
+    await container.call("PUT", "config", mp0="own:0.02,mp=/a,replicate=0")
+    with pytest.raises(KvorumError, match="job '100-0' could not copy this disk"):
+        await container.call("PUT", "config", mp0="own:100/vm-100-disk-0.raw,mp=/a")
+    await container.cluster.store.write("nodes/n3/lxc/103.conf", "")  # makes the folder
+    await container.cluster.store.transact([Rename("nodes/n1/lxc/100.conf", "nodes/n3/lxc/100.conf")])
+    with pytest.raises(KvorumError, match="without its present disks"):
+        await container.call("PUT", "config", mp1="local:0.02,mp=/b")
+    await container.call("PUT", "config", mp1="/srv,mp=/b", memory=32)
+
+
 @pytest.mark.parametrize("guest", [Is.BACKED_UP], indirect=True, ids=["BACKED_UP"])
 async def test_a_running_backup_counts_as_an_operation(guest: Guest) -> None:
     await guest.arrange("stopped")
@@ -324,7 +388,9 @@ def api(verb: str, path: str, **parameters: object) -> Callable[[Guest], Awaitab
 def migration(path: str, **parameters: object) -> Callable[[Guest], Awaitable[object]]:
     async def run(guest: Guest) -> None:
         source, target = guest.cluster[guest.node].service(GuestManager), guest.other
-        await guest.call("POST", path, target=target, with__local__disks=1, **parameters)
+        restarts = isinstance(guest, Container) and path == "migrate"
+        how = {"restart": 1} if restarts else {"with__local__disks": 1, **parameters}
+        await guest.call("POST", path, target=target, **how)
         assert guest.node == target
         await until(lambda: source.running(100) is None)
         if Is.REPLICATED in guest.situation:
@@ -372,6 +438,11 @@ async def restore(guest: Guest) -> None:
     await guest.call("POST", "/nodes/NODE/qemu", vmid=100, force=1, archive=await guest.newest_backup())
 
 
+async def restore_container(guest: Guest) -> None:
+    backup = await guest.newest_backup()
+    await guest.call("POST", "/nodes/NODE/lxc", vmid=100, force=1, restore=1, ostemplate=backup)
+
+
 async def try_backup(guest: Guest) -> None:
     await guest.call("POST", "/kvorum/nodes/NODE/restore-test", volume=await guest.newest_backup())
 
@@ -394,7 +465,7 @@ async def take_over(guest: Guest) -> None:
         await guest.cluster.run(
             "POST", f"/kvorum/nodes/{target}/replicas/100-0/take-over", {"source-is-off": 1}
         )
-    await until(lambda: guest.node == target and not guest.cluster.config(100).lock)
+    await until(lambda: guest.node == target and not guest.config.lock)
 
 
 async def fail_over(guest: Guest) -> None:
@@ -409,7 +480,7 @@ async def fail_over(guest: Guest) -> None:
     guest.situation |= Is.UNDER_HA
     await take_over(guest)
     await until(lambda: guest.cluster.runs_on(100))
-    await guest.call("DELETE", "/cluster/ha/resources/vm:100")
+    await guest.call("DELETE", "/cluster/ha/resources/100")
     guest.situation = Is.REPLICATED
 
 
@@ -488,6 +559,7 @@ WAYS = [
         api("POST", "move_disk", disk="unused0", storage="shared", format="qcow2", delete=1),
     ),
     Way(by(USER, K.REASSIGN_DISK), "stopped", api("POST", "move_disk", disk="unused0", target__vmid=101)),
+    Way(by(USER, K.FILE_SYSTEMS), "stopped", api("POST", f"{OWN}/lxc/100/fsck")),
     Way(by(USER, K.RESCAN), "stopped", api("POST", f"{OWN}/rescan", vmid=100)),
     Way(by(USER, K.CLEAN_UP), "stopped", remove_orphan),
     Way(
@@ -507,6 +579,30 @@ WAYS = [
     Way(by(USER, K.DESTROY), "stopped", api("DELETE", "")),
 ]
 """The ways run in this order, on one guest."""
+FOR_CONTAINERS = {
+    (K.UNLOCK, USER): api("POST", f"{OWN}/lxc/100/unlock"),
+    (K.MOVE_DISK, USER): api(
+        "POST", "move_volume", volume="unused0", storage="shared", format="qcow2", delete=1
+    ),
+    (K.REASSIGN_DISK, USER): api("POST", "move_volume", volume="unused0", target__vmid=101),
+    (K.RESTORE, USER): restore_container,
+    (K.RESIZE, USER): api("PUT", "resize", disk="rootfs", size="+1M"),
+}
+NEVER_ASKED_OF_CONTAINERS = {
+    (K.UNFREEZE, RECOVERY), (K.BREAK_DISK_LOCKS, USER), (K.RESUME, BACKUP), (K.RESTORE, BACKUP),
+    *by(REPLICATION, K.CREATE, *TEST_VM),
+}  # fmt: skip
+CONTAINER_PAIRS = {pair for pair in ALL_PAIRS if pair[0] in OF_CONTAINERS} - NEVER_ASKED_OF_CONTAINERS
+VM_WAYS = [way for way in WAYS if way.passes[0] in PAIRS]
+CONTAINER_WAYS = [
+    replace(
+        way,
+        passes=tuple(pair for pair in way.passes if pair in CONTAINER_PAIRS),
+        run=FOR_CONTAINERS.get(way.passes[0], way.run),
+    )
+    for way in WAYS
+    if way.passes[0] in CONTAINER_PAIRS or way.run is try_backup
+]
 
 
 def under_ha(pair: Pair) -> Pair:
@@ -514,12 +610,22 @@ def under_ha(pair: Pair) -> Pair:
 
 
 def test_every_kind_has_a_way_to_run_for_each_of_its_origins() -> None:
-    covered = {pair for way in WAYS for pair in way.passes}
-    assert covered | {under_ha(pair) for pair in covered} == set(PAIRS)
+    for ways, pairs in ((VM_WAYS, PAIRS), (CONTAINER_WAYS, CONTAINER_PAIRS)):
+        covered = {pair for way in ways for pair in way.passes}
+        assert covered | {under_ha(pair) for pair in covered} == set(pairs)
 
 
 async def test_every_operation_runs_or_is_refused_and_leaves_nothing_behind(guest: Guest) -> None:
-    for way in WAYS:
+    await walk_all(guest, VM_WAYS)
+
+
+@needs_mounts
+async def test_every_operation_on_a_container_does_so_too(container: Guest) -> None:
+    await walk_all(container, CONTAINER_WAYS)
+
+
+async def walk_all(guest: Guest, ways: list[Way]) -> None:
+    for way in ways:
         if guest.situation in way.only:
             with noted(str(way)):
                 await walk(guest, way)
@@ -543,14 +649,16 @@ async def walk(guest: Guest, way: Way) -> None:
     await guest.arrange(way.status)
     guest.passed.clear()
     if outcome == "refused":
-        before = cluster.config(100).settings
+        before = guest.config.settings
         with pytest.raises(KvorumError, match=r"(locked|busy) \(backup\)|managed by HA|has replication job"):
             await way.run(guest)
-        assert way.passes[0] not in guest.passed and cluster.config(100).settings == before
+        assert way.passes[0] not in guest.passed and guest.config.settings == before
         return
     await way.run(guest)
     passes = {under_ha(pair) if is_managed else pair for pair in way.passes}
-    await until(lambda: passes <= guest.passed)
+    is_shared_container = isinstance(guest, Container) and guest.storage == "shared"
+    needless = {(K.CLEAN_UP, RECOVERY)} if is_shared_container else set()  # its migration leaves nothing
+    await until(lambda: passes - needless <= guest.passed)
     assert not (set(way.passes) - passes) & guest.passed, "HA was bypassed"
     if way.passes[0][0] is Kind.DESTROY:
         assert "100" not in cluster.store.guests()
@@ -559,7 +667,11 @@ async def walk(guest: Guest, way: Way) -> None:
         await until(lambda: cluster.runs_on(100))  # HA starts the guest again
     if not guest.backup:
         await until(guest.is_idle)
-        assert cluster.config(100).lock in (None, "suspended")
+        assert guest.config.lock in (None, "suspended")
     cluster.runs_on(100)  # fails if the guest runs twice
+    if isinstance(guest, Container) and not guest.backup:
+        up = [name for name, node in cluster.nodes.items() if node.is_up]
+        mounted = [name for name in up if plain_containers.mounted(cluster, name, 100)]
+        assert mounted == [guest.node] * (guest.manager.running(100) is not None)
     leftovers = await guest.call("GET", f"{OWN}/leftovers")
     assert not [row for row in leftovers if row["kind"] != "last-state"]

@@ -70,6 +70,7 @@ class ContainerChanges:
             self._registry.check_digest(vmid, digest)
             config, running = self._registry.container_config(vmid), manager.running(vmid) is not None
             _check(config, change, running=running)
+            manager.gate.ask_participants(replace(operation, drives=_new_drives(config, change)))
             new = NewVolumes(manager.store, manager.storages, self._volumes, vmid, _altered(config, change))
             await new.check()
             marked = frozenset() if running else config.to_destroy - change.revert
@@ -120,6 +121,13 @@ def _is_free(config: ContainerConfig, key: str, value: str | None) -> bool:
 
 def _altered(config: ContainerConfig, change: ConfigChange) -> dict[str, str]:
     return {key: value for key, value in change.changes.items() if value != config.text(key)}
+
+
+def _new_drives(config: ContainerConfig, change: ConfigChange) -> dict[str, str]:
+    """Returns the settings with a volume that the container lacks, or has excluded from replication."""
+    known = {mount.volume for mount in config.mounts.values() if mount.replicate}
+    drives = parse_drives(_altered(config, change))
+    return {key: str(disk) for key, disk in drives.items() if disk.volume and disk.volume not in known}
 
 
 def _check(config: ContainerConfig, change: ConfigChange, *, running: bool) -> None:
