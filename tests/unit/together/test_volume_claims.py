@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -15,6 +16,7 @@ from unittest import mock
 import msgspec
 import pytest
 from built import services_in
+from plain_containers import create, needs_mounts
 from three_nodes import TaskFailed, ThreeNodes, until
 
 import kvorum
@@ -85,6 +87,11 @@ class Case:
         """Writes the configuration of the disk's own guest, and returns the guest's path in the API."""
         await self.cluster.store.write(f"nodes/n1/qemu-server/{self.vmid}.conf", TINY + text)
         return f"/nodes/n1/qemu/{self.vmid}"
+
+    async def configure_container(self, text: str) -> str:
+        """Like ``configure``, if the disk's own guest is a container."""
+        await self.cluster.store.write(f"nodes/n1/lxc/{self.vmid}.conf", f"unprivileged: 1\n{text}")
+        return f"/nodes/n1/lxc/{self.vmid}"
 
     def record(self, name: str, record: object) -> Path:
         path = self.cluster["n1"].paths.state / f"{name}.json"
@@ -214,30 +221,66 @@ async def discard_import(case: Case) -> None:
     await case.cluster.run("DELETE", "/kvorum/nodes/n1/imports", {"source": source})
 
 
+async def destroy_container(case: Case) -> None:
+    await case.cluster.run("DELETE", await case.configure_container(f"rootfs: {case.volume}\n"))
+
+
+async def delete_unused_volume(case: Case) -> None:
+    container = await case.configure_container(f"unused0: {case.volume}\n")
+    await case.cluster.call("PUT", f"{container}/config", {"delete": "unused0"})
+
+
+async def move_volume(case: Case) -> None:
+    container = await case.configure_container(f"rootfs: {case.volume}\n")
+    await case.cluster.run(
+        "POST", f"{container}/move_volume", {"volume": "rootfs", "storage": "shared", "delete": 1}
+    )
+
+
+async def migrate_container(case: Case) -> None:
+    container = await case.configure_container(f"rootfs: {case.volume}\n")
+    await case.cluster.run("POST", f"{container}/migrate", {"target": "n3"})
+
+
+async def restore_over_container(case: Case) -> None:
+    cluster, backups = case.cluster, "/nodes/n1/storage/shared/content"
+    if not await cluster.call("GET", backups, {"content": "backup"}):
+        await create(cluster, 200)
+        await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 200, "storage": "shared"})
+    [backup] = await cluster.call("GET", backups, {"content": "backup"})
+    await case.configure_container(f"rootfs: {case.volume}\n")
+    restore = {"vmid": case.vmid, "ostemplate": backup["volid"], "restore": 1, "force": 1}
+    await cluster.run("POST", "/nodes/n1/lxc", restore)
+
+
 Command = Callable[[Case], Awaitable[None]]
 COMMANDS: dict[str, list[Command]] = {
     "storage/methods/volumes.py": [Case.free],
     "storage/half_made.py": [remove_incomplete],
     "guests/volumes/unfinished.py": [recover_operation],
-    "guests/destroy.py": [destroy, destroy_unreferenced],
+    "guests/destroy.py": [destroy, destroy_unreferenced, destroy_container],
+    "guests/container/change.py": [delete_unused_volume],
+    "guests/container/creation.py": [restore_over_container],
     "guests/vm/change.py": [unlink],
-    "guests/disk_move/move.py": [move],
+    "guests/disk_move/move.py": [move, move_volume],
     "guests/snapshots/snapshots.py": [delete_snapshot],
     "guests/vm/hibernate/hibernation.py": [discard_saved_memory],
     "backup/restore/restore.py": [restore_over],
     "guests/vm/importing/partial.py": [discard_import],
     "guests/leftovers.py": [remove_orphans],
     "guests/lifecycle/next_start.py": [start_with_pending_removal],
-    "guests/migration/source.py": [migrate],
+    "guests/migration/source.py": [migrate, migrate_container],
     "guests/migration/target.py": [abort_incoming_migration],
     "replication/transfer/storages.py": [remove_replica],
     "replication/copies/deletion.py": [delete_left_disks],
     "replication/copies/last_state.py": [remove_last_state],
 }
 """The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""
+SAMPLED = () if os.environ.get("KVORUM_SOAK") else (move_volume, migrate_container, restore_over_container)
+"""These slow commands meet only every fifth claim."""
 ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py", "backup/vzdump/targets.py"}
-ONLY_CONTAINERS = {f"guests/container/{name}.py" for name in ("change", "creation", "methods/templates")}
-"""These remove containers' volumes and templates, by the same calls as a VM's change and restore."""
+ONLY_TEMPLATES = {"guests/container/methods/templates.py"}
+"""This module refuses every disk, and has a test of its own."""
 ONLY_NEW = {"guests/migration/preparation.py"}
 """This module removes only a volume that it has just created."""
 ONLY_SHARED = {"replication/copies/promotion.py"}
@@ -249,10 +292,10 @@ ONLY_SHARED = {"replication/copies/promotion.py"}
 MakeClaim = Callable[[Case], contextlib.AbstractAsyncContextManager[object]]
 
 
-def configured(template: str) -> MakeClaim:
+def configured(template: str, folder: str = "qemu-server") -> MakeClaim:
     @contextlib.asynccontextmanager
     async def claim(case: Case) -> AsyncIterator[None]:
-        path = f"nodes/n1/qemu-server/{OTHER + 1}.conf"
+        path = f"nodes/n1/{folder}/{OTHER + 1}.conf"
         text = template.format(volume=case.volume, name=case.volume.name, path=case.path)
         await case.cluster.store.write(path, TINY + text)
         yield
@@ -380,6 +423,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
         ),
         "VM 901 has it as sata0": configured("sata0: {path}\n"),
         "VM 901 has it as sata1": configured("sata1: twin:{name}\n"),
+        "CT 901 has it as mp0": configured("mp0: {volume},mp=/a\n", "lxc"),
     },
     "replica": {"it is a replica of VM 900": recorded(lambda case: _replica(case, OTHER))},
     "last-state": {
@@ -411,7 +455,7 @@ FIRM = {"open", "linked-clone", "rename", "move-in"}
 async def cluster(three_nodes: ThreeNodes) -> ThreeNodes:
     """Adds a second storage for the directory of ``local``, and a replication job to n1 that is never due."""
     path = f"{three_nodes.root}/NODE/state/vz"
-    text = three_nodes.store.read("storage.cfg").text
+    text = three_nodes.store.read("storage.cfg").text.replace("content images", "content rootdir,images")
     await three_nodes.store.write("storage.cfg", f"{text}\ndir: twin\n\tpath {path}\n\tcontent images\n")
     await three_nodes.store.write(f"nodes/n2/qemu-server/{OTHER}.conf", TINY)
     job = f"local: {OTHER}-0\n\ttarget n1\n\tsource n2\n\tschedule 2099-1-1\n"
@@ -426,7 +470,12 @@ def _claims() -> Iterator[tuple[int, str, str, MakeClaim]]:
 
 
 @pytest.mark.parametrize(
-    "command", [command for commands in COMMANDS.values() for command in commands], ids=lambda f: f.__name__
+    "command",
+    [
+        pytest.param(command, id=command.__name__, marks=[needs_mounts] * (command is restore_over_container))
+        for commands in COMMANDS.values()
+        for command in commands
+    ],
 )
 async def test_a_command_removes_a_disk_only_if_nobody_needs_it(
     cluster: ThreeNodes, command: Command
@@ -434,7 +483,7 @@ async def test_a_command_removes_a_disk_only_if_nobody_needs_it(
     unclaimed = await Case.new(cluster, 100)
     await command(unclaimed)
     assert not unclaimed.survived
-    for vmid, type, reason, make in _claims():
+    for vmid, type, reason, make in [*_claims()][:: 5 if command in SAMPLED else 1]:
         case = await Case.new(cluster, vmid, base=type == "linked-clone")
         async with make(case):
             with contextlib.suppress(KvorumError):
@@ -480,6 +529,14 @@ async def test_a_take_over_removes_saved_memory_only_if_nobody_needs_it(three_no
     await three_nodes.store.write(config_path("n3", OTHER), f"{TINY}scsi0: {claimed}\n")
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
     assert (await shared.exists(unclaimed), await shared.exists(claimed)) == (False, True)
+
+
+async def test_the_removal_of_a_template_takes_no_disk(cluster: ThreeNodes) -> None:
+    case = await Case.new(cluster, 100)
+    for name in (str(case.volume), f"local:vztmpl/../../images/{case.volume.name}"):
+        with pytest.raises(KvorumError, match="is not a template"):
+            await cluster.call("DELETE", "/kvorum/nodes/n1/templates", {"template_path": name})
+    assert case.survived
 
 
 async def test_only_root_may_insist(cluster: ThreeNodes) -> None:
@@ -579,7 +636,7 @@ def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> N
         if callee.endswith("volumes.remove")
         or (callee.endswith(".operation") and any(keyword.arg == "volumes" for keyword in node.keywords))
     }
-    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_CONTAINERS, *ONLY_NEW, *ONLY_SHARED}
+    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_TEMPLATES, *ONLY_NEW, *ONLY_SHARED}
 
 
 async def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:
