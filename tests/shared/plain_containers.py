@@ -53,8 +53,7 @@ class PlainRunner(ContainerRunner):
         return await next_start.applied(self._manager.registry, self._manager.storages, config, log_line)
 
     async def launch(self, config, log_line):
-        await self._manager.check_not_elsewhere(config.vmid)
-        await self._volumes.attach(config, log_line)
+        await self._mount(config, log_line)
         return PlainContainer(config)
 
     async def boot(self, guest, paused, log_line):

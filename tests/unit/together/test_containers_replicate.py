@@ -112,6 +112,21 @@ async def test_a_container_on_shared_storage_fails_over_with_all_that_it_has_syn
     check_file_system(cluster)
 
 
+async def test_a_container_whose_volume_is_gone_continues_from_its_replica(cluster: ThreeNodes) -> None:
+    await create(cluster)
+    await cluster.replicate(200, "n2")
+    await until_usable(cluster, "n2")
+    await cluster.manage(200, "stopped")
+    cluster.image("n1", config(cluster).disks["rootfs"].volume).unlink()
+    with pytest.raises(KvorumError, match=r"CT 200: rootfs: .* no restore point was made"):
+        await cluster.run("POST", "/kvorum/nodes/n1/replication/200-0/verify")
+    await cluster.call("PUT", "/cluster/ha/resources/ct:200", {"state": "started", "max_restart": 0})
+    await until(lambda: cluster.runs_on(200) or cluster.ha_state(200) == "error")
+    (failed,) = await cluster.tasks("n1", "vzstart")
+    assert "CT 200: rootfs" in failed.log and "pvesr recover 200" in failed.log
+    assert (root_of(cluster, "n2") / "etc/first").exists()
+
+
 async def test_a_maintenance_restarts_a_container_elsewhere_and_brings_it_back(cluster: ThreeNodes) -> None:
     await create(cluster)
     await cluster.replicate(200, "n2")

@@ -24,7 +24,7 @@ from kvorum.guests.container.running import RunningContainer
 from kvorum.guests.container.volumes import ContainerVolumes, Mounted
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle import next_start
+from kvorum.guests.lifecycle import disk_faults, next_start
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.start_turns import turn
 from kvorum.guests.qemu.disk_host import DiskHost
@@ -132,11 +132,18 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
             )
         return await next_start.applied(self._manager.registry, self._manager.storages, config, log_line)
 
-    async def launch(self, config: ContainerConfig, log_line: LogLine) -> RunningContainer:
-        manager, files = self._manager, Files(config.vmid)
+    async def _mount(self, config: ContainerConfig, log_line: LogLine) -> Mapping[str, Mounted]:
+        manager = self._manager
         await manager.check_not_elsewhere(config.vmid)
-        async with turn(manager.store, manager.storages, config):
-            mounted = await self._volumes.attach(config, log_line)
+        async with contextlib.AsyncExitStack() as stack:
+            # HA fails a damaged guest over without fencing, so nothing may still use its volumes here.
+            if self._volumes.attachment(config.vmid) is None:
+                await stack.enter_async_context(disk_faults.explaining(manager.gate, manager.starter, config))
+            await stack.enter_async_context(turn(manager.store, manager.storages, config))
+            return await self._volumes.attach(config, log_line)
+
+    async def launch(self, config: ContainerConfig, log_line: LogLine) -> RunningContainer:
+        files, mounted = Files(config.vmid), await self._mount(config, log_line)
         try:
             files.write(files.settings, config.document.render())
         except KvorumError:

@@ -20,7 +20,7 @@ from kvorum.storage.images.inspection import inspect
 
 @contextlib.asynccontextmanager
 async def explaining(gate: Gate, starter: QemuStarter, config: GuestConfig) -> AsyncIterator[None]:
-    """Examine the guest's local disks if the ``with`` block fails to start its QEMU.
+    """Examine the guest's local disks if the ``with`` block fails to start its QEMU or to mount them.
 
     Raises ``DiskDamaged`` if a disk is missing or damaged on a storage that works, and the guest has no QEMU.
     If a storage is full or inactive, the disk may be intact, so the error only gains the advice.
@@ -38,7 +38,7 @@ async def explaining(gate: Gate, starter: QemuStarter, config: GuestConfig) -> A
         except (KvorumError, OSError):
             damage, is_storage = "", True
         if damage:
-            raise (await _damaged(gate, starter, config.vmid, damage)).with_cause(error.cause) from error
+            raise (await _damaged(gate, starter, config, damage)).with_cause(error.cause) from error
         if is_storage and (advice := _advice(gate, config.vmid)):
             raise GuestError(f"{str(error).rstrip('.')}{advice}").with_cause(error.cause) from error
         raise
@@ -55,26 +55,28 @@ async def check_before_start(gate: Gate, starter: QemuStarter, config: GuestConf
     except (KvorumError, OSError):
         return
     if damage:
-        raise await _damaged(gate, starter, config.vmid, damage)
+        raise await _damaged(gate, starter, config, damage)
 
 
-async def _damaged(gate: Gate, starter: QemuStarter, vmid: int, damage: str) -> DiskDamaged:
-    await starter.check_not_running(vmid, "")  # a QEMU can go on with a deleted file
-    return DiskDamaged(f"VM {vmid}: {damage}{_advice(gate, vmid)}")
+async def _damaged(gate: Gate, starter: QemuStarter, config: GuestConfig, damage: str) -> DiskDamaged:
+    await starter.check_not_running(config.vmid, "")  # a QEMU can go on with a deleted file
+    return DiskDamaged(f"{config.label}: {damage}{_advice(gate, config.vmid)}")
 
 
 def _advice(gate: Gate, vmid: int) -> str:
     return "".join(f"; {clause}" for clause in gate.other_copies(vmid))
 
 
-async def check_before_replication(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:
+async def check_before_replication(
+    storages: Storages, config: GuestConfig, disks: Mapping[str, Disk]
+) -> None:
     """Raise ``DiskDamaged`` if a local disk of a stopped guest is missing or damaged.
 
     An image that is marked as corrupt can still be read. A run would copy the damage to the replica, from
     which a failover then starts. Raises ``StorageError`` if a storage can't tell.
     """
     if damage := await _damage(storages, _local_volumes(storages, disks)):
-        raise DiskDamaged(f"VM {vmid}: {damage}, so no restore point was made")
+        raise DiskDamaged(f"{config.label}: {damage}, so no restore point was made")
 
 
 def _is_out_of_space(error: KvorumError) -> bool:

@@ -358,7 +358,7 @@ class PointsInTime(Participant):
             else:
                 self._check_at_rest(active.point.config)
                 if active.layer == running.REPLICATION:  # a backup may still save what can be read
-                    await disk_faults.check_before_replication(self._storages, vmid, disks)
+                    await disk_faults.check_before_replication(self._storages, active.point.config, disks)
                 await self._serve(active, disks)
         except BaseException:
             await asyncio.shield(self._close(active))
