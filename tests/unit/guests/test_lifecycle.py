@@ -104,11 +104,14 @@ async def test_a_process_left_over_by_a_killed_daemon_is_ended_and_no_other(tmp_
         "11": "0::/system.slice/pvedaemon.service\n",
         "12": "0::/qemu.slice/100.scope\n",
         "13": "0::/system.slice/pvedaemon.service.other\n",
+        **dict.fromkeys(("8", "14", "15"), "0::/system.slice/pvedaemon.service\n"),
     }
+    parents = {"14": 10, "8": 14, "15": 11}
     for pid, text in groups.items():
         (tmp_path / pid).mkdir()
         (tmp_path / pid / "cgroup").write_text(text)
-    assert left_over(tmp_path, 10) == [11]
+        (tmp_path / pid / "stat").write_text(f"{pid} (a) b) S {parents.get(pid, 1)} 0 0\n")
+    assert left_over(tmp_path, 10) == [11, 15], "the new daemon's own descendants stay"
     assert left_over(tmp_path, 12) == [], "a scope is not a service of ours: nothing there is left over"
 
 

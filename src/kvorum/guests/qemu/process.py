@@ -228,19 +228,23 @@ def left_over(proc: Path = Path("/proc"), daemon_pid: int = 0) -> list[int]:
     None of these processes is a running guest, because each QEMU is moved from the service to its own scope
     before its guest runs. The list is empty if the daemon doesn't run as a service.
 
-    Call this before starting any child process, because children would be listed too. ``daemon_pid`` is the
-    daemon's pid; 0 means ``os.getpid()``.
+    The present daemon's descendants are not listed, because it already runs programs such as a storage's
+    check. ``daemon_pid`` is the daemon's pid; 0 means ``os.getpid()``.
     """
     daemon_pid = daemon_pid or os.getpid()
     daemon_cgroup = (proc / str(daemon_pid) / "cgroup").read_text()
     if not any(line.endswith(".service") for line in daemon_cgroup.splitlines()):
         return []
-    pids = []
+    parents = {}
     for path in proc.glob("[0-9]*/cgroup"):
         with contextlib.suppress(OSError):
-            if int(path.parent.name) != daemon_pid and path.read_text() == daemon_cgroup:
-                pids.append(int(path.parent.name))
-    return sorted(pids)
+            if path.read_text() == daemon_cgroup:
+                after_name = path.with_name("stat").read_bytes().rpartition(b")")[2]  # proc_pid_stat(5)
+                parents[int(path.parent.name)] = int(after_name.split()[1])
+    own = {daemon_pid}
+    while children := {pid for pid, parent in parents.items() if parent in own} - own:
+        own |= children
+    return sorted(parents.keys() - own)
 
 
 def end(pid: int) -> None:
