@@ -13,6 +13,7 @@ from typing import Protocol, cast
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import (
     ConfigChange,
     applied_to_stopped,
@@ -37,6 +38,8 @@ _FREE = frozenset(
     {"description", "hookscript", "lock", "onboot", "protection", "startup", "tags", "template"}
 )
 """The settings that leave a running container as it is."""
+_FREE_MOUNT_OPTIONS = frozenset({"backup", "shared", "size"})
+"""``replicate`` is not among them, because it decides whether QEMU serves the volume."""
 
 
 class LiveChanges(Protocol):
@@ -116,6 +119,10 @@ class ContainerChanges:
 
 
 def _is_free(config: ContainerConfig, key: str, value: str | None) -> bool:
+    if value and key in config.mounts:
+        old, new = config.mounts[key].disk, Disk.parse(value)
+        changed = {name for name, _ in old.options.items() ^ new.options.items()}
+        return old.file == new.file and changed <= _FREE_MOUNT_OPTIONS
     return key in _FREE or key.startswith("unused") or config.settings.get(key) == value
 
 

@@ -340,6 +340,19 @@ async def test_a_running_container_applies_what_it_can_and_the_rest_is_pending(
         await world.ask(f"DELETE {ONE}")
 
 
+async def test_a_bind_mount_becomes_shared_without_a_restart(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.create()
+    await world.set(mp0="/tank,mp=/a")
+    run(world, monkeypatch)
+    for other in ("/tank,mp=/b", "/pool,mp=/a", "/tank,mp=/a,ro=1"):
+        await world.set(mp0=f"{other},shared=1")
+        assert world.config.pending and not world.config.mounts["mp0"].shared
+    await world.set(mp0="/tank,shared=1,mp=/a")
+    assert not world.config.pending and world.config.mounts["mp0"].shared
+
+
 async def test_the_features_of_vms_leave_a_running_container_alone(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
