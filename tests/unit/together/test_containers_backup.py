@@ -89,6 +89,28 @@ async def test_a_running_container_gets_a_tar_archive_that_restores(cluster: Thr
         await cluster.run("POST", EXTRACT, wanted)
 
 
+async def test_extracting_names_the_mount_points_that_the_backup_lacks(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster, mp0="local:0.02,mp=/srv/a", mp1="local:0.02,mp=/srv/a/b,backup=1")
+    await cluster.run("POST", DUMP, {"vmid": 200})
+    (backup,) = await backups(cluster, "local")
+    for number, (path, warns) in enumerate({"/srv": 1, "/srv/a": 1, "/srv/a/b": 0, "/etc": 0}.items()):
+        wanted = {"archive": backup["volid"], "path": path, "folder": f"{cluster.root}/out{number}"}
+        task = await cluster.wait(await cluster.call("POST", EXTRACT, wanted))
+        assert task.log.count("WARN: the backup lacks the files of the volume mp0 ('/srv/a')") == warns
+        assert "extracted" in task.log
+
+
+async def test_a_volume_joins_the_backups_without_a_restart(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster, mp0="local:0.02,mp=/srv")
+    await cluster.run("POST", f"{CT}/status/start")
+    (root_of(cluster, "n1", key="mp0") / "data").write_text("x")
+    config = await cluster.call("GET", f"{CT}/config")
+    await cluster.call("PUT", f"{CT}/config", {"mp0": f"{config['mp0']},backup=1"})
+    await cluster.run("POST", DUMP, {"vmid": 200})
+    with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
+        assert "./srv/data" in archive.getnames()
+
+
 async def test_a_stopped_container_is_backed_up_pruned_and_tested(
     cluster: ThreeNodes,  # noqa: F811
     monkeypatch: pytest.MonkeyPatch,

@@ -11,6 +11,7 @@ from pydantic import Field
 from kvorum.backup.errors import BackupError
 from kvorum.core.errors import ParameterError
 from kvorum.guests.container import inside
+from kvorum.guests.container.config import ContainerConfig, Mount
 from kvorum.guests.container.restore import open_backup
 from kvorum.interface import Command, Context, NodeName, Parameters, RootOnly, TaskLog, Where, Work, method
 
@@ -39,6 +40,8 @@ async def extract_files(ctx: Context, p: ExtractFilesParameters) -> Work:
 
     async def run(log: TaskLog) -> None:
         await asyncio.to_thread(_make, files)
+        for mount in _left_out(ContainerConfig.parse(0, backup.saved.config), Path("/", *parts)):
+            log.warn(f"the backup lacks the files of the {mount.source.value} {mount.key} ('{mount.path}')")
         try:
             selection = inside.Selection(only="/".join([".", *parts]))
             await backup.unpack(inside.Tree(inside.Volume(files)), log, selection)
@@ -48,6 +51,14 @@ async def extract_files(ctx: Context, p: ExtractFilesParameters) -> Work:
         log.line(f"extracted '{p.path}' to '{files.joinpath(*parts)}'")
 
     return Work("vzextract", "", run)
+
+
+def _left_out(config: ContainerConfig, path: Path) -> list[Mount]:
+    """Returns the mount points that hold ``path`` or lie below it, and whose files are in no backup."""
+    mounts = sorted(config.mounts.values(), key=lambda mount: mount.path)
+    above = [mount for mount in mounts if path.is_relative_to(mount.path)]
+    below = [mount for mount in mounts if path in Path(mount.path).parents]
+    return [mount for mount in (*above[-1:], *below) if not mount.backup]
 
 
 def _make(files: Path) -> None:
