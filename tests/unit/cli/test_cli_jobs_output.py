@@ -57,7 +57,7 @@ def test_pvesr_copies_names_each_origin_and_the_primary() -> None:
     assert [" ".join(line.split()) for line in jobs.copies(rows, PRESENTATION).splitlines()] == [
         "Copy Kind Node Age Origin Remarks",
         "disks disks n2 - left on the node lacks scsi1; may be the last copy",
-        "- primary n1 - the VM's disks",
+        "- primary n1 - the guest's disks",
         "- unknown n1 - - offline; has 100-1",
     ]
 

@@ -13,7 +13,7 @@ _LIST = "%-20s %-20s %10s %5s %8s\n"
 _POINT = "%-16s %20s %18s %14s %s\n"
 _COPY = "%-26s %-13s %-10s %18s  %-17s  %s\n"
 _ORIGINS = {
-    "primary": "the VM's disks",
+    "primary": "the guest's disks",
     "job": "replication job",
     "former-job": "former job",
     "set-aside": "set aside",

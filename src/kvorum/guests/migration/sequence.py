@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 class Do(enum.Enum):
     """The steps of a migration. Each value is the step's description in the task log."""
 
-    CHECK = "checking the VM"
+    CHECK = "checking the guest"
     LOCK = "locking the configuration"
     SERVE = "preparing the replica on this node"
     PREPARE = "preparing the target"

@@ -138,7 +138,7 @@ class Incoming:
         if problems := await self.check(request):
             raise GuestError("; ".join(problems))
         if self._aborted_tokens.get(request.vmid) == request.token:
-            raise GuestError(f"the migration of VM {request.vmid} was cancelled")
+            raise GuestError(f"the migration of {self._manager.label(request.vmid)} was cancelled")
         session = self._begin(request)
         async with session.preparing:
             try:
@@ -187,7 +187,10 @@ class Incoming:
         async with session.preparing, session.removing:
             # A session that has outlived a restart of the daemon has no TLS key.
             if session.done or session.guest is not None or not session.request.key:
-                raise GuestError(f"node '{self._manager.store.node}' has given up the migration of VM {vmid}")
+                raise GuestError(
+                    f"node '{self._manager.store.node}' has given up the migration of "
+                    f"{self._manager.label(vmid)}"
+                )
             yield session
 
     async def resume(self, vmid: int, token: str) -> None:
@@ -247,7 +250,9 @@ class Incoming:
 
     async def _pending(self) -> list[Pending]:
         def describe(vmid: int, reason: str = "") -> Pending:
-            return Pending(f"the migration of VM {vmid} to this node was not completed{reason}", vmid)
+            return Pending(
+                f"the migration of {self._manager.label(vmid)} to this node was not completed{reason}", vmid
+            )
 
         stuck = [describe(vmid, f" ({error})") for vmid, error in self._errors.items()]
         return stuck + await self._intents.pending(lambda record: [describe(record[0].vmid)])
@@ -274,7 +279,10 @@ class Incoming:
     def _session(self, vmid: int, token: str) -> Session:
         session = self._sessions.get(vmid)
         if session is None or session.request.token != token:
-            raise GuestError(f"VM {vmid} is no longer being migrated to node '{self._manager.store.node}'")
+            raise GuestError(
+                f"{self._manager.label(vmid)} is no longer being migrated to node "
+                f"'{self._manager.store.node}'"
+            )
         return session
 
     async def _end(self, session: Session) -> None:

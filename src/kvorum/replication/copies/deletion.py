@@ -61,8 +61,8 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
         return reason
     if _kind(target) == "disks" and node == survey.owner:
         return (
-            f"the configuration of VM {vmid} is on node '{node}' and names these volumes; first move it back "
-            f"to its primary on node '{survey.primary}'"
+            f"the configuration of {survey.label} is on node '{node}' and names these volumes; "
+            f"first move it back to its primary on node '{survey.primary}'"
         )
     if (isinstance(target, Replica) or target.kind == "replica") and has_job(survey, target.job, node):
         return (
@@ -71,8 +71,8 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
         )
     if copy is not None and not force and (reason := risk(survey, copy)):
         return (
-            f"{copy.describe(survey.now)}{',' if copy.at else ''} may be the last copy of VM {vmid}, because "
-            f"{reason}; save it with 'pvesr clone-copy {survey.arguments(copy)} NEWID', or delete it "
+            f"{copy.describe(survey.now)}{',' if copy.at else ''} may be the last copy of {survey.label}, "
+            f"because {reason}; save it with 'pvesr clone-copy {survey.arguments(copy)} NEWID', or delete it "
             "anyway with --force 1"
         )
     return ""
@@ -117,8 +117,8 @@ class Deletion:
         found += [state for state in await self._last_states.of(vmid) if state.snapshot == id]
         if not found:
             raise ReplicationError(
-                f"the copy '{id}' of VM {vmid} does not exist on node '{self._store.node}'; "
-                f"'pvesr copies {vmid}' lists the copies"
+                f"the copy '{id}' of {self._manager.label(vmid)} does not exist on node "
+                f"'{self._store.node}'; 'pvesr copies {vmid}' lists the copies"
             )
         return found[0]
 
@@ -128,7 +128,7 @@ class Deletion:
         target = await self.find(vmid, id)
         if failover.pending(self._store, vmid):
             raise ReplicationError(
-                f"VM {vmid} is failing over and may need this copy; try again when it runs"
+                f"{self._manager.label(vmid)} is failing over and may need this copy; try again when it runs"
             )
         if reason := refusal(await self._inventory.survey(vmid), self._store.node, target, force=force):
             raise ReplicationError(reason)
@@ -140,10 +140,12 @@ class Deletion:
         # A migration may be writing to the disks, and a rollback reads a restore point.
         if lock == rollback.LOCK or (lock and is_disks):
             raise ReplicationError(
-                f"VM {vmid} is locked ({lock}) and may need this copy; try again afterwards"
+                f"{self._manager.label(vmid)} is locked ({lock}) and may need this copy; try again afterwards"
             )
         if self._receiver.replicas.is_held(target.job):
-            raise ReplicationError(f"a restore point of VM {vmid} is being read; try again afterwards")
+            raise ReplicationError(
+                f"a restore point of {self._manager.label(vmid)} is being read; try again afterwards"
+            )
         return target
 
     async def delete(self, vmid: int, id: str, *, force: bool, log: TaskLog) -> None:

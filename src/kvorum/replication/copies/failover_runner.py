@@ -187,7 +187,10 @@ class Failovers:
 
     async def _pending(self) -> list[Pending]:
         return [
-            Pending(f"the failover of VM {record.vmid} to its replica was not completed", record.vmid)
+            Pending(
+                f"the failover of {self._manager.label(record.vmid)} to its replica was not completed",
+                record.vmid,
+            )
             for record in failover.read_chains(self._store)
             if not record.settled
             and not self._manager.gate.busy(record.vmid)
@@ -204,7 +207,7 @@ class Failovers:
                 elif not await self._clean_up(record, log, may_wait=task_log is None):
                     self.finisher.needs_recovery.set()
             except KvorumError as error:
-                log.warn(f"the failover of VM {record.vmid}: {error}")
+                log.warn(f"the failover of {self._manager.label(record.vmid)}: {error}")
                 self.finisher.needs_recovery.set()
 
     def is_settling(self, vmid: int) -> bool:
@@ -232,7 +235,7 @@ class Failovers:
                     if isinstance(error, _PASSING):
                         raise
                     failures, reason = failures + 1, str(error) or "its storage does not answer"
-                    log.warn(f"VM {vmid}: {reason}")
+                    log.warn(f"{self._manager.label(vmid)}: {reason}")
 
     async def _use_replica(self, record: Failover, log: TaskLog) -> None:
         vmid, store = record.vmid, self._store
@@ -266,16 +269,22 @@ class Failovers:
             edit.check_unchanged(file)
             edit.original(failover.path(vmid))
             if failover.read(store, vmid) != record:
-                raise Conflict(f"the failover of VM {vmid} has changed in the meantime; try again")
+                raise Conflict(
+                    f"the failover of {self._manager.label(vmid)} has changed in the meantime; try again"
+                )
             edit.add(*missing_folders(store, node), *failover.undone(store, record, file, node))
 
         await edit_files(store, change, who=ROOT)
         if step is Step.UNDO:
             raise ReplicationError(
-                f"VM {vmid} can't start from its replica on node '{store.node}' ({reason}), so it is handed "
-                f"back to node '{node}'; HA starts it from another replica, or when that node is back"
+                f"{self._manager.label(vmid)} can't start from its replica on node '{store.node}' "
+                f"({reason}), so it is handed back to node '{node}'; HA starts it from another replica, "
+                "or when that node is back"
             ).meaning(Failure.TRY_AGAIN)
-        log.warn(f"the failover of VM {vmid} from node '{record.source}' has ended without its replica")
+        log.warn(
+            f"the failover of {self._manager.label(vmid)} from node '{record.source}' has ended "
+            "without its replica"
+        )
 
     async def _refuse(self, record: Failover, reason: str) -> None:
         """Withdraw a replica's announcement, so that HA chooses another one."""

@@ -85,7 +85,7 @@ class Inventory:
         try:
             return (await self.survey(vmid)).doubt()
         except KvorumError as error:
-            return f"it is unknown whether VM {vmid} has its disks ({error})"
+            return f"it is unknown whether {self._manager.label(vmid)} has its disks ({error})"
 
     def config(self, vmid: int) -> GuestConfig | None:
         """Returns a guest's configuration, whichever node has it. Raises ``KvorumError`` if it is broken."""

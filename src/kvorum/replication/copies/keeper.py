@@ -191,7 +191,9 @@ class CopyKeeper:
             if not self._is_here(vmid):
                 return
             if not await self._promoter.release_replica(replica.job, DaemonLog()):
-                raise ReplicationError(f"a restore point of VM {vmid} is being read; try again later")
+                raise ReplicationError(
+                    f"a restore point of {self._manager.label(vmid)} is being read; try again later"
+                )
             if self._is_in_the_way(await self._replicas.current(replica.job)):
                 await self._replicas.set_aside(replica.job)
                 await self._receiver.discard(replica.job)  # what remains has no restore point

@@ -275,8 +275,9 @@ class LastStates(Keeper):
                 return
             if self._manager.running(request.vmid) is not None:
                 raise ReplicationError(
-                    f"VM {request.vmid} still runs on node '{record.source}', from its old disks; stop it "
-                    f"there (qm stop {request.vmid})"
+                    f"{self._manager.label(request.vmid)} still runs on node '{record.source}', from its "
+                    f"old disks; stop it there "
+                    f"({self._manager.type_of(request.vmid).command} stop {request.vmid})"
                 )
             self._conversions[job] = asyncio.create_task(
                 self._convert_to_replica(record, request), name=f"last state {job}"
@@ -285,8 +286,8 @@ class LastStates(Keeper):
         await asyncio.wait({task}, timeout=CONVERT_WAIT_S)
         if not task.done():
             raise ReplicationError(
-                f"node '{self._manager.store.node}' is still saving the disks that VM {request.vmid} had "
-                "there; the job tries again later"
+                f"node '{self._manager.store.node}' is still saving the disks that "
+                f"{self._manager.label(request.vmid)} had there; the job tries again later"
             )
         del self._conversions[job]
         await task
@@ -504,8 +505,8 @@ class LastStates(Keeper):
             )
         if not states:
             log.warn(
-                f"node '{self._manager.store.node}' has no last state of VM {vmid}, so nothing was removed; "
-                f"'pvesr copies {vmid}' lists its copies"
+                f"node '{self._manager.store.node}' has no last state of {self._manager.label(vmid)}, so "
+                f"nothing was removed; 'pvesr copies {vmid}' lists its copies"
             )
         for state in states:
             operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")

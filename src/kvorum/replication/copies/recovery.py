@@ -84,7 +84,9 @@ class Recoveries:
         for copy in (await self._inventory.holding(vmid)).copies:
             if copy.id == id or (not id and (copy.kind, copy.job) == ("replica", job)):
                 return copy
-        wanted = f"copy '{id}' of VM {vmid}" if id else f"restore point of replication job {job}"
+        wanted = (
+            f"copy '{id}' of {self._manager.label(vmid)}" if id else f"restore point of replication job {job}"
+        )
         raise ReplicationError(
             f"node '{self._store.node}' has no {wanted}; 'pvesr copies {vmid}' lists the copies and "
             "their nodes"
@@ -177,7 +179,8 @@ class Recoveries:
                 return survey
             if time.monotonic() > deadline:
                 raise ReplicationError(
-                    f"node '{survey.owner}' has not confirmed that VM {vmid} is off; try again"
+                    f"node '{survey.owner}' has not confirmed that {self._manager.label(vmid)} is off; "
+                    "try again"
                 )
             await asyncio.sleep(0.1)
 

@@ -187,7 +187,7 @@ class Rollback:
     async def _pending(self) -> list[Pending]:
         pending = []
         for vmid in self._interrupted():
-            text = f"the rollback of VM {vmid} to a restore point was not completed"
+            text = f"the rollback of {self._manager.label(vmid)} to a restore point was not completed"
             if not (is_unchanged := await self._is_unchanged(vmid)):
                 text += ", so its disks may be partly rolled back; run 'pvesr rollback' again"
             pending.append(Pending(text, vmid, automatic=is_unchanged))
@@ -200,7 +200,9 @@ class Rollback:
             async with self._manager.gate.hold(clean_up):
                 if await self._is_unchanged(vmid) and self._is_interrupted(vmid):
                     await self._manager.registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
-                    (task_log or DaemonLog()).line(f"VM {vmid} was not rolled back; its disks are unchanged")
+                    (task_log or DaemonLog()).line(
+                        f"{self._manager.label(vmid)} was not rolled back; its disks are unchanged"
+                    )
 
     async def _set_unsaved_marker(self, vmid: int, *, unsaved: bool) -> None:
         """Create a guest's marker file if ``unsaved`` is true, or else remove it.
@@ -216,7 +218,8 @@ class Rollback:
                 await durable.in_thread(durable.remove, path)
         except OSError as error:
             raise ReplicationError(
-                f"can't record the rollback of VM {vmid} in '{path}': {error.strerror}; check this disk"
+                f"can't record the rollback of {self._manager.label(vmid)} in '{path}': {error.strerror}; "
+                "check this disk"
             ) from error
 
     @contextlib.asynccontextmanager
