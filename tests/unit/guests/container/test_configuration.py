@@ -413,3 +413,13 @@ async def test_a_live_change_passes_on_its_warnings_and_names_a_refused_key_once
     with pytest.raises(ParameterError) as raised:
         await world.set(net1="name=eth1,bridge=vmbr0,tag=5")
     assert raised.value.errors["net1"].startswith("tag=5 needs")
+
+
+@pytest.mark.parametrize(("key", "value"), [("mp0", "/dev/mistyped,mp=/media"), ("dev0", "/dev/mistyped")])
+async def test_setting_what_the_node_lacks_gives_a_warning(world: World, key: str, value: str) -> None:
+    await world.create()
+    context = world.context()
+    world.context = lambda: context
+    await world.set(**{key: value})
+    (warning,) = context.warnings
+    assert key in warning and "/dev/mistyped" in warning

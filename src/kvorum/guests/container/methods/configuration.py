@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import re
 from typing import TYPE_CHECKING, Annotated, ClassVar
@@ -14,7 +15,7 @@ from kvorum.core.recovery import DaemonLog
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config.changes import ConfigChange
-from kvorum.guests.container import inside, restore
+from kvorum.guests.container import inside, obstacles, restore
 from kvorum.guests.container.change import ContainerChanges
 from kvorum.guests.container.config import ROOT, ContainerConfig
 from kvorum.guests.container.config.meanings import meaning
@@ -185,6 +186,9 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     changes = ContainerChanges(manager, ctx.service(ContainerVolumes), ctx.service(Unfinished))
     change = ConfigChange(settings, delete, revert)
     ctx.warnings.extend(await changes.make(p.vmid, change, who=ctx.identity.name, digest=p.digest or ""))
+    if any(key.startswith(("mp", "dev")) for key in settings):
+        missing = obstacles.missing_files(manager.registry.container_config(p.vmid).applied())
+        ctx.warnings.extend(await asyncio.to_thread(lambda: list(missing)))
 
 
 @method("DELETE", _BASE, permission=_ALLOCATE, where=Where.NODE, protected=True, task=True,
