@@ -199,7 +199,7 @@ class Node(Peers):
         if cluster.lvm is not None:
             cluster.lvm.switch_on(self.name)
         cluster.set_online(self.name, True)
-        if folders := missing_folders(cluster.store, self.name):
+        if cluster.store.membership.quorate and (folders := missing_folders(cluster.store, self.name)):
             await cluster.store.transact(folders)  # as pve-cluster does
         await self.start_ha()
         await self._start_daemon()

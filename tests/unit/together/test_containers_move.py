@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from guests_world import Lines
@@ -18,6 +19,7 @@ from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.volumes import ContainerVolumes, freezer
 from kvorum.guests.gate import Origin
+from kvorum.guests.migration.restarts import Restarts
 from kvorum.guests.point_in_time import PointDisk, PointsInTime
 from kvorum.guests.registry import Registry
 from kvorum.replication.transfer.migration import ReplicaCopies
@@ -241,3 +243,25 @@ async def test_a_release_that_outlasts_a_cancelled_migration_is_complete(cluster
         await asyncio.sleep(0)
     await releasing
     assert not volumes.attachments()
+
+
+async def test_a_container_starts_again_if_the_daemon_ends_during_its_migration(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def endless(*arguments: object) -> None:
+        copying.set()
+        await asyncio.Future()
+
+    copying = asyncio.Event()
+    await create(cluster, start=1)
+    await write(cluster, "kept")
+    monkeypatch.setattr("kvorum.guests.migration.source.copy_disks", endless)
+    await cluster.call("POST", f"{CT}/migrate", {"target": "n2", "restart": 1})
+    await until(copying.is_set)
+    assert not cluster.runs_on(200)
+    with monkeypatch.context() as killed:  # such a daemon starts nothing on its way out
+        killed.setattr(Restarts, "_start", AsyncMock(side_effect=asyncio.CancelledError))
+        await cluster["n1"]._stop_daemon()
+    await cluster["n1"]._start_daemon()
+    await until(lambda: cluster.runs_on(200) == "n1" and not config(cluster).lock)
+    assert await note(cluster) == "kept"

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 import depth
 import pytest
 from ceph_cluster import Ceph, running_ceph
+from plain_containers import create, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
@@ -413,3 +414,36 @@ async def test_a_running_guest_s_thin_disk_stays_thin(cluster: ThreeNodes):
     await cluster.run("POST", f"{cluster.vm(102)}/migrate", migration)
     for vmid in (100, 101, 102):
         assert await read(cluster, vmid) == 7 and 0 < await data_bytes(vmid) <= 8 << 20
+
+
+@needs_mounts
+@depth.soak_only("copies a volume four times")
+@pytest.mark.usefixtures("plain_runner")
+async def test_a_running_container_is_copied_migrates_and_fails_over(cluster: ThreeNodes):
+    async def note(vmid: int) -> str:
+        await cluster.run("POST", f"/nodes/n1/lxc/{vmid}/status/start")
+        return (root_of(cluster, "n1", vmid) / "note").read_text()
+
+    ct = "/nodes/n1/lxc/200"
+    await cluster.call("PUT", "/storage/ceph", {"content": "rootdir"})
+    await create(cluster, storage="ceph", start=1)
+    (root_of(cluster, "n1") / "note").write_text("old")
+    await cluster.run("POST", f"{ct}/snapshot", {"snapname": "one"})
+    (root_of(cluster, "n1") / "note").write_text("new")
+    await cluster.run("POST", f"{ct}/clone", {"newid": 201})
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 200, "storage": "local"})
+    [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
+    await cluster.run("POST", "/nodes/n1/lxc", {"vmid": 202, "ostemplate": backup["volid"], "restore": 1})
+    await cluster.run("POST", f"{ct}/snapshot/one/rollback")
+    assert [await note(vmid) for vmid in (200, 201, 202)] == ["old", "new", "new"]
+
+    await cluster.run("POST", "/nodes/n1/lxc/201/status/stop")
+    await cluster.call("POST", "/nodes/n1/lxc/201/template")
+    await cluster.run("POST", "/nodes/n1/lxc/201/clone", {"newid": 203})
+    assert await note(203) == "new"
+
+    await cluster.run("POST", f"{ct}/migrate", {"target": "n2", "restart": 1})
+    await cluster.manage(200)
+    await cluster["n2"].kill()
+    await until(lambda: cluster.runs_on(200))
+    assert (root_of(cluster, cluster.runs_on(200)) / "note").read_text() == "old"

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from unittest.mock import AsyncMock
 
 import pytest
+from plain_containers import create, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import NAMES, Node, Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
@@ -233,3 +234,26 @@ async def test_a_node_that_has_disarmed_refuses_a_migration_that_was_about_to_be
     order = await three_nodes.call("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
     assert "its watchdog would not protect VM 100" in (await three_nodes.wait(order)).status
     assert three_nodes.runs_on(100) == "n1" and target.service(GuestManager).running(100) is None
+
+
+@needs_mounts
+@pytest.mark.usefixtures("plain_runner")
+async def test_a_container_has_its_last_write_if_its_node_stays_off_after_the_clusters_shutdown(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.call("PUT", "/storage/local", {"content": "rootdir"})
+    await create(three_nodes)
+    await three_nodes.replicate(200, "n2")
+    await three_nodes.manage(200)
+    (root_of(three_nodes, "n1") / "note").write_text("last")
+    offs: list[asyncio.Task[Task]] = []
+    record_power_offs(
+        three_nodes, lambda name: offs.append(asyncio.create_task(power_off(three_nodes, name)))
+    )
+    await three_nodes.call("POST", SHUTDOWN, on="n1")
+    await until(lambda: len(offs) == len(NAMES))
+    await asyncio.gather(*offs)
+    for name in ("n2", "n3"):
+        await three_nodes[name].boot()
+    await until(lambda: three_nodes.runs_on(200) == "n2")
+    assert (root_of(three_nodes, "n2") / "note").read_text() == "last"
