@@ -163,6 +163,15 @@ def test_protection_gives_a_container_ha_once_its_bind_mount_is_shared(page: Pag
     assert [job["id"] for job in server.world.replication] == ["130-0"]
 
 
+def test_the_verdict_names_the_folders_but_not_the_devices_of_raw_lines(page: Page, server: Any) -> None:
+    entries = ('"/tank/photos photos none rbind,create=dir"', "/dev/net/tun dev/net/tun none bind")
+    server.world.details[130].settings["lxc"] = [["lxc.mount.entry", entry] for entry in entries]
+    visit(page, "130")
+    verdict = page.get_by_role("region", name="Protection")
+    expect(verdict).to_contain_text("lxc.mount.entry (/tank/photos) is in no backup")
+    expect(verdict).not_to_contain_text("/dev/net/tun")
+
+
 def test_resources_are_added_enlarged_and_reverted(page: Page, server: Any) -> None:
     visit(page, "130/hardware")
     add(page, "Mount point")

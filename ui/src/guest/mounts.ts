@@ -12,8 +12,19 @@ export interface MountGap {
 
 export const isOn = (flag = ""): boolean => /^(1|yes|on|true)$/i.test(flag);
 
+/** Returns the folders that raw lines bind. Such a line keeps no container on its node. */
+function rawBinds(lines: unknown): MountGap[] {
+  return (lines as [string, string][]).flatMap(([key, value]): MountGap[] => {
+    const [source = "", , , options = ""] = value.replace(/^(["'])(.*)\1$/, "$2").split(/\s+/);
+    const binds = key === "lxc.mount.entry" && /(^|,)r?bind(,|$)/.test(options);
+    const isKernels = /^\/*(dev|proc|sys)(\/|$)/.test(source);
+    return binds && !isKernels ? [{ kind: "shared", name: `${key} (${source})` }] : [];
+  });
+}
+
 export function mountGaps(config: GuestConfig = {}): MountGap[] {
   return Object.entries(config).flatMap(([key, value]): MountGap[] => {
+    if (key === "lxc") return rawBinds(value);
     if (!/^mp\d+$/.test(key)) return [];
     const { volume = "", mp = volume, shared, backup } = readProperties(String(value), "volume");
     if (volume.startsWith("/"))
