@@ -3,7 +3,7 @@
 KVORUM_WALK_SECONDS sets how long the walk begins new rounds, and KVORUM_WALK_SEED sets its seed. With
 KVORUM_SOAK, a walk takes 20 minutes and has a random seed and an incident after each round.
 KVORUM_WALK_INCIDENTS names the kinds of incidents, with commas between. Only two nodes with a QDevice adopt.
-KVORUM_SOAK also adds the synchronous guest, and frozen nodes.
+KVORUM_SOAK also adds the synchronous guest, two containers, and frozen nodes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from typing import Any
 import aiohttp
 import lab_http
 import pytest
-from crossing_plan import FAULTS, GUESTS, INCIDENTS, SYNCHRONOUS
+from crossing_plan import CONTAINERS, FAULTS, GUESTS, INCIDENTS, SYNCHRONOUS
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
 from depth import thorough
@@ -44,7 +44,7 @@ SECONDS = float(os.environ.get("KVORUM_WALK_SECONDS") or (1200 if SOAK else 180)
 SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(10**6) if SOAK else 50))
 """The default seed has five kinds of faults in its first five rounds."""
 WANTED = os.environ.get("KVORUM_WALK_INCIDENTS", ",".join(INCIDENTS) if SOAK else "").split(",")
-LOCAL_MIB = 512 * math.ceil(SECONDS / 1200)
+LOCAL_MIB = (768 if SOAK else 512) * math.ceil(SECONDS / 1200)
 """Each failover leaves a last state, and the walk removes them only at its end."""
 _BALLAST = "var/lib/vz/ballast"
 _LOGIN_S = 1800.0
@@ -55,7 +55,7 @@ pytestmark = [thorough, pytest.mark.timeout(SECONDS + 1800)]
 class LabSite(Site):
     """A lab's cluster. The walk calls its API over HTTPS, which costs less than starting commands."""
 
-    guests = (*GUESTS, SYNCHRONOUS) if SOAK else GUESTS
+    guests = (*GUESTS, SYNCHRONOUS, *CONTAINERS) if SOAK else GUESTS
     faults = FAULTS.keys() - (set() if SOAK else {"freeze"})
     daemons = ("pvedaemon", "pvedaemon", "pve-cluster", "pve-ha-lrm", "pve-ha-crm")
     shared_on_nodes, schedule = Path(SHARED_MOUNT), "*:*:0/20"
@@ -109,11 +109,14 @@ class LabSite(Site):
     def resets(self) -> dict[str, int]:
         return {machine["name"]: machine["resets"] for machine in self._lab.status()["machines"]}
 
-    def monitors(self, node: str) -> list[Path]:
+    def root(self, node: str) -> Path | None:
         try:
-            return files(self._lab.root_of(node) / "run/qemu-server", "*.mon")
+            return self._lab.root_of(node)
         except LabError:
-            return []
+            return None
+
+    def monitors(self, node: str) -> list[Path]:
+        return files(root / "run/qemu-server", "*.mon") if (root := self.root(node)) else []
 
     def local(self, node: str) -> Path:
         return self._lab.root_of(node) / "var/lib/vz"
@@ -195,7 +198,7 @@ async def walk_on(lab: Lab) -> None:
     stage = DemoCluster(lab)
     stage.form_cluster()
     stage.add_shared_storage()
-    stage.run("n1", "pvesm", "set", SHARED, "--content", "images,backup")
+    stage.run("n1", "pvesm", "set", SHARED, "--content", "images,rootdir,backup")
     if "p1" in lab.states():
         add_quorum_device(lab, stage.nodes)
     for node in stage.nodes:

@@ -21,7 +21,7 @@ _HEADER_BYTES = 64 << 10
 
 
 class Incidents:
-    """Each public method but ``start`` is one of ``crossing_plan.INCIDENTS``."""
+    """Each public method but ``stop`` and ``start`` is one of ``crossing_plan.INCIDENTS``."""
 
     def __init__(
         self,
@@ -36,12 +36,14 @@ class Incidents:
 
     async def move_config(self, guest: Guest, rng: random.Random) -> None:
         """Move a stopped guest's configuration away from its disks, and work on the guest there."""
-        vmid, home = guest.vmid, await self._stop(guest)
+        vmid, home = guest.vmid, await self.stop(guest)
         node = rng.choice([node for node in self._site.nodes if node != home])
         self._note(f"  mv {vmid}.conf from {home} to {node}")
-        await self._site.move(node, *(f"nodes/{name}/qemu-server/{vmid}.conf" for name in (home, node)))
+        folder = "lxc" if guest.is_container else "qemu-server"
+        await self._site.move(node, *(f"nodes/{name}/{folder}/{vmid}.conf" for name in (home, node)))
         job, storage = f"{vmid}-0", self._site.disk_storages[guest.storage]
-        attempts = (f"qm set {vmid} --scsi6 {storage}:1", f"pvesr run --id {job}", f"qm snapshot {vmid} away")
+        tool, disk = ("pct", f"mp6 {storage}:1,mp=/6") if guest.is_container else ("qm", f"scsi6 {storage}:1")
+        attempts = (f"{tool} set {vmid} --{disk}", f"pvesr run --id {job}", f"{tool} snapshot {vmid} away")
         for command in rng.sample(attempts, len(attempts)):
             try:
                 await self._remedies.type(command, node)
@@ -57,11 +59,11 @@ class Incidents:
         """Remove a stopped guest's disk, or overwrite its header."""
         vmid = guest.vmid
         await self._replicas(guest)
-        node = await self._stop(guest)
+        node = await self.stop(guest)
         for job in await self._api.jobs():
             if job["guest"] == vmid and guest.managed and not guest.is_sync:
                 self._judge.put_at_risk(vmid, job.get("last_sync", 0) - ROUNDING_S)
-        volume = volume_of(await self._api.get(f"/nodes/{node}/qemu/{vmid}/config"), rng.choice(guest.keys))
+        volume = volume_of(await self._api.get(f"{await self._api.vm(vmid)}/config"), rng.choice(guest.keys))
         image = self._site.local(node) / "images" / volume.partition(":")[2]
         if image.suffix == ".qcow2" and rng.random() < 0.6:
             self._note(f"  the header of {volume} on {node} is overwritten")
@@ -95,9 +97,7 @@ class Incidents:
         name, node = f"{guest.vmid} {row['copy']}", row["node"]
         await self._remedies.type(f"pvesr clone-copy {name} {SPARE} --node {node}")
         for key in guest.keys:
-            await self._api.run(
-                "POST", f"/nodes/{node}/qemu/{SPARE}/move_disk", {"disk": key, "storage": "shared"}
-            )
+            await self._administrator.move(f"/nodes/{node}/{guest.type}/{SPARE}", key, storage="shared")
         at_least = self._judge.flushed_by(guest.vmid, row["time"] - ROUNDING_S)
         await self._administrator.check_spare(guest, f"the copy {name}", node, at_least)
 
@@ -114,7 +114,7 @@ class Incidents:
         rows = await self._administrator.copies(guest)
         return [row for row in rows if (row["kind"], row["origin"]) == ("replica", "job")]
 
-    async def _stop(self, guest: Guest) -> str:
+    async def stop(self, guest: Guest) -> str:
         """Stop a guest, and return its node."""
         api, vmid = self._api, guest.vmid
         await api.run("POST", f"{await api.vm(vmid)}/status/stop")
@@ -138,7 +138,7 @@ class Incidents:
             return [] if messages or self._judge.counts_on(vmid, since) else [f"HA says {service}"]
 
         if guest.managed:
-            await api.call("PUT", f"/cluster/ha/resources/vm:{vmid}", {"state": "started"})
+            await api.call("PUT", f"/cluster/ha/resources/{guest.sid}", {"state": "started"})
             await api.until_none(undecided)
         else:
             owner = await api.owner(vmid)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from counting_guest import SLOTS, Report, Sighting
-from crossing_plan import GUESTS, SYNCHRONOUS, Guest
+from crossing_plan import GUESTS, SYNCHRONOUS, Guest, label
 
 ANYWHERE = "another node"
 ROUNDING_S = 1.0
@@ -40,7 +40,11 @@ class Judge:
     def __init__(self) -> None:
         self.findings: list[str] = []
         self.latest: dict[int, Sighting] = {}
+        self.may_get_errors: set[int] = set()
+        """The containers on a full storage. A VM is paused there instead."""
         self._histories: dict[int, _History] = {}
+        self._mounts: dict[tuple[int, str], set[str]] = {}
+        """For each mount of a shared volume, the other nodes that have had it since the last look."""
 
     def find(self, *findings: str) -> None:
         """Record findings. Each counts once."""
@@ -52,14 +56,15 @@ class Judge:
         history.safe_until = min(history.safe_until, since)
 
     def end_risks(self) -> None:
-        """Allow no more losses."""
+        """Allow no more losses or errors."""
+        self.may_get_errors.clear()
         for history in self._histories.values():
             history.safe_until = math.inf
 
     def see(self, sighting: Sighting) -> str:
         """Judge a sighting. Returns a sentence if it shows a new QEMU or a new boot."""
         vmid, report, history = sighting.vmid, sighting.report, self._history(sighting.vmid)
-        news = "" if sighting.process in history.first_seen else f"VM {vmid} runs on {sighting.node}"
+        news = "" if sighting.process in history.first_seen else f"{label(vmid)} runs on {sighting.node}"
         self._check_once(history, sighting)
         if sighting.process not in history.successors:
             self.latest[vmid] = sighting
@@ -71,10 +76,22 @@ class Judge:
         if not history.acknowledged or report.flushed > history.acknowledged[-1][0]:
             history.acknowledged.append((report.flushed, sighting.answered))
         if report.damaged:
-            self.find(f"VM {vmid} found a wrong number in the slot for {report.damaged}: a write is lost")
-        if report.errors:
-            self.find(f"VM {vmid} got an error from a disk")
+            self.find(f"{label(vmid)} found a wrong number in the slot for {report.damaged}: a write is lost")
+        if report.errors and vmid not in self.may_get_errors:
+            self.find(f"{label(vmid)} got an error from a disk")
         return news
+
+    def see_mount(self, vmid: int, node: str, is_mounted: bool) -> None:
+        """Judge a look at a shared volume. No node may have it mounted both before and after another one."""
+        between = self._mounts.pop((vmid, node), set())
+        if not is_mounted:
+            return
+        if between:
+            self.find(f"the volume of {label(vmid)} is mounted on {' and '.join(sorted({node, *between}))}")
+        for (owner, _), others in self._mounts.items():
+            if owner == vmid:
+                others.add(node)
+        self._mounts[vmid, node] = set()
 
     def boots(self, vmid: int) -> int:
         """Returns how often the guest was seen to boot."""
@@ -106,7 +123,7 @@ class Judge:
         successor = history.successors.get(sighting.process)
         if successor is not None and successor.answered < sighting.asked:
             nodes = " and ".join(sorted((sighting.node, successor.node)))
-            self.find(f"VM {sighting.vmid} runs twice: on {nodes}")
+            self.find(f"{label(sighting.vmid)} runs twice: on {nodes}")
         history.first_seen.setdefault(sighting.process, sighting)
         for process, first in history.first_seen.items():
             if process != sighting.process and first.answered < sighting.asked:
@@ -114,7 +131,7 @@ class Judge:
 
     def _check_boot(self, history: _History, sighting: Sighting, report: Report) -> str:
         found, before = min(report.found), self.flushed(sighting.vmid)
-        news = f"VM {sighting.vmid} booted on {sighting.node} with {found}, after it had flushed {before}"
+        news = f"{label(sighting.vmid)} booted on {sighting.node} with {found}, after it had flushed {before}"
         if not is_one_instant(report.found):
             self.find(f"{news}; its disks are from different instants: {report.found}")
         lost_since = next((at for number, at in history.acknowledged if number > found), math.inf)
@@ -219,16 +236,18 @@ def broken_promises(promise: Promise, outcome: Outcome) -> list[str]:
     findings = []
     for vmid, node in promise.starts.items():
         if vmid not in outcome.starts:
-            findings.append(f"the outlook said that VM {vmid} starts on {node}, but it stayed off")
+            findings.append(f"the outlook said that {label(vmid)} starts on {node}, but it stayed off")
         elif node not in (ANYWHERE, outcome.starts[vmid]):
-            findings.append(f"the outlook said that VM {vmid} starts on {node}, not {outcome.starts[vmid]}")
+            findings.append(
+                f"the outlook said that {label(vmid)} starts on {node}, not {outcome.starts[vmid]}"
+            )
     findings += [
-        f"the outlook said that VM {vmid} waits for its node, but it started on {outcome.starts[vmid]}"
+        f"the outlook said that {label(vmid)} waits for its node, but it started on {outcome.starts[vmid]}"
         for vmid in promise.stays
         if vmid in outcome.starts
     ]
     findings += [
-        f"VM {vmid} was restarted, although the fault did not concern it"
+        f"{label(vmid)} was restarted, although the fault did not concern it"
         for vmid in promise.undisturbed
         if vmid in outcome.booted
     ]
@@ -265,7 +284,7 @@ def lost_copies(
             is_used = row["origin"] == "job" and (row["job"] in released or node in hosts)
             if is_used or sum(e["job"] == row["job"] for e in later) >= kept_for:
                 continue
-        findings.append(f"VM {guest.vmid} has lost the {row['kind']} {row['copy']} on {node}, unasked")
+        findings.append(f"{label(guest.vmid)} has lost the {row['kind']} {row['copy']} on {node}, unasked")
     return findings
 
 
@@ -275,7 +294,7 @@ def renamed_disks(vmid: int, before: Mapping[str, str], after: Mapping[str, str]
     A disk that has been moved to another storage may return to the storage of its replica.
     """
     return [
-        f"{key} of VM {vmid} was '{volume}', and is now '{after.get(key, '')}'"
+        f"{key} of {label(vmid)} was '{volume}', and is now '{after.get(key, '')}'"
         for key, volume in before.items()
         if volume.rsplit(".", 1)[0] != after.get(key, "").rsplit(".", 1)[0]
         and not (volume.startswith("local:") and after.get(key, "").startswith("thin:"))

@@ -6,7 +6,9 @@ import asyncio
 import random
 import subprocess
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 
+import counting_container
 from counting_guest import DISK_BYTES, read_ring, write_image
 from crossing_judge import Judge, judge_backup
 from crossing_plan import HOMEBOUND, Guest, Step
@@ -30,6 +32,8 @@ class Administrator:
         """False while a guest may have lost writes that the judge doesn't know of yet."""
         self.deleted_jobs: set[str] = set()
         """The jobs whose replicas the walk has deleted since it last compared the copies."""
+        self._rebooted: set[int] = set()
+        """The boots of containers that the walk has ended after an error."""
 
     async def create_guests(self) -> None:
         """Create the guests with their replication jobs, and put them under HA."""
@@ -37,8 +41,31 @@ class Administrator:
         rule = {"rule": "home", "type": "node-affinity", "nodes": self._site.nodes[HOMEBOUND.node]}
         await self._api.call("POST", "/cluster/ha/rules", {**rule, "resources": f"vm:{HOMEBOUND.vmid}"})
 
-    async def _create(self, guest: Guest) -> None:
-        site, image, node = self._site, f"counting-{guest.vmid}.raw", self._site.nodes[guest.node]
+    async def _create_container(self, guest: Guest, node: str) -> None:
+        site, template = self._site, f"counting-{guest.vmid}.tar"
+        counting_container.write_template(site.shared / template)
+        program = " ".join(["/count", "/", *(f"/{key}" for key in guest.keys[1:])])
+        settings = {
+            "ostemplate": str(site.shared_on_nodes / template), "ostype": "unmanaged", "entrypoint": program,
+            "memory": 32, "startup": "down=20", **{key: self._new_volume(guest, key) for key in guest.keys},
+        }  # fmt: skip
+        await self._api.run("POST", f"/nodes/{node}/lxc", {"vmid": guest.vmid, **settings})
+        for key, format in zip(guest.keys, guest.formats, strict=True):
+            if format != "raw":
+                path, storage = f"/nodes/{node}/lxc/{guest.vmid}", site.disk_storages[guest.storage]
+                await self.move(path, key, storage=storage, format=format, delete=True)
+
+    def _new_volume(self, guest: Guest, key: str) -> str:
+        options = "" if key == "rootfs" else f",mp=/{key},backup=1"
+        return f"{self._site.disk_storages[guest.storage]}:{counting_container.VOLUME_GIB}{options}"
+
+    async def move(self, path: str, key: str, **options: object) -> None:
+        """Move a disk of the guest that has this path in the API."""
+        word = "volume" if "/lxc/" in path else "disk"
+        await self._api.run("POST", f"{path}/move_{word}", {word: key, **options})
+
+    async def _create_vm(self, guest: Guest, node: str) -> None:
+        site, image = self._site, f"counting-{guest.vmid}.raw"
         write_image(site.shared / image, len(guest.formats))
         contents = (f"0,import-from={site.shared_on_nodes / image}", f"{DISK_BYTES / (1 << 30)}")
         storage = site.disk_storages[guest.storage]
@@ -49,11 +76,15 @@ class Administrator:
         settings = {"memory": 32, "vga": "none", "scsihw": "virtio-scsi-pci", "startup": "down=20", **disks}
         boot = f"order={';'.join(guest.keys)}"
         await self._api.run("POST", f"/nodes/{node}/qemu", {"vmid": guest.vmid, "boot": boot, **settings})
+
+    async def _create(self, guest: Guest) -> None:
+        node = self._site.nodes[guest.node]
+        await (self._create_container if guest.is_container else self._create_vm)(guest, node)
         for id, target in self._first_targets(guest).items():
             await self._create_job(guest, id, target)
             await self._api.run("POST", f"/kvorum/nodes/{node}/replication/{id}/run")
         if guest.managed:
-            await self._api.call("POST", "/cluster/ha/resources", {"sid": f"vm:{guest.vmid}"})
+            await self._api.call("POST", "/cluster/ha/resources", {"sid": guest.sid})
 
     def _format(self, wanted: str) -> str:
         return wanted if self._site.has_qcow2 else "raw"
@@ -88,7 +119,8 @@ class Administrator:
     async def revert(self, *, resume: bool) -> list[str]:
         """Take back what the operations have ordered, and return what that was. This repairs nothing.
 
-        With ``resume``, guests that a full storage has paused are resumed, as the manual says.
+        With ``resume``, guests that a full storage has paused are resumed, as the manual says. A container
+        has had an error instead, and is rebooted.
         """
         api, reverted = self._api, []
         record = (await api.get("/cluster/ha/status/manager_status"))["manager_status"]
@@ -105,17 +137,26 @@ class Administrator:
             status = await api.get(f"{vm}/status/current")
             if guest.managed and services[vmid]["request_state"] != "started":
                 reverted.append(f"VM {vmid} shall be stopped")
-                await api.call("PUT", f"/cluster/ha/resources/vm:{vmid}", {"state": "started"})
+                await api.call("PUT", f"/cluster/ha/resources/{guest.sid}", {"state": "started"})
             elif not guest.managed and status["status"] == "stopped":
                 reverted.append(f"VM {vmid} is stopped")
                 await api.run("POST", f"{vm}/status/start")
             elif resume and status.get("qmpstatus") == "io-error":
                 reverted.append(f"VM {vmid} is paused")
                 await api.run("POST", f"{vm}/status/resume")
+            elif resume and (boot := self._failed_boot(vmid)):
+                reverted.append(f"CT {vmid} has had an error")
+                if boot not in self._rebooted:
+                    await api.run("POST", f"{vm}/status/reboot")
+                    self._rebooted.add(boot)
             elif any(row["name"] == SNAPSHOT for row in await api.get(f"{vm}/snapshot")):
                 reverted.append(f"VM {vmid} has the snapshot")
                 await api.run("DELETE", f"{vm}/snapshot/{SNAPSHOT}")
         return reverted
+
+    def _failed_boot(self, vmid: int) -> int:
+        report = self._judge.latest[vmid].report if vmid in self._judge.may_get_errors else None
+        return report.boot if report and report.errors else 0
 
     async def _revert_jobs(self, guest: Guest, owner: str) -> list[str]:
         reverted = []
@@ -162,20 +203,33 @@ class Administrator:
 
     async def check_backup(self, guest: Guest, backup: Row, node: str) -> None:
         """Restore a backup as a new guest, and let the judge look at its disks."""
-        restore = {"vmid": SPARE, "archive": backup["volid"], "storage": "shared", "unique": True}
-        await self._api.run("POST", f"/nodes/{node}/qemu", restore)
+        restore = {"vmid": SPARE, **_source(guest, backup), "storage": "shared", "unique": True}
+        await self._api.run("POST", f"/nodes/{node}/{guest.type}", restore)
         await self.check_spare(guest, backup["volid"], node, int(backup.get("notes", "has 0").split()[1]))
 
     async def check_spare(self, guest: Guest, name: str, node: str, at_least: int) -> None:
         """Let the judge look at the disks of the guest ``SPARE`` on the shared storage, and destroy it."""
-        config, rings = await self._api.get(f"/nodes/{node}/qemu/{SPARE}/config"), []
+        path = f"/nodes/{node}/{guest.type}/{SPARE}"
+        await self._check_disks(guest, name, path, self._site.shared, at_least)
+        await self._api.run("DELETE", path)
+
+    async def check_stopped(self, guest: Guest, node: str) -> None:
+        """Let the judge look at the volumes of a stopped container."""
+        vmid, folder = guest.vmid, self._site.local(node) if guest.storage == "local" else self._site.shared
+        path = f"/nodes/{node}/lxc/{vmid}"
+        await self._check_disks(guest, f"CT {vmid}", path, folder, self._judge.flushed(vmid))
+
+    async def _check_disks(self, guest: Guest, name: str, path: str, folder: Path, at_least: int) -> None:
+        config, rings = await self._api.get(f"{path}/config"), []
         for key in guest.keys:
-            image = self._site.shared / "images" / volume_of(config, key).partition(":")[2]
-            raw = self._site.shared / "restored.raw"
+            image = folder / "images" / volume_of(config, key).partition(":")[2]
+            raw = self._site.shared / f"checked-{config['digest']}.raw"
             await asyncio.to_thread(subprocess.run, ["qemu-img", "convert", image, raw], check=True)
-            rings.append(read_ring(raw))
+            rings.append(counting_container.read_ring(raw) if guest.is_container else read_ring(raw))
+            if guest.is_container and (damage := counting_container.damage_of(raw)):
+                self._judge.find(f"{key} of {name} does not pass e2fsck: {damage}")
+            raw.unlink()
         self._judge.find(*judge_backup(name, rings, at_least))
-        await self._api.run("DELETE", f"/nodes/{node}/qemu/{SPARE}")
 
     async def _other_node(self, guest: Guest, rng: random.Random) -> str:
         owner = await self._api.owner(guest.vmid)
@@ -184,12 +238,13 @@ class Administrator:
     # The operations of ``crossing_plan.OPERATIONS``
 
     async def _migrate(self, guest: Guest, rng: random.Random) -> None:
-        move = {"target": await self._other_node(guest, rng), "online": True, "with-local-disks": True}
+        how = {"restart": True} if guest.is_container else {"online": True, "with-local-disks": True}
+        move = {"target": await self._other_node(guest, rng), **how}
         await self._api.run("POST", f"{await self._api.vm(guest.vmid)}/migrate", move)
 
     async def _relocate(self, guest: Guest, rng: random.Random) -> None:
         move = {"node": await self._other_node(guest, rng)}
-        await self._api.run("POST", f"/cluster/ha/resources/vm:{guest.vmid}/relocate", move)
+        await self._api.run("POST", f"/cluster/ha/resources/{guest.sid}/relocate", move)
 
     async def _stop(self, guest: Guest, rng: random.Random) -> None:
         verb = rng.choice(("stop", "shutdown"))
@@ -200,7 +255,7 @@ class Administrator:
         await self._api.run("POST", f"{await self._api.vm(guest.vmid)}/status/start")
 
     async def _snapshot(self, guest: Guest, rng: random.Random) -> None:
-        snapshot = {"snapname": SNAPSHOT, "vmstate": rng.random() < 0.3}
+        snapshot = {"snapname": SNAPSHOT} | ({} if guest.is_container else {"vmstate": rng.random() < 0.3})
         await self._api.run("POST", f"{await self._api.vm(guest.vmid)}/snapshot", snapshot)
 
     async def _backup(self, guest: Guest, rng: random.Random) -> None:
@@ -219,10 +274,12 @@ class Administrator:
         await self._stop(guest, rng)
         await self.back_up(guest)
         for backup in (await self.backups(guest))[-1:]:
-            restore = {"vmid": guest.vmid, "archive": backup["volid"], "force": True}
-            await self._api.run("POST", f"/nodes/{await self._api.owner(guest.vmid)}/qemu", restore)
+            restore = {"vmid": guest.vmid, **_source(guest, backup), "force": True}
+            await self._api.run("POST", f"/nodes/{await self._api.owner(guest.vmid)}/{guest.type}", restore)
 
     async def _resize(self, guest: Guest, rng: random.Random) -> None:
+        if guest.is_container:  # the lab's nodes can't enlarge a mounted file system
+            await self._stop(guest, rng)
         resize = {"disk": rng.choice(guest.keys), "size": "+1M"}
         await self._api.run("PUT", f"{await self._api.vm(guest.vmid)}/resize", resize)
 
@@ -237,13 +294,19 @@ class Administrator:
             storage, format = (storage if volume.startswith(f"{guest.storage}:") else guest.storage), "raw"
         for name in await self.snapshots(guest.vmid):  # they would need the old volume
             await self._api.run("DELETE", f"{vm}/snapshot/{name}")
-        move = {"disk": key, "storage": storage, "format": format, "delete": True}
-        await self._api.run("POST", f"{vm}/move_disk", move)
+        if guest.is_container:
+            await self._stop(guest, rng)
+        await self.move(vm, key, storage=storage, format=format, delete=True)
 
     async def _extra_disk(self, guest: Guest, rng: random.Random) -> None:
-        """Add or remove a disk. A SCSI disk is plugged in at once, and an IDE disk stays pending."""
+        """Add or remove a disk. A SCSI disk is plugged in at once, and any other stays pending."""
         vm, key = await self._api.vm(guest.vmid), rng.choice(("scsi5", "scsi5", "ide1"))
-        if key in await self._api.get(f"{vm}/config"):
+        config = await self._api.get(f"{vm}/config")
+        if guest.is_container:
+            extra = ",".join(config.keys() & {"mp5", "unused0"})
+            change = {"delete": extra} if extra else {"mp5": self._new_volume(guest, "mp5")}
+            await self._api.run("PUT", f"{vm}/config", change)
+        elif key in config:
             await self._api.run("PUT", f"{vm}/unlink", {"idlist": key, "force": True})
         else:
             disk = f"{self._site.disk_storages[guest.storage]}:0.001,format={self._format('qcow2')}"
@@ -270,6 +333,11 @@ class Administrator:
     async def _policy(self, guest: Guest, rng: random.Random) -> None:
         policy = rng.choice(("conditional", "freeze", "failover", "migrate"))
         await self._api.call("PUT", "/cluster/options", {"ha": f"shutdown_policy={policy}"})
+
+
+def _source(guest: Guest, backup: Row) -> Row:
+    volume = backup["volid"]
+    return {"ostemplate": volume, "restore": True} if guest.is_container else {"archive": volume}
 
 
 def volume_of(config: Row, key: str) -> str:

@@ -27,11 +27,22 @@ class Guest:
     """Whether its job is synchronous. HA may then lose none of its writes."""
     weight: int = 3
     """How often an operation chooses it."""
+    is_container: bool = False
 
     @property
     def keys(self) -> list[str]:
         """The keys of the disks that the guest writes to."""
-        return [f"virtio{number}" for number in range(len(self.formats))]
+        return [*(("rootfs", "mp0") if self.is_container else ("virtio0", "virtio1"))[: len(self.formats)]]
+
+    @property
+    def sid(self) -> str:
+        """The id of its HA resource."""
+        return f"{'ct' if self.is_container else 'vm'}:{self.vmid}"
+
+    @property
+    def type(self) -> str:
+        """The name of its type in the API's paths."""
+        return "lxc" if self.is_container else "qemu"
 
 
 HOMEBOUND = Guest(771, 0, "local", ("qcow2",), targets=(1, -1))
@@ -45,6 +56,9 @@ GUESTS = (
 )
 SYNCHRONOUS = Guest(775, 0, "local", ("qcow2", "raw"), targets=(1,), is_sync=True, weight=4)
 """This guest joins the long walks. It needs QEMU 10."""
+SHARED_CONTAINER = Guest(777, 0, "shared", ("raw",), is_container=True)
+CONTAINERS = (Guest(776, 1, "local", ("qcow2", "qcow2"), (0,), weight=5, is_container=True), SHARED_CONTAINER)
+"""These guests join the long walks on the lab."""
 
 OPERATIONS = {
     "migrate": 5, "relocate": 2, "stop": 3, "restart": 2, "snapshot": 3, "backup": 3, "restore": 1,
@@ -84,6 +98,11 @@ class Round:
     interrupt: float | None
     """How far into the operations the fault comes, from -1 (before them) to 1. With ``None``, it comes once
     the cluster is at rest again."""
+
+
+def label(vmid: int) -> str:
+    """Returns a guest's name in messages."""
+    return f"CT {vmid}" if any(guest.vmid == vmid for guest in CONTAINERS) else f"VM {vmid}"
 
 
 def rounds(seed: int, faults: Collection[str], guests: Sequence[Guest] = GUESTS) -> Iterator[Round]:

@@ -19,7 +19,7 @@ from kvorum.cli.main import fill
 from kvorum.cli.table import Table
 from kvorum.core.errors import KvorumError
 
-_COMMAND = re.compile(r"\b(?:pvesr|qm|ha-manager|pvecm)(?: [\w-]+(?::\d+)?)+")
+_COMMAND = re.compile(r"\b(?:pvesr|qm|pct|ha-manager|pvecm)(?: [\w-]+(?::\d+)?)+")
 _CONFIRMATION = "--source-is-off 1"
 _RECOVER = "pvesr recover"
 _TABLE = Table.load()
@@ -78,17 +78,19 @@ class Remedies:
         try:
             rows = await self.type(f"pvesr copies {vmid}")
             if "Disable it" in message:
-                await self._disable(vmid)
+                await self._disable(guest)
             command = rng.choice([command for command in named if command.startswith(_RECOVER)] or [_RECOVER])
             await self._recover(guest, command, [row for row in rows if "copy" in row])
         except KvorumError as error:
             raise Stuck(f"the remedy for VM {vmid} does not work: {error}; it was: {message}") from None
 
-    async def _disable(self, vmid: int) -> None:
+    async def _disable(self, guest: Guest) -> None:
+        vmid = guest.vmid
+
         async def in_error() -> list[str]:
             return [f"VM {vmid} stays in error"] * ((await self._api.services())[vmid]["state"] == "error")
 
-        await self.type(f"ha-manager set vm:{vmid} --state disabled")
+        await self.type(f"ha-manager set {guest.sid} --state disabled")
         await self._api.until_none(in_error)
 
     async def _recover(self, guest: Guest, command: str, rows: list[Row]) -> None:

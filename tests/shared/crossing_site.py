@@ -102,6 +102,10 @@ class Site(ABC):
     async def recover(self) -> None:
         """End all faults: heal the network, switch the machines on, and free their storages."""
 
+    def root(self, node: str) -> Path | None:
+        """Returns a node's root folder, as the test sees it, or ``None`` if the node is off."""
+        raise NotImplementedError
+
     async def power(self, machine: str) -> None:
         """Switch one machine on."""
         raise NotImplementedError
@@ -233,7 +237,10 @@ class Client:
 
     async def vm(self, vmid: int) -> str:
         """Returns a guest's path in the API."""
-        return f"/nodes/{await self.owner(vmid)}/qemu/{vmid}"
+        for row in await self.get("/cluster/resources", type="vm"):
+            if row["vmid"] == vmid:
+                return f"/nodes/{row['node']}/{row['type']}/{vmid}"
+        raise KvorumError(f"VM {vmid} does not exist")
 
     async def services(self) -> dict[int, Row]:
         """Returns HA's status row for each guest under HA."""

@@ -11,6 +11,8 @@ all the time (``counting_guest.py``). An incident may follow, which the remedy i
 A site may have the guest ``SYNCHRONOUS``. It must come into sync by itself before each round. No fault puts
 its writes at risk, wherever it strikes: HA either finds every acknowledged write in the replica, or waits.
 
+A site may have ``CONTAINERS``. After a crash has restarted one, the walk stops it and runs e2fsck.
+
 ``crossing_plan`` makes the choices, ``crossing_operations`` and ``crossing_incidents`` carry them out,
 ``crossing_remedies`` follows messages, and ``crossing_judge`` judges.
 A ``Site`` is the cluster: in one process, or in the lab.
@@ -31,6 +33,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection
 from dataclasses import replace
 
+import counting_container
 import pytest
 from counting_guest import Sighting, watch
 from crossing_incidents import Incidents
@@ -46,7 +49,7 @@ from crossing_judge import (
     renamed_disks,
 )
 from crossing_operations import Administrator, volume_of
-from crossing_plan import HOMEBOUND, SYNCHRONOUS, UNMANAGED, Guest, Round, Step
+from crossing_plan import HOMEBOUND, SHARED_CONTAINER, SYNCHRONOUS, UNMANAGED, Guest, Round, Step, label
 from crossing_plan import incidents as planned_incidents
 from crossing_plan import rounds as planned_rounds
 from crossing_remedies import Remedies, commands_in
@@ -84,6 +87,9 @@ class Walk:
         """The snapshots that each guest must still have after this round's fault."""
         self._unforeseen: dict[int, float] = {}
         """The guests whose first replica may have come after the outlook, with the time of that outlook."""
+        self._containers = [guest for guest in site.guests if guest.is_container]
+        self._unchecked: dict[Guest, int] = {}
+        """How often each container had booted before the first crash since its last e2fsck."""
 
     async def run(self, *, rounds: int | None = None, seconds: float = math.inf) -> None:
         """Walk for some rounds or seconds, and then check the cluster. The first finding ends the walk."""
@@ -111,7 +117,7 @@ class Walk:
             self._judge.find(*self._site.crashes())
             if self._judge.findings:
                 pytest.fail(await self._report(), pytrace=False)
-        self._note(", ".join(f"{count} {what}" for what, count in sorted(self._counts.items())))
+        self._note(", ".join(f"{count} {what}" for what, count in sorted((+self._counts).items())))
 
     def _note(self, text: str) -> None:
         self._steps.append(f"{time.strftime('%T')} {time.time() - self._began:6.1f} {text}")
@@ -129,6 +135,16 @@ class Walk:
                     if vmid in disks and (vmid not in watchers or watchers[vmid].done()):
                         watching = watch(vmid, disks[vmid], node, monitor, self._site.poll_s / 2, self._see)
                         watchers[vmid] = group.create_task(watching)
+                root = self._site.root(node) if self._containers else None
+                for vmid in (guest.vmid for guest in self._containers):
+                    if root and (vmid not in watchers or watchers[vmid].done()):
+                        watching = counting_container.watch(
+                            vmid, node, root, self._site.poll_s / 2, self._see
+                        )
+                        watchers[vmid] = group.create_task(watching)
+                is_mounted = root is not None and SHARED_CONTAINER.vmid in counting_container.mounted_on(root)
+                self._judge.see_mount(SHARED_CONTAINER.vmid, node, is_mounted)
+                self._counts["mounts seen"] += is_mounted
                 await asyncio.sleep(self._site.poll_s)
 
     def _see(self, sighting: Sighting) -> None:
@@ -168,14 +184,16 @@ class Walk:
             lost = names - {*await self._administrator.snapshots(vmid)}
             if lost and vmid in self._unforeseen:
                 lost -= await self._logged_losses(vmid, self._unforeseen[vmid])
-            self._judge.find(*(f"VM {vmid} has lost the snapshot {name} without a warning" for name in lost))
+            self._judge.find(
+                *(f"{label(vmid)} has lost the snapshot {name} without a warning" for name in lost)
+            )
         self._unforeseen.clear()
 
     async def _logged_losses(self, vmid: int, since: float) -> set[str]:
         """Returns the snapshots of a guest that the cluster's log names as lost."""
         lines = await self._api.get("/cluster/log")
         recent = (line["msg"] for line in lines if line["time"] >= since - ROUNDING_S)
-        losses = (text for text in recent if f"vm:{vmid}: it has lost the snapshot" in text)
+        losses = (text for text in recent if f":{vmid}: it has lost the snapshot" in text)
         return {name for text in losses for name in re.findall(r"'(\w+)'", text)}
 
     async def _rotate_snapshots(self, guest: Guest) -> None:
@@ -184,7 +202,7 @@ class Walk:
             self._counts["snapshots taken"] += 1
         except KvorumError as error:
             if "support snapshots" not in str(error):
-                self._note(f"  the snapshot of VM {guest.vmid} failed: {error}")
+                self._note(f"  the snapshot of {label(guest.vmid)} failed: {error}")
 
     async def _operate(self, step: Step, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
@@ -211,15 +229,15 @@ class Walk:
         for vmid in (vmid for vmid in self._vmids if owners.get(vmid) not in api.away):
             status, service = await api.get(f"{await api.vm(vmid)}/status/current"), services.get(vmid)
             if service and service["state"] == "error":
-                raise Stuck(f"HA has given up VM {vmid}: {service.get('kvorum-trouble')}")
+                raise Stuck(f"HA has given up {label(vmid)}: {service.get('kvorum-trouble')}")
             if service and service["state"] != service["request_state"]:
                 unrest.append(f"HA says {service['status']}: {service.get('kvorum-trouble')}")
             elif lock := status.get("lock"):
-                unrest.append(f"VM {vmid} has the lock '{lock}'")
+                unrest.append(f"{label(vmid)} has the lock '{lock}'")
             elif (service["state"] == "started" if service else status["status"] == "running") and (
                 self._judge.counts_on(vmid, since) != owners[vmid]
             ):
-                unrest.append(f"VM {vmid} does not count on {owners[vmid]}")
+                unrest.append(f"{label(vmid)} does not count on {owners[vmid]}")
         return unrest
 
     async def _settle(self) -> None:
@@ -256,6 +274,12 @@ class Walk:
             return absent or await self._administrator.revert(resume=resume) or await self._unrest(since)
 
         await api.until_none(obstacles)
+        if crashed := [guest for guest, n in self._unchecked.items() if self._judge.boots(guest.vmid) > n]:
+            await self._settle()
+            await asyncio.gather(*map(self._check_file_systems, crashed))
+            since = time.time()
+            await api.until_none(obstacles)
+        self._unchecked.clear()
         await self._settle()
         await self._until_in_sync()
         self._judge.end_risks()
@@ -263,6 +287,11 @@ class Walk:
         await api.until_none(lambda: self._compare_names(renamed))
         if self._site.incidents:
             await api.until_none(self._compare_copies)
+
+    async def _check_file_systems(self, guest: Guest) -> None:
+        await self._administrator.check_stopped(guest, await self._incidents.stop(guest))
+        self._counts["containers checked by e2fsck"] += 1
+        self._note(f"  e2fsck has checked CT {guest.vmid}")
 
     async def _compare_copies(self) -> list[str]:
         now, deleted = time.time(), self._administrator.deleted_jobs
@@ -312,6 +341,7 @@ class Walk:
         hits_target = bool(job) and rng.random() < _AT_THE_TARGET.get(kind, 0.3)
         if hits_target:
             node = job["target"]
+            self._counts[f"faults '{kind}' at the synchronous target"] += 1
         elif kind == "full":
             node = rng.choice((node, *site.nodes))  # or the target of its replication or migration
         if kind == "two-cuts":
@@ -337,6 +367,8 @@ class Walk:
         began, resets, boots = time.time(), site.resets(), {vmid: judge.boots(vmid) for vmid in self._vmids}
         self._api.away.add(node)
         self._note(f"FAULT {kind} {node} {daemon}{'(brief)' * is_brief}; {promise}")
+        if kind in (*_CRASHES, "full"):
+            self._unchecked = {guest: boots[guest.vmid] for guest in self._containers} | self._unchecked
         match kind:
             case "cut":
                 await site.cut(node)
@@ -347,6 +379,7 @@ class Walk:
             case "daemon":
                 await site.kill_daemon(node, daemon)
             case "full":
+                judge.may_get_errors |= {guest.vmid for guest in self._containers if guest.storage == "local"}
                 await site.fill(node)
             case _:
                 await site.shut_down(node, reboot=kind == "reboot")
@@ -371,6 +404,10 @@ class Walk:
         self._counts["promised starts"] += len(promise.starts)
         if kind in _CRASHES and SYNCHRONOUS.vmid in outcome().starts:
             self._counts["failovers in sync"] += 1
+        if kind in _CRASHES:
+            self._counts["failovers of containers"] += sum(
+                g.vmid in outcome().starts for g in self._containers
+            )
         self._note(f"  {outcome()}")
 
     async def _read_outlook(
@@ -582,7 +619,7 @@ class Walk:
         if mark not in (await site.call(second, "GET", "/cluster/options", {})).get("description", ""):
             self._judge.find(f"the return of {second} has undone the adoption")
         restarted = [vmid for vmid, boots in running.items() if self._judge.boots(vmid) > boots]
-        self._judge.find(*(f"the return of {second} has restarted VM {vmid}" for vmid in restarted))
+        self._judge.find(*(f"the return of {second} has restarted {label(vmid)}" for vmid in restarted))
 
     # The checks at the end
 
@@ -606,7 +643,7 @@ class Walk:
                     for row in services.values()
                     if "kvorum-trouble" in row
                 ),
-                *(f"VM {vmid} is not on its node" for vmid in await self._about_to_move()),
+                *(f"{label(vmid)} is not on its node" for vmid in await self._about_to_move()),
             ]
 
         await api.until_none(remains)
@@ -667,7 +704,7 @@ class Walk:
             paths += [f"/nodes/{node}/replication", f"/kvorum/nodes/{node}/replicas"]
             paths += [f"/kvorum/nodes/{node}/leftovers"]
         with contextlib.suppress(KvorumError):
-            paths += [f"/nodes/{n}/qemu/{vmid}/config" for vmid, n in (await self._api.owners()).items()]
+            paths += [f"{await self._api.vm(vmid)}/config" for vmid in await self._api.owners()]
         for path in paths:
             try:
                 answer = await self._api.get(path)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import itertools
+import subprocess
+from pathlib import Path
 
 import pytest
+from counting_container import damage_of, read_ring
 from counting_guest import SLOTS, Report, Sighting
 from crossing_judge import (
     ANYWHERE,
@@ -82,6 +85,34 @@ def test_damaged_disks_are_found() -> None:
     assert "different instants" in findings(seen(1, "n1", 7, found=(7, 8)))
     assert "a write is lost" in findings(seen(1, "n1", 200, damaged=170))
     assert "error from a disk" in findings(seen(1, "n1", 200, errors=1))
+
+
+def test_a_container_may_get_errors_only_until_its_storage_has_room_again() -> None:
+    judge = Judge()
+    judge.may_get_errors.add(100)
+    judge.see(seen(1, "n1", 200, errors=1))
+    assert not judge.findings
+    judge.end_risks()
+    judge.see(seen(2, "n1", 200, errors=1))
+    assert judge.findings
+
+
+def test_a_volume_may_move_between_two_looks_but_not_stay_on_two_nodes() -> None:
+    judge = Judge()
+    for node, is_mounted in (("n1", True), ("n2", True), ("n1", False), ("n2", True), ("n1", True)):
+        judge.see_mount(777, node, is_mounted)
+    assert not judge.findings
+    judge.see_mount(777, "n2", True)
+    assert judge.findings == ["the volume of CT 777 is mounted on n1 and n2"]
+
+
+def test_a_container_s_ring_is_read_and_its_damaged_file_system_is_found(tmp_path: Path) -> None:
+    (files := tmp_path / "files").mkdir()
+    (files / "ring").write_bytes(b"".join(number.to_bytes(4096, "little") for number in range(6)))
+    subprocess.run(["/sbin/mkfs.ext4", "-qd", files, image := tmp_path / "raw", "4M"], check=True)
+    assert read_ring(image) == ring(5) and not damage_of(image)
+    subprocess.run(["/sbin/debugfs", "-wR", "clri ring", image], check=True)
+    assert "ring" in damage_of(image)
 
 
 def ring(last: int) -> list[int]:
