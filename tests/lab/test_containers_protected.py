@@ -72,6 +72,18 @@ def test_every_copy_of_a_running_container_has_what_it_wrote(own: Cluster, vmid:
         own.run_ok("n1", "pct", "destroy", each)
 
 
+def test_a_node_loses_power_while_a_container_is_frozen(own: Cluster) -> None:
+    create(own, "330", "local")
+    before = count(own, "n1", "330")
+    own.run_ok("n1", "fsfreeze", "--freeze", "/run/kvorum-volumes/330/rootfs")
+    own.until("n1", "grep -qs '(count) D' /proc/[0-9]*/stat", 60)
+    own.lab.cut("n1")
+    own.lab.power("n1")
+    own.until("n1", "pct start 330", 120)
+    assert count(own, "n1", "330") >= before
+    own.run_ok("n1", "pct", "destroy", "330", "--force", "1")
+
+
 def test_a_container_migrates_to_its_replica_and_fails_over(own: Cluster) -> None:
     create(own, "320", "local")
     own.run_ok("n1", "pvesr", "create-local-job", "320-0", "n2")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import os
 import secrets
 from pathlib import Path
@@ -16,6 +17,7 @@ MS_SLAVE = 0x80000
 MNT_DETACH = 2
 _PR_CAPBSET_DROP = 24
 _CAP_SYS_TIME = 25
+_FITHAW = 0xC0045878
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.mount.argtypes = [ctypes.c_char_p] * 3 + [ctypes.c_ulong, ctypes.c_char_p]
@@ -51,6 +53,11 @@ def mount(source: str, target: Path, fs_type: str, flags: int = 0, options: str 
 def unmount(target: Path, flags: int = 0) -> None:
     """Unmount a file system (umount2(2)). Raises ``OSError`` that names the target."""
     _check(_libc.umount2(bytes(target), flags), f"unmounting {target}")
+
+
+def thaw(descriptor: int) -> None:
+    """Thaw the file system of an open folder. Raises ``OSError`` if it is not frozen."""
+    fcntl.ioctl(descriptor, _FITHAW, 0)
 
 
 def drop_clock_capability() -> None:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import secrets
 import shutil
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from kvorum.core.cgroup import Cgroup
@@ -24,6 +25,8 @@ from kvorum.lab.watchdog import SimulatedWatchdog
 _DEVICES = ("/dev/fuse", "/dev/loop-control", "/dev/net/tun")
 _BOOT_S = 60.0
 _KILL_S = 15.0
+_FREEZE_S = 2.0
+"""How long a killed process may take to complete the freeze of a file system."""
 _TOOL_TIMEOUT_S = 60.0
 
 
@@ -232,7 +235,8 @@ class MachineRuntime:
         for network in self.machine.networks:
             with suppress(KvorumError):  # it was off, or went down just now
                 await run("ip", "link", "set", self.machine.port(network), "down")
-        self._cgroup.kill()
+        self.watchdog.power_off()
+        await asyncio.to_thread(self._kill)
         self.watchdog.power_off()  # the machine may have fed it until this moment
         if self._nspawn:
             async with asyncio.timeout(_KILL_S):
@@ -242,6 +246,26 @@ class MachineRuntime:
             raise DeadlineExceeded(f"the processes of {self.machine.name} did not end within {_KILL_S:g} s")
         self.leader = None
         await self._unplug()
+
+    def _kill(self) -> None:
+        """Kill all processes, and thaw the volumes of the machine's containers. This blocks.
+
+        The host's kernel would keep a volume frozen, and no signal ends a process that waits to write to it.
+        """
+        with ExitStack() as stack:
+            volumes: list[int] = []
+            with suppress(OSError):  # the machine is off
+                table = Path(f"/proc/{self.leader}/mountinfo").read_text()
+                for folder in re.findall(r" (/run/kvorum-volumes/\d+/\w+) ", table):
+                    with suppress(OSError):
+                        volumes.append(os.open(f"/proc/{self.leader}/root{folder}", os.O_DIRECTORY))
+                        stack.callback(os.close, volumes[-1])
+            self._cgroup.kill()
+            if volumes:
+                self._cgroup.wait_empty(_FREEZE_S)
+            for volume in volumes:
+                with suppress(OSError):
+                    kernel.thaw(volume)
 
     async def freeze(self, frozen: bool) -> None:
         """Stop or continue the whole machine. Raises ``DeadlineExceeded`` when that takes too long."""
