@@ -10,6 +10,7 @@ import re
 import subprocess
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from kvorum.lab import Lab, image
@@ -50,6 +51,14 @@ class Server:
 
     def shell(self, script: str) -> str:
         return self.run("sh", "-ec", script)
+
+    def install(self, *packages: str) -> None:
+        """Saves the minutes for the manual pages' index, and for an initramfs that QEMU would not load."""
+        self.shell(
+            "echo update_initramfs=no >/etc/initramfs-tools/update-initramfs.conf\n"
+            "rm -f /var/lib/man-db/auto-update; apt-get update -qq\n"
+            f"apt-get install -qq -y --no-install-recommends {' '.join(packages)} >/dev/null"
+        )
 
     def get(self, path: str):
         return json.loads(self.run("pvesh", "get", path, "--output-format", "json"))
@@ -129,3 +138,38 @@ class Guest:
                 last = error
             time.sleep(1)  # a guest that boots sends no event
         raise AssertionError(f"VM {self.vmid} did not give the expected answer: {last!r}")
+
+
+def prepare_node(server: Server) -> None:
+    server.run("pvenode", "network", "bridge")
+    server.install("corosync-qdevice", "lvm2", "thin-provisioning-tools")
+
+
+def prepare_qdevice(server: Server) -> None:
+    server.install("corosync-qnetd")
+    server.shell("echo PermitRootLogin yes >> /etc/ssh/sshd_config; systemctl restart ssh")
+
+
+def form_cluster(first: Server, second: Server, qdevice: Server) -> None:
+    password = f"{first.lab.password}\n"
+    with ThreadPoolExecutor() as pool:
+        steps = [(prepare_node, first), (prepare_node, second), (prepare_qdevice, qdevice)]
+        for step in [pool.submit(*step) for step in steps]:
+            step.result()
+    first.run("pvecm", "create", "home")
+    fingerprint = first.get("/cluster/config/join")["nodelist"][0]["pve_fp"]
+    second.run("pvecm", "add", first.address, "--fingerprint", fingerprint, input=password)
+    key = qdevice.run("ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
+    first.run("pvecm", "qdevice", "setup", qdevice.address, "--hostkey", key, input=password)
+    for node in (first, second):
+        node.until("pvecm status | grep -q 'Total votes: *3'")
+
+
+def add_thin_pools(first: Server, second: Server) -> None:
+    """Adds the storage ``thin``, a pool on each server's empty disk."""
+    script = "vgcreate pve /dev/vdb; lvcreate --yes --thin --size 2G pve/data; sync"
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda server: server.shell(script), (first, second)))
+    pool_options = ("--vgname", "pve", "--thinpool", "data", "--content", "images,rootdir")
+    first.run("pvesm", "add", "lvmthin", "thin", *pool_options)
+    second.until("pvesm status --storage thin | grep -qw active")

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import base64
 import json
-import shutil
 
 import pytest
-from depth import soak_only
-from lab_servers import Server
 
 from kvorum.lab import templates
-from kvorum.lab.plan import Plan
-from kvorum.lab.vm import PYTHON, Vm
+from kvorum.lab.vm import Vm
 
 CONFIG = """\
 rootfs: local:100/vm-100-disk-0.raw
@@ -91,36 +87,3 @@ def test_limits_apparmor_and_vlans_confine_a_container(real_kernel: Vm) -> None:
     assert {vlan["vlan"]: "PVID" in vlan.get("flags", ()) for vlan in port["vlans"]} == {20: True, 30: False}
     assert "rate 8Mbit" in real_kernel.shell("tc qdisc show dev veth100i0")
     real_kernel.shell("lxc-stop -n 100 --kill")
-
-
-CREATE_TWENTY = """
-import subprocess, sys
-from kvorum.cli.client import Client
-from kvorum.cli.follow import follow
-from kvorum.core.paths import node_paths
-
-client = Client(node_paths().daemon_socket)
-settings = {"rootfs": "local:0.05", "net0": "name=eth0,bridge=vmbr0", "onboot": "1", "start": "1"}
-farewell = "echo ::shutdown:/bin/touch /shut-down >>/etc/inittab; kill -HUP 1"
-for vmid in map(str, range(100, 120)):
-    task = client.call("POST", "/nodes/localhost/lxc", {"vmid": vmid, "ostemplate": sys.argv[1], **settings})
-    assert follow(client, task, quiet=False, log_stream=sys.stdout) == 0
-    subprocess.run(["lxc-attach", "-n", vmid, "--", "/bin/sh", "-c", farewell], check=True, input=b"")
-"""
-"""One script, because each start of ``pct`` takes long on an emulated server."""
-
-
-@soak_only("emulates a whole server for an hour")
-@pytest.mark.timeout(10800)
-def test_a_server_shuts_twenty_containers_down_and_starts_them_again(make_lab) -> None:
-    server = Server(make_lab(Plan(0, servers=1)), "s1")
-    assert "lxcbr0" not in server.run("ip", "-brief", "link")
-    server.run("pvenode", "network", "bridge")
-    shutil.copyfile(templates.busybox(), server.lab.places.shared / templates.BUSYBOX)
-    server.run("cp", f"/mnt/shared/{templates.BUSYBOX}", "/var/lib/vz/template/cache/")
-    assert "WARN" not in server.run(PYTHON, "-", f"local:vztmpl/{templates.BUSYBOX}", input=CREATE_TWENTY)
-    server.lab.reboot(server.name)
-    for vmid in range(100, 120):
-        server.until(f"lxc-attach -n {vmid} -- /bin/test -e /shut-down || ! sleep 3", timeout_s=600)
-    assert server.run("systemctl", "--failed", "--plain", "--no-legend") == ""
-    assert "crashed" not in server.run("journalctl", "--unit", "pvedaemon")

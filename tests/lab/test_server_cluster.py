@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from counting_guest import Report, dump_command, parse_dump, write_image
-from lab_servers import LIMIT_S, Server
+from lab_servers import LIMIT_S, Server, add_thin_pools, form_cluster
 
 from kvorum.lab.plan import Plan
 
@@ -33,33 +33,9 @@ with socket.socket(socket.AF_UNIX) as connection:
 """
 
 
-def prepare_node(server: Server) -> None:
-    server.run("pvenode", "network", "bridge")
-    server.shell("apt-get update -qq; apt-get install -qq -y corosync-qdevice >/dev/null")
-    server.add_guest_files()
-
-
-def prepare_qdevice(server: Server) -> None:
-    server.shell("apt-get update -qq; apt-get install -qq -y corosync-qnetd >/dev/null")
-    server.shell("echo PermitRootLogin yes >> /etc/ssh/sshd_config; systemctl restart ssh")
-
-
-def form_cluster(first: Server, second: Server, qdevice: Server) -> None:
-    password = f"{first.lab.password}\n"
-    with ThreadPoolExecutor() as pool:
-        steps = [(prepare_node, first), (prepare_node, second), (prepare_qdevice, qdevice)]
-        for step in [pool.submit(*step) for step in steps]:
-            step.result()
-    first.run("pvecm", "create", "home")
-    fingerprint = first.get("/cluster/config/join")["nodelist"][0]["pve_fp"]
-    second.run("pvecm", "add", first.address, "--fingerprint", fingerprint, input=password)
-    key = qdevice.run("ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
-    first.run("pvecm", "qdevice", "setup", qdevice.address, "--hostkey", key, input=password)
-    for node in (first, second):
-        node.until("pvecm status | grep -q 'Total votes: *3'")
-
-
 def fail_over(first: Server, second: Server) -> None:
+    for node in (first, second):
+        node.add_guest_files()
     guest = first.create_guest(100)
     first.run("qm", "start", "100")
     booted = guest.report()
@@ -97,10 +73,8 @@ def test_a_replicated_guest_migrates_under_kvm_and_survives_its_nodes_power_cut(
 
 def share_a_volume_group(first: Server, second: Server, san: Server) -> None:
     """Exports the empty disk of ``san``, and adds it as the storage ``vms``, as the manual says."""
-    install = "apt-get install -qq -y --no-install-recommends {} >/dev/null"
-    packages = {first: "lvm2 open-iscsi", second: "lvm2 open-iscsi", san: "tgt"}
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda server: server.shell(install.format(packages[server])), packages))
+        list(pool.map(Server.install, (first, second, san), ("open-iscsi", "open-iscsi", "tgt")))
     for step in (
         f"target --op new --targetname {TARGET}",
         "logicalunit --op new --lun 1 --backing-store /dev/vdb",
@@ -116,6 +90,8 @@ def share_a_volume_group(first: Server, second: Server, san: Server) -> None:
 
 
 def fail_over_on_lvm(first: Server, second: Server) -> None:
+    for node in (first, second):
+        node.add_guest_files()
     device = "/dev/vms/vm-100-disk-0"
     guest = first.create_guest(100, disk="vms:0.0157")
     first.run("qm", "start", "100")
@@ -148,18 +124,6 @@ def test_a_guest_on_shared_lvm_migrates_and_survives_its_nodes_power_cut(make_la
     form_cluster(first, second, qdevice)
     share_a_volume_group(first, second, qdevice)
     fail_over_on_lvm(first, second)
-
-
-def add_thin_pools(first: Server, second: Server) -> None:
-    """Adds the storage ``thin``, a pool on each server's empty disk."""
-    script = (
-        "apt-get install -qq -y --no-install-recommends lvm2 thin-provisioning-tools >/dev/null\n"
-        "vgcreate pve /dev/vdb; lvcreate --yes --thin --size 256M pve/data; sync"
-    )
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda server: server.shell(script), (first, second)))
-    first.run("pvesm", "add", "lvmthin", "thin", "--vgname", "pve", "--thinpool", "data")
-    second.until("pvesm status --storage thin | grep -qw active")
 
 
 def counted(server: Server, wanted: Callable[[Report], bool] = lambda report: True) -> Report:
@@ -207,7 +171,6 @@ def cut_the_source(source: Server, target: Server) -> None:
     target.until("test -S /run/qemu-server/101.mon", timeout_s=300)
     assert_nothing_is_missing(target, last)
     target.run("ha-manager", "remove", "101")
-    source.lab.power(source.name)
 
 
 def cut_both(source: Server, target: Server) -> None:
@@ -231,4 +194,5 @@ def test_a_guest_in_sync_on_thin_pools_loses_no_acknowledged_write_in_a_power_cu
     add_thin_pools(first, second)
     start_in_sync(first, second)
     cut_the_source(first, second)
+    lab.power(first.name)
     cut_both(second, first)
