@@ -257,3 +257,13 @@ async def test_a_container_has_its_last_write_if_its_node_stays_off_after_the_cl
         await three_nodes[name].boot()
     await until(lambda: three_nodes.runs_on(200) == "n2")
     assert (root_of(three_nodes, "n2") / "note").read_text() == "last"
+
+
+async def test_the_last_node_warns_only_of_the_replicas_that_lack_something(three_nodes: ThreeNodes) -> None:
+    for vmid in (100, 101):
+        await three_nodes.create(vmid, scsi0=DISK, startup="down=1")
+        await three_nodes.replicate(vmid, "n2")
+    await three_nodes.run("POST", f"{three_nodes.vm(101)}/status/start")
+    await power_off(three_nodes, "n2")
+    log = (await power_off(three_nodes, "n1")).log
+    assert "replica of VM 101" in log and "replica of VM 100" not in log

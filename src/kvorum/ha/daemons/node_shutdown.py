@@ -30,7 +30,7 @@ from kvorum.ha.daemons.leaving import detect_exit_reason
 from kvorum.ha.model import State
 from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.freshness_reader import FreshnessReader, read_mark
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.sync.reports import SyncState
 from kvorum.store import Delete, Store, Write
@@ -38,6 +38,7 @@ from kvorum.tasks import TaskRunner
 
 LONG_TASKS = frozenset(
     {"vzdump", "qmclone", "qmmove", "qmimport", "qmrestore", "restoretest", "replicatest", "replicaclone"}
+    | {"vzclone", "move_volume", "vzrestore"}
     | {"vzclone", "move_volume", "vzrestore"}
 )
 """The types of the tasks that a shutdown cancels. They can keep a guest or its disks busy for hours."""
@@ -125,7 +126,12 @@ class NodeShutdown:
         if job.disabled:
             return f"job {job.id} is disabled"
         if not membership.is_online(job.target):
-            return "that node is offline"
+            # It announces no replica, but may have gone off after the last run, as in the cluster's shutdown.
+            mark = read_mark(self._store, job.vmid)
+            is_complete = (
+                mark and mark.until is None and mark.node == self._store.node and job.id in mark.points
+            )
+            return "" if is_complete else "that node is offline"
         if not membership.quorate:
             return "the cluster has no quorum"
         if (left_s := end - time.monotonic()) <= 0:
