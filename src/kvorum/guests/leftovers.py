@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Pending, Recovery
 from kvorum.guests.config.document import Document
@@ -63,9 +64,9 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     """A sentence that tells the user where the leftover comes from and what to do about it."""
 
 
-def about_copies(vmid: int) -> str:
+def about_copies(vmid: int, type: GuestType) -> str:
     """Returns the ``Leftover.why`` of all copies of a guest. A list shows equal sentences only once."""
-    return f"this node keeps copies of VM {vmid}; to use or delete them, see 'pvesr copies {vmid}'"
+    return f"this node keeps copies of {type.label(vmid)}; to use or delete them, see 'pvesr copies {vmid}'"
 
 
 class Keeper(ABC):
@@ -165,12 +166,11 @@ class Leftovers:
         guests = {vmid: node == store.node for vmid, node in nodes.items()}
         # A guest that runs here claims the volumes that it has open, unless it is still arriving.
         busy = {guest.vmid for guest in self._manager.all_running() if not guests.get(guest.vmid)}
-        busy |= {vmid for vmid in nodes if self._manager.gate.busy(vmid)} | containers(store.guests())
+        busy |= {vmid for vmid in nodes if self._manager.gate.busy(vmid)}
         files = map(self._manager.registry.find_file, {volume.vmid for volume in volumes if volume.vmid})
         named = {name for file in files if file is not None for name in _drives(file.text)}
-        leftovers += [
-            await self._with_maker(each) for each in strays(volumes, guests, known, local, busy, named)
-        ]
+        found = strays(volumes, guests, known, local, busy, named, containers(store.guests()))
+        leftovers += [await self._with_maker(each) for each in found]
         return leftovers + self._locks({item.vmid for item in pending})
 
     async def _with_maker(self, stray: Leftover) -> Leftover:
@@ -224,6 +224,7 @@ def strays(
     local: Collection[str],
     busy: Collection[int],
     named: Collection[str],
+    container_ids: Collection[int] = (),
 ) -> list[Leftover]:
     """Returns the volumes that are named like a guest's volume, but that no guest uses. Does no I/O.
 
@@ -243,7 +244,8 @@ def strays(
         if not (is_generated(id := VolumeId.parse(volid)) or _FORMER_REPLICA.fullmatch(suffix(id, vmid))):
             continue
         rescue = f"to keep its data, create VM {vmid} and run: qm disk rescan --vmid {vmid}"
-        kind, remedy = "unnamed", f"run: qm disk rescan --vmid {vmid}"
+        type, tool = (GuestType.CONTAINER, "pct") if vmid in container_ids else (GuestType.VM, "qm disk")
+        kind, remedy = "unnamed", f"run: {tool} rescan --vmid {vmid}"
         if vmid not in guests and volid.partition(":")[0] in local:
             kind, detail, remedy = "orphan", "which does not exist", rescue
         elif vmid not in guests:
@@ -252,13 +254,13 @@ def strays(
         elif guests[vmid]:
             detail = "which does not name it"
         elif volid.partition(":")[0] in local and volid in named:
-            leftovers.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=about_copies(vmid)))
+            leftovers.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=about_copies(vmid, type)))
             continue
         elif volid.partition(":")[0] in local:
             detail = "which is on another node and does not use it, so its data may exist nowhere else"
-            remedy = f"to attach it again, migrate the VM to this node and {remedy}"
+            remedy = f"to attach it again, migrate the {type.noun} to this node and {remedy}"
         else:
             continue  # the storage is shared, so the guest's own node checks this volume
-        message = f"'{volid}' belongs to VM {vmid}, {detail}; {remedy}"
+        message = f"'{volid}' belongs to {type.label(vmid)}, {detail}; {remedy}"
         leftovers.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=message))
     return leftovers

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import owners
 from kvorum.guests.leftovers import Keeper, Leftover, about_copies
 from kvorum.replication.copies import failover, primary
@@ -36,7 +37,7 @@ class JoblessReplicas(Keeper):
 
     def _describe(self, replica: Replica) -> str:
         if replica.points:
-            return about_copies(replica.vmid)
+            return about_copies(replica.vmid, GuestType.of_id(self._store.guests(), replica.vmid))
         return (
             f"the replica {replica.job} has no restore point; to delete it, run: pvesr delete-copy "
             f"{replica.vmid} {replica.job} --node {self._store.node}"

@@ -470,7 +470,7 @@ class LastStates(Keeper):
         for state in await asyncio.to_thread(self._read):
             volumes, why = (
                 [*state.volumes.values(), *state.unchanged_volumes.values()],
-                about_copies(state.vmid),
+                about_copies(state.vmid, self._manager.type_of(state.vmid)),
             )
             if await self.vanished(state) >= {*volumes}:
                 why = (
