@@ -139,3 +139,26 @@ async def test_a_folder_that_a_raw_line_binds_is_not_hidden(cluster: ThreeNodes)
         await cluster.call("POST", "/cluster/ha/resources", {"sid": "200", "state": "stopped"}),
     ):
         assert "/tank/photos" in str(answer) and "/dev/dri" not in str(answer)
+
+
+async def test_a_containers_stray_volume_is_listed_and_never_cleaned_up(cluster: ThreeNodes) -> None:
+    await create(cluster, mp0="local:0.03125,mp=/data")
+    lines = cluster.store.read(CONFIG).text.splitlines(keepends=True)
+    await cluster.store.write(CONFIG, "".join(line for line in lines if not line.startswith("mp0")))
+    await cluster.run("POST", "/kvorum/nodes/n1/leftovers", {"orphans": 1})
+    (row,) = await cluster.call("GET", "/kvorum/nodes/n1/leftovers")
+    assert "disk-1" in row["volume"] and "CT 200" in row["why"] and "pct rescan --vmid 200" in row["why"]
+
+
+async def test_a_restored_container_can_still_take_snapshots(cluster: ThreeNodes) -> None:
+    await cluster.call("PUT", "/storage/local", {"format": "qcow2"})
+    await create(cluster)
+    await cluster.call("PUT", "/storage/local", {"delete": "format"})
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 200, "storage": "local"})
+    [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
+    await cluster.run("POST", "/nodes/n1/lxc", {"vmid": 201, "ostemplate": backup["volid"], "restore": 1})
+    await cluster.run("POST", "/nodes/n1/lxc/201/snapshot", {"snapname": "one"})
+    assert [row["name"] for row in await cluster.call("GET", "/nodes/n1/lxc/201/snapshot")] == [
+        "one",
+        "current",
+    ]

@@ -62,6 +62,8 @@ class Plan:
     """The former identity of a container that returns from its backup."""
     firewall: str = ""
     """The firewall rules in the backup."""
+    qcow2: frozenset[str] = frozenset()
+    """See ``NewVolumes``."""
 
 
 def with_macs(
@@ -105,7 +107,7 @@ class Creation:
         operation = Operation(kind, vmid, Origin.USER, who=who)
         await self._check_id(plan, operation)
         self._manager.gate.check(operation)
-        new = NewVolumes(ctx.store, self._storages, self._volumes, vmid, config.settings)
+        new = NewVolumes(ctx.store, self._storages, self._volumes, vmid, config.settings, plan.qcow2)
         if ROOT not in new.wanted:
             raise ParameterError({ROOT: "a new container needs a new root volume; write STORAGE:GIB"})
         config.check_distinct(config.settings)

@@ -30,7 +30,10 @@ class NewVolumes:
         volumes: ContainerVolumes,
         vmid: int,
         settings: Mapping[str, str],
+        qcow2: Collection[str] = (),
     ) -> None:
+        """The volumes with the keys ``qcow2`` get that format where only it has snapshots."""
+        self._qcow2 = qcow2
         self._store = store
         self._storages = storages
         self._volumes = volumes
@@ -99,10 +102,16 @@ class NewVolumes:
             disk = self._disks[key]
             volume = disk.volume
             if key in self.wanted:
-                volume = await self._volumes.create(self._vmid, *self.wanted[key], operation.record_volume)
+                volume = await self._volumes.create(
+                    self._vmid, *self.wanted[key], operation.record_volume, self._format(key)
+                )
             if volume is not None:
                 size = await self._storages.of(volume).size(volume)
                 settings[key] = str(disk.with_volume(volume, size))
                 if key in self.wanted:
                     log_line(f"{key}: created '{volume}' with {render_size(size)}")
         return settings
+
+    def _format(self, key: str) -> str | None:
+        with_snapshots = self._storages.get(self.wanted[key][0]).capabilities.snapshots
+        return "qcow2" if key in self._qcow2 and set(with_snapshots) == {"qcow2"} else None

@@ -107,7 +107,7 @@ async def work(
     plan = Plan(
         config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
         is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
-        firewall=backup.saved.firewall,
+        firewall=backup.saved.firewall, qcow2=restored.qcow2,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
 

@@ -34,6 +34,8 @@ class Restored:
     untouched: Mapping[str, str]
     """The paths of the mount points that get no files, by key: bind mounts, devices and existing volumes."""
     warnings: tuple[str, ...]
+    qcow2: frozenset[str]
+    """The keys of the volumes that were qcow2 images."""
 
 
 def plan_of(
@@ -86,7 +88,8 @@ def plan_of(
     for volume in _kept_volumes(present, config, backed_up) if present else ():
         warnings.append(f"'{volume}' is not in the backup, so the container keeps it as {config.free_unused}")
         config = config.with_unused(Disk(str(volume), {}))
-    return Restored(config, untouched, tuple(warnings))
+    qcow2 = frozenset(key for key, mount in saved.mounts.items() if mount.disk.file.endswith(".qcow2"))
+    return Restored(config, untouched, tuple(warnings), qcow2)
 
 
 def _as_new(disk: Disk, storage: str, size_bytes: int) -> Disk:
