@@ -46,7 +46,7 @@ done
 /dev is in memory. The ballast is twice as large as the container's memory.
 """
 LEAVE_LITTLE_MEMORY = (
-    "awk '/MemAvailable/ { print int(($2 / 1024 - 200) / 2) }' /proc/meminfo >/proc/sys/vm/nr_hugepages"
+    "awk '/MemAvailable/ { print int(($2 / 1024 - 100) / 2) }' /proc/meminfo >/proc/sys/vm/nr_hugepages"
 )
 
 
@@ -101,18 +101,22 @@ def back_up_a_direct_mount(server: Server) -> None:
     assert "point-" not in server.run("lvs")
 
 
-def replicate_with_little_memory(source: Server, target: Server) -> None:
+def replicate_a_writer(source: Server, target: Server) -> None:
     answer = source.run("pvesr", "create-local-job", "300-0", target.name, "--schedule", "2099-1-1")
     assert "restart" in answer.lower()
     source.run("pct", "reboot", "300")
-    source.shell(LEAVE_LITTLE_MEMORY)
-    before = reclaimed_pages(source)
     inside(source, "grep '^/dev/nbd.* / ' /proc/mounts")
     inside(source, ": >/dev/acknowledged; setsid writer >/dev/errors 2>&1 &")
     writes_on(source, 16)
     source.run("pvesr", "run", "300-0")
-    writes_on(source)
-    assert reclaimed_pages(source) > before
+
+
+def take_the_memory(server: Server) -> None:
+    """The container is at its limit anyway. Now the node must reclaim too."""
+    before = reclaimed_pages(server)
+    server.shell(LEAVE_LITTLE_MEMORY)
+    writes_on(server)
+    assert reclaimed_pages(server) > before
 
 
 def kill_the_volumes_qemu(server: Server) -> None:
@@ -120,6 +124,7 @@ def kill_the_volumes_qemu(server: Server) -> None:
     pid = server.run("pgrep", "-x", "ct-volumes").strip()
     server.run("kill", "-STOP", pid)
     server.until("grep -q '[1-9]' /sys/block/nbd*/inflight")
+    server.run("pvesm", "alloc", "thin", "301", "vm-301-disk-0", "4M")  # LVM must not wait for that device
     server.run("kill", "-KILL", pid)
     writes_on(server)
     server.run("pvesr", "run", "300-0")
@@ -152,7 +157,8 @@ def test_a_replicated_container_loses_no_fsync_to_memory_pressure_a_crash_or_an_
     form_cluster(first, second, qdevice)
     add_thin_pools(first, second)
     back_up_a_direct_mount(first)
-    replicate_with_little_memory(first, second)
-    kill_the_volumes_qemu(first)
+    replicate_a_writer(first, second)
     upgrade(first)
+    take_the_memory(first)
+    kill_the_volumes_qemu(first)
     read_all_from_the_replica(first, second)

@@ -210,3 +210,25 @@ def test_a_remedy_asks_for_no_more_than_the_group_has(free: int, data: str, meta
 def test_a_remedy_names_the_disks_of_a_group_whose_name_is_in_doubt() -> None:
     command = remedies.larger_area("pve", Report(1, 0, 1, {}, only_disks=("/dev/sdb",)))
     assert command.count("--devices /dev/sdb,/dev/EMPTY_DISK") == 2
+
+
+@pytest.mark.parametrize(
+    ("printed", "kept"),
+    [
+        ("", ""),
+        ('global_filter="r|a b|"\n', ',"r|a b|"'),
+        ('global_filter=["a|[x]|","r|.*|"]\n', ',"a|[x]|","r|.*|"'),
+    ],
+)
+def test_commands_skip_containers_devices_and_keep_the_administrators_filter(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, printed: str, kept: str
+) -> None:
+    monkeypatch.setattr(guest_devices, "ROOT", tmp_path)
+    monkeypatch.setattr(
+        commands, "_lvm", lambda words, _: (0, printed if words[0] == "config" else words[-1], "")
+    )
+    plain = commands.run(["vgs"])
+    for name, backend in {"nbd0": "kvorum:/a", "nbd1": "another", "nbd2": "kvorum:/b"}.items():
+        (tmp_path / "sys/block" / name).mkdir(parents=True)
+        (tmp_path / "sys/block" / name / "backend").write_text(backend)
+    assert commands.run(["vgs"]) == f'{plain} devices/global_filter=["r#^/dev/(nbd0|nbd2)$#"{kept}]'

@@ -41,6 +41,10 @@ class GuestVolumes:
             opened.forget(earlier)
         return use
 
+    def find(self, vmid: int, volume: VolumeId) -> OpenVolume | None:
+        """Returns a volume that is open for a guest. Accesses no storage."""
+        return self._by_guest.get(vmid, {}).get(volume)
+
     def count_again(self, vmid: int, disks: Iterable[Disk]) -> None:
         """Count the volumes of a guest that an earlier daemon has started. Accesses no storage."""
         try:

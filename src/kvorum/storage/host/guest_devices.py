@@ -15,6 +15,8 @@ from pathlib import Path
 from kvorum.store import Store
 
 ROOT = Path("/")
+BACKEND = "kvorum:"
+"""The start of the backend of an NBD device that has a container's volume."""
 _DRIVE = re.compile(
     r"^(?:ide|sata|scsi|virtio|unused)\d+:[ \t]*(?:[^\n]*?,)??(?:(?:file|volume)=)?"
     r"(?:(?P<path>/dev/[^\s,]+)|[\w.-]+:\d+\.\d+\.\d+\.(?P<lun>scsi-[^\s,/]+))",
@@ -46,6 +48,12 @@ def is_guests(device: str, drives: Collection[str]) -> bool:
     names = {_kernel_name(drive) for drive in drives}
     layers = _layers(ROOT / "sys/class/block" / _kernel_name(device))
     return any(layer.name in names or _is_volume(layer) for layer in layers)
+
+
+def served() -> list[str]:
+    """Returns the names of the NBD devices that have containers' volumes, such as ``nbd0``."""
+    backends = (ROOT / "sys/block").glob("nbd*/backend")
+    return sorted(file.parent.name for file in backends if _text(file).startswith(BACKEND))
 
 
 def _kernel_name(device: str) -> str:

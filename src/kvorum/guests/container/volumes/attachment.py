@@ -36,6 +36,7 @@ from kvorum.guests.qemu.process import Process, start_time
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.running import LogLine
 from kvorum.storage import OpenVolume, Storages, has_file
+from kvorum.storage.host.guest_devices import BACKEND
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.images import image_locks
 from kvorum.storage.roles.disks import GuestDisks
@@ -231,7 +232,9 @@ class Attachment:
         self.server = None
         for entry in self._served():
             with self.explaining(entry.key, entry.volume):
-                opened = await self._node.volumes.open(self.vmid, VolumeId.parse(entry.volume))
+                # Another activation could wait for a program that reads the stalled device, such as LVM.
+                volumes, volume = self._node.volumes, VolumeId.parse(entry.volume)
+                opened = volumes.find(self.vmid, volume) or await volumes.open(self.vmid, volume)
                 server = await self._serve(entry, opened)
                 await self._reconnect(kernel_nbd.await_reconnect, entry, server)
 
@@ -469,7 +472,7 @@ class Attachment:
         return {entry.key: entry.volume for entry in self._served()}
 
     def _backend(self, entry: Entry) -> str:
-        return f"kvorum:{self.folder / entry.key}:{self.record.nonce}"
+        return f"{BACKEND}{self.folder / entry.key}:{self.record.nonce}"
 
     @property
     def _log(self) -> Path:

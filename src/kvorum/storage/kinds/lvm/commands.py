@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.storage.errors import NoSpace, StorageError
+from kvorum.storage.host import guest_devices
 from kvorum.storage.host.programs import ProgramMissing
 
 SIGNATURE = "log/report_command_log=0"
@@ -20,6 +21,7 @@ REPORT = ("--reportformat", "json", "--units", "b", "--nosuffix", "--config", _R
 METADATA_AREA = 16 << 20
 """The bytes for a new group's metadata. LVM fills half of them, which is what it can read by default."""
 NEW_GROUP = ("vgcreate", "--metadatasize", f"{METADATA_AREA}b")
+_FILTER = "devices/global_filter"
 _POLL_S = 0.5
 _LOST = "this node has lost the cluster's lock of the volume group; try again with quorum"
 
@@ -90,7 +92,20 @@ def failure(command: str, status: int, errors: str) -> StorageError:
 
 
 def execute(arguments: Sequence[str], abort: threading.Event | None) -> tuple[int, str, str]:
-    """Returns the exit status, the output and the error output of ``lvm``."""
+    """Returns the exit status, the output and the error output of a ``completed`` command.
+
+    LVM reads every block device, and a container's device waits while its QEMU or its storage is away. That
+    would stop all groups of the node, so these devices are rejected before the administrator's filter.
+    """
+    if served := guest_devices.served():
+        setting = _lvm(("config", _FILTER), abort)[1].strip()  # prints nothing if it is not set
+        own = setting.partition("=")[2].removeprefix("[").removesuffix("]")
+        patterns = ",".join(filter(None, (f'"r#^/dev/({"|".join(served)})$#"', own)))
+        arguments = (*arguments[:-1], f"{arguments[-1]} {_FILTER}=[{patterns}]")
+    return _lvm(arguments, abort)
+
+
+def _lvm(arguments: Sequence[str], abort: threading.Event | None) -> tuple[int, str, str]:
     try:
         process = subprocess.Popen(
             ["lvm", *arguments],
