@@ -228,7 +228,7 @@ def test_commands_skip_containers_devices_and_keep_the_administrators_filter(
         commands, "_lvm", lambda words, _: (0, printed if words[0] == "config" else words[-1], "")
     )
     plain = commands.run(["vgs"])
-    for name, backend in {"nbd0": "kvorum:/a", "nbd1": "another", "nbd2": "kvorum:/b"}.items():
+    for name, backend in {"nbd0": "kvorum:/a", "nbd1": "another", "nbd2": "kvorum-view:/b"}.items():
         (tmp_path / "sys/block" / name).mkdir(parents=True)
         (tmp_path / "sys/block" / name / "backend").write_text(backend)
     assert commands.run(["vgs"]) == f'{plain} devices/global_filter=["r#^/dev/(nbd0|nbd2)$#"{kept}]'

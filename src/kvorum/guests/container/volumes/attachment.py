@@ -472,7 +472,7 @@ class Attachment:
         return {entry.key: entry.volume for entry in self._served()}
 
     def _backend(self, entry: Entry) -> str:
-        return f"{BACKEND}{self.folder / entry.key}:{self.record.nonce}"
+        return f"{BACKEND}:{self.folder / entry.key}:{self.record.nonce}"
 
     @property
     def _log(self) -> Path:

@@ -33,6 +33,7 @@ from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.volumes import devices, kernel_nbd, model, programs
 from kvorum.guests.errors import GuestError
 from kvorum.guests.nbd import NbdClient
+from kvorum.storage.host.guest_devices import BACKEND
 from kvorum.storage.host.own_thread import in_own_thread
 
 MOUNT_DEADLINE_S = 600.0
@@ -61,7 +62,7 @@ class Views:
     def __init__(self, directory: Path, scratch: Path) -> None:
         self._directory = directory
         self._scratch = scratch
-        self._prefix = f"kvorum-view:{directory}:"
+        self._prefix = f"{BACKEND}-view:{directory}:"
         self._open: set[str] = set()
         self.finisher = Finisher(
             "mounted copies of containers", self._remove_stale, self._pending, asyncio.Event(),
