@@ -7,6 +7,7 @@ Documentation/admin-guide/cgroup-v2.rst.
 
 from __future__ import annotations
 
+import errno
 import os
 import select
 import time
@@ -16,6 +17,8 @@ from pathlib import Path
 
 _FAST_FREEZE_S = 1.0
 """How many seconds to wait for a freeze before checking whether a process is stuck in the kernel."""
+_LOOK_AGAIN_S = 0.05
+"""The kernel delays a group's events, and drops them if systemd removes the group meanwhile."""
 
 
 def hierarchy(mountinfo: str) -> Path | None:
@@ -90,7 +93,12 @@ class Cgroup:
 
     def wait_empty(self, deadline_s: float) -> bool:
         """Wait until the group and its child groups are empty. Returns whether that happened in time."""
-        return not self.path.exists() or self._wait("populated", 0, deadline_s)
+        try:
+            return self._wait("populated", 0, deadline_s)
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ENODEV):
+                raise
+            return True  # only an empty group can be removed
 
     def remove(self) -> None:
         """Remove the group and its subgroups, if they exist. They must have no processes."""
@@ -126,5 +134,6 @@ class Cgroup:
                 if int(values.get(key, "0")) == value:
                     return True
                 remaining_s = deadline - time.monotonic()
-                if remaining_s <= 0 or not poll.poll(remaining_s * 1000):
+                if remaining_s <= 0:
                     return False
+                poll.poll(min(remaining_s, _LOOK_AGAIN_S) * 1000)
