@@ -82,11 +82,12 @@ class Protected:
         return float(probe(*command)), float(probe(*plain))
 
     def migration(self) -> tuple[float, float]:
-        def off_s(*command: str) -> float:
-            return self.noted(partial(self.run, *command)) - (self.notes / "down").stat().st_mtime
+        def off_s(action: Callable[[], object]) -> float:
+            return self.noted(action) - (self.notes / "down").stat().st_mtime
 
-        plain = off_s("pct", "exec", CT, "reboot")
-        ours = off_s("pct", "migrate", CT, self.target, "--restart", "1")
+        # The reboot may kill its own command, so its status does not count.
+        plain = off_s(partial(self.cluster.lab.exec, self.source, ["pct", "exec", CT, "reboot"]))
+        ours = off_s(partial(self.run, "pct", "migrate", CT, self.target, "--restart", "1"))
         self.source, self.target = self.target, self.source
         self.run("pvesr", "run", f"{CT}-0")
         return ours, plain
