@@ -45,7 +45,7 @@ async def status(request: web.Request) -> web.Response:
 
 async def config(request: web.Request) -> web.Response:
     details = fake_vms.details_of(request)
-    return data(details.settings | {"digest": details.digest(), "lxc": [["lxc.cap.drop", "sys_time"]]})
+    return data({"digest": details.digest(), "lxc": [["lxc.cap.drop", "sys_time"]]} | details.settings)
 
 
 async def interfaces(request: web.Request) -> web.Response:
