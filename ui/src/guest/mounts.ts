@@ -13,10 +13,10 @@ export interface MountGap {
 export const isOn = (flag = ""): boolean => /^(1|yes|on|true)$/i.test(flag);
 
 /** Returns the folders that raw lines bind. Such a line keeps no container on its node. */
-function rawBinds(lines: unknown): MountGap[] {
-  return (lines as [string, string][]).flatMap(([key, value]): MountGap[] => {
+function rawBinds(key: string, lines: string): MountGap[] {
+  return lines.split("\n").flatMap((value): MountGap[] => {
     const [source = "", , , options = ""] = value.replace(/^(["'])(.*)\1$/, "$2").split(/\s+/);
-    const binds = key === "lxc.mount.entry" && /(^|,)r?bind(,|$)/.test(options);
+    const binds = /(^|,)r?bind(,|$)/.test(options);
     const isKernels = /^\/*(dev|proc|sys)(\/|$)/.test(source);
     return binds && !isKernels ? [{ kind: "shared", name: `${key} (${source})` }] : [];
   });
@@ -24,7 +24,7 @@ function rawBinds(lines: unknown): MountGap[] {
 
 export function mountGaps(config: GuestConfig = {}): MountGap[] {
   return Object.entries(config).flatMap(([key, value]): MountGap[] => {
-    if (key === "lxc") return rawBinds(value);
+    if (key === "lxc.mount.entry") return rawBinds(key, String(value));
     if (!/^mp\d+$/.test(key)) return [];
     const { volume = "", mp = volume, shared, backup } = readProperties(String(value), "volume");
     if (volume.startsWith("/"))
