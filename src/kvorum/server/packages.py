@@ -9,7 +9,7 @@ from kvorum.interface import Method, declared
 
 METHODS = (
     "access", "tasks", "storage", "guests", "guests.vm", "guests.container", "notifications", "replication",
-    "backup", "cluster", "ha", "node", "rolling", "problems", "metrics", "moving", "server",
+    "backup", "cluster", "ha", "node", "rolling", "protection", "problems", "metrics", "moving", "server",
 )  # fmt: skip
 """The packages that declare methods."""
 

@@ -1,0 +1,1 @@
+"""Judges and sets up the protection of guests: their backups, their replicas and HA."""

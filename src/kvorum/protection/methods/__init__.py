@@ -1,0 +1,1 @@
+"""The API methods about the protection of guests."""
