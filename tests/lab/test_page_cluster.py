@@ -79,7 +79,7 @@ def open_page(
         page.goto(f"{pages[node]}/#/datacenter/cluster")
         page.locator("#password").fill(two.lab.password)
         page.keyboard.press("Enter")
-        expect(page.locator("#main h1")).to_have_text("Datacenter")
+        expect(page.locator("#main h1")).to_have_text("Settings")
         return page
 
     yield open_node_page

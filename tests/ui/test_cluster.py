@@ -1,4 +1,4 @@
-"""Tests the page's tab Datacenter → Cluster and its dialogs."""
+"""Tests the page's tab Settings → Cluster and its dialogs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def changes(server: Any) -> list[tuple[str, str, dict[str, str]]]:
 
 
 def open_tab(page: Page) -> None:
-    page.get_by_role("tab", name="Cluster").click()
+    go_to(page, "#/datacenter/cluster")
     expect(page.get_by_role("region", name="Cluster Information")).to_be_visible()
 
 

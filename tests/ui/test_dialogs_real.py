@@ -122,7 +122,7 @@ def test_a_rule_is_added_changed_and_removed(root: Page, api: Api) -> None:
 
 def test_a_pool_is_added_filled_emptied_and_removed(root: Page, api: Api) -> None:
     pools = root.get_by_role("region", name="Pools")
-    open_section(root, "Settings", "Pools")
+    open_section(root, "Users and rights", "Pools")
     pools.get_by_role("button", name="Add").click()
     root.locator("#poolid").fill("sales")
     finish(root, "Add")

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
-from page_steps import click_tab, go_to
+from page_steps import go_to, open_section
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -15,7 +15,7 @@ COMMAND = "systemctl enable --now pve-ha-lrm pve-ha-crm"
 
 def open_tab(page: Page) -> Locator:
     """Opens the HA tab and returns its list of guests."""
-    click_tab(page, "HA")
+    open_section(page, "Protection", "HA")
     return page.get_by_role("region", name="VMs under HA")
 
 

@@ -7,14 +7,15 @@ import time
 from typing import Any
 
 from fake_rights import VM_USER
-from guest_steps import choose, press
+from guest_steps import choose, press, visit
 from page_steps import open_section
 from playwright.sync_api import Page, expect
 
 
 def test_each_section_has_its_heading_and_is_marked(page: Page) -> None:
     sections = page.get_by_role("navigation", name="Sections")
-    names = ["VMs and containers", "Nodes", "Storage", "Protection", "Activity", "Settings"]
+    names = ["VMs and containers", "Nodes", "Storage", "Protection", "Activity"]
+    names += ["Users and rights", "Settings"]
     expect(sections.get_by_role("link")).to_have_text(["Overview", *names])
     for name in names:
         open_section(page, name)
@@ -25,7 +26,40 @@ def test_each_section_has_its_heading_and_is_marked(page: Page) -> None:
     expect(page.get_by_role("region", name="VMs under HA")).to_be_visible()
     expect(page.locator("#main h1")).to_have_text("Protection")
     page.get_by_role("treeitem").get_by_text("Datacenter").click()
-    expect(page.get_by_role("tab")).to_have_text(["Summary", "Cluster", "HA"])
+    expect(page.locator("#main h1")).to_have_text("Datacenter")
+    expect(page.get_by_role("tab")).to_have_count(0)
+
+
+def test_the_overview_leads_with_totals_that_follow_a_failure(page: Page, server: Any) -> None:
+    tiles = page.get_by_role("region", name="Totals").get_by_role("link")
+    expect(tiles).to_contain_text(["Guests 5 3 running", "Nodes 3 3 online", "of 24 CPUs", "of 96 GiB"])
+    server.world.online -= {"pve2"}
+    expect(tiles).to_contain_text(["Guests 5 2 running", "Nodes 3 1 offline", "of 16 CPUs", "of 64 GiB"])
+    tiles.filter(has_text="Memory").click()
+    expect(page.locator("#main h1")).to_have_text("Nodes")
+
+
+def test_a_single_node_shows_of_a_cluster_only_what_is_configured(page: Page, server: Any) -> None:
+    world, main, tabs = server.world, page.get_by_role("main"), page.get_by_role("tab")
+    world.guests, world.clustered = {100: world.guests[100]}, False
+    page.reload()
+    expect(page.get_by_role("region", name="Totals")).to_be_visible()
+    expect(page.get_by_role("region", name="Quorum")).to_have_count(0)
+    main.get_by_role("link", name="Create or join a cluster").click()
+    expect(main.get_by_role("button", name="Join Cluster")).to_be_visible()
+    open_section(page, "Nodes")
+    expect(main.get_by_role("columnheader", name="Uptime")).to_be_visible()
+    expect(main).not_to_contain_text("Votes")
+    visit(page, "100")
+    expect(tabs.filter(has_text="Snapshots")).to_be_visible()
+    expect(main.get_by_text(re.compile("^(Migrate|Replication)"))).to_have_count(0)
+    open_section(page, "Protection")
+    expect(tabs).to_have_text(["Summary", "Backup"])
+
+    world.replication += [{"id": "100-0", "target": "gone"}]
+    world.ha.resources = {"vm:100": {"state": "started"}}
+    page.reload()
+    expect(tabs).to_have_text(["Summary", "Backup", "Replication", "HA"])
 
 
 def test_the_lists_lead_to_their_objects(page: Page, server: Any) -> None:

@@ -189,14 +189,14 @@ class TestDatacenter:
     def test_it_explains_quorum_and_lists_the_nodes(self, page: Page) -> None:
         card = page.get_by_role("region", name="Quorum")
         expect(card).to_contain_text("You can lose any one node.")
+        open_section(page, "Nodes")
         row = page.get_by_role("row").filter(has_text="10.0.0.2")
         expect(row).to_contain_text("pve2")
         expect(row).to_contain_text("14 % of 8 CPUs")
         expect(row).to_contain_text("16 GiB of 32 GiB")
 
     def test_its_tabs_have_addresses_and_show_members_and_all_guests(self, page: Page) -> None:
-        tabs = page.get_by_role("navigation", name="Views")
-        tabs.get_by_role("tab", name="Cluster").click()
+        open_section(page, "Settings", "Cluster")
         expect(page).to_have_url(re.compile("#/datacenter/cluster$"))
         members = page.get_by_role("region", name="Cluster Nodes")
         expect(members.get_by_role("row").filter(has_text="pve2")).to_contain_text("10.0.0.2")

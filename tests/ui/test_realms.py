@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 def test_a_job_syncs_a_realm_and_a_dry_run_says_what_would_change(page: Page, server: Any) -> None:
     server.world.directory = True
     page.reload()
-    open_section(page, "Settings", "Realms")
+    open_section(page, "Users and rights", "Realms")
     expect(page.get_by_role("region", name="Realms").get_by_role("row", name="corp")).to_contain_text("LDAP")
     jobs = page.get_by_role("region", name="Sync jobs")
     expect(jobs).to_contain_text("There are no sync jobs")
@@ -41,7 +41,7 @@ def test_a_job_syncs_a_realm_and_a_dry_run_says_what_would_change(page: Page, se
 
 def test_without_a_directory_the_button_explains_why(open_page: Any, logged_in: Any) -> None:
     page = logged_in(open_page(locale="de-DE"))
-    open_section(page, "Einstellungen", "Realms")
+    open_section(page, "Benutzer und Rechte", "Realms")
     jobs = page.get_by_role("region", name="Synchronisierungsjobs")
     jobs.get_by_role("button", name="Hinzufügen").hover()
     expect(page.get_by_text("Nur Realms vom Typ LDAP")).to_be_visible()

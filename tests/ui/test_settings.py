@@ -102,7 +102,7 @@ def remove(page: Page, name: str) -> None:
 
 
 def test_a_user_and_a_group_are_added_changed_and_removed(root: Page, api: Api, node: Served) -> None:
-    open_section(root, "Settings", "Users")
+    open_section(root, "Users and rights", "Users")
     add(root, "Groups")
     expect(root.get_by_role("dialog").get_by_label("Name")).to_be_focused()
     fill(root, {"Name": "sales"})
@@ -138,7 +138,7 @@ def test_a_user_and_a_group_are_added_changed_and_removed(root: Page, api: Api, 
 
 def test_a_role_is_made_granted_changed_and_revoked(root: Page, api: Api) -> None:
     api("POST", "/access/groups", groupid="night")
-    open_section(root, "Settings", "Permissions")
+    open_section(root, "Users and rights", "Permissions")
     dialog = root.get_by_role("dialog")
     choose(root, "PVETemplateUser", "Copy")
     fill(root, {"Name": "Operator"})
@@ -165,7 +165,7 @@ def test_a_role_is_made_granted_changed_and_revoked(root: Page, api: Api) -> Non
 
 
 def test_a_token_gets_its_role_and_its_secret_works(root: Page, node: Served) -> None:
-    open_section(root, "Settings", "API tokens")
+    open_section(root, "Users and rights", "API tokens")
     dialog = add(root, "API tokens")
     fill(root, {"Name": "monitoring"})
     dialog.get_by_label("Applies to").select_option("All guests")
@@ -188,7 +188,7 @@ def test_a_token_gets_its_role_and_its_secret_works(root: Page, node: Served) ->
 
 
 def test_a_tokens_secret_is_shown_even_if_its_role_is_refused(root: Page) -> None:
-    open_section(root, "Settings", "API tokens")
+    open_section(root, "Users and rights", "API tokens")
     dialog = add(root, "API tokens")
     dialog.get_by_label("Applies to").select_option("Another path…")
     fill(root, {"Name": "lost", "Path": "/nowhere"})
@@ -200,7 +200,7 @@ def test_a_tokens_secret_is_shown_even_if_its_role_is_refused(root: Page) -> Non
 
 
 def test_a_directory_is_tested_added_changed_and_synced(root: Page, api: Api, tmp_path: Path) -> None:
-    open_section(root, "Settings", "Realms")
+    open_section(root, "Users and rights", "Realms")
     with slapd.running(tmp_path) as directory:
         dialog = add(root, "Realms")
         dialog.get_by_text("More settings").click()
@@ -237,7 +237,7 @@ def test_a_directory_is_tested_added_changed_and_synced(root: Page, api: Api, tm
     ],
 )
 def test_the_other_realms_work_with_their_defaults(root: Page, kind: str, values: dict[str, str]) -> None:
-    open_section(root, "Settings", "Realms")
+    open_section(root, "Users and rights", "Realms")
     dialog = add(root, "Realms")
     dialog.get_by_label("Type").select_option(kind)
     fill(root, {"Name": "other", **values})
@@ -256,7 +256,7 @@ def test_a_realm_demands_a_second_factor_and_its_user_sets_one_up(
         finish(root, "Save")
 
     api("POST", "/access/users", userid="new@pve", password=PASSWORD)
-    open_section(root, "Settings", "Realms")
+    open_section(root, "Users and rights", "Realms")
     demand("Required for all users")
     with browser.new_page(ignore_https_errors=True, locale="en-US") as page:
         page.set_default_timeout(DEADLINE_MS)
@@ -371,7 +371,7 @@ def test_the_manager_of_one_group_adds_a_member_in_german_on_a_phone(
         api("PUT", "/access/acl", path=path, users="boss@pve", roles="PVEUserAdmin")
     page = log_in(browser, node, "boss@pve", PASSWORD, locale="de-DE", viewport={"width": 390, "height": 800})
     page.get_by_role("button", name="Navigation").click()
-    open_section(page, "Einstellungen")
+    open_section(page, "Benutzer und Rechte")
     expect(page.get_by_role("tab")).to_have_text(["Benutzer", "API-Tokens"])
     expect(
         page.get_by_role("region", name="Gruppen").get_by_role("button", name="Hinzufügen")
@@ -405,7 +405,7 @@ def test_an_auditor_sees_every_setting_and_can_change_none(browser: Browser, nod
         ("Options", "General"),
         ("Certificates", "Generated"),
     ):
-        open_section(page, "Settings", tab)
+        open_section(page, "Settings" if tab in ("Options", "Certificates") else "Users and rights", tab)
         expect(page.get_by_role("region", name=region)).to_be_visible()
         expect(page.get_by_role("progressbar")).to_have_count(0)
         expect(page.locator("#main .pf-v6-c-alert")).to_have_count(0)

@@ -1,4 +1,4 @@
-/** Settings → API tokens: the tokens of all users whom the administrator may see, with their rights. */
+/** Users and rights → API tokens: the tokens of all users whom the administrator may see, with their rights. */
 
 import { useState } from "react";
 import {

@@ -1,4 +1,4 @@
-/** Settings → Permissions: who has which role where, and the roles. */
+/** Users and rights → Permissions: who has which role where, and the roles. */
 
 import {
   addEntry,

@@ -1,4 +1,4 @@
-/** Settings → Users: the users and their groups. */
+/** Users and rights → Users: the users and their groups. */
 
 import {
   addEntry,

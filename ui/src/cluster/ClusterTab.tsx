@@ -1,4 +1,4 @@
-/** Datacenter → Cluster: the cluster's nodes and settings, and the dialogs that change them. */
+/** Settings → Cluster: the cluster's nodes and settings, and the dialogs that change them. */
 
 import { useState } from "react";
 import { useDevice } from "../api/cluster";

@@ -11,7 +11,8 @@ import { PlaceTabs } from "../shell/PlaceTabs";
 import { sectionOf, type DatacenterRoute, type Tab } from "../shell/route";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { isVm, type Cluster } from "../tree/model";
-import { NodesPanel, Summary } from "./Summary";
+import { NodesPanel } from "./NodesTable";
+import { Summary } from "./Summary";
 
 /** These tabs are loaded lazily, because they have many dialogs that most sessions never open. */
 const ClusterTab = laterView(async () => (await import("../cluster/ClusterTab")).ClusterTab);
@@ -64,7 +65,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
         </div>
       ),
     guests: guestsPanel,
-    nodes: () => <NodesPanel cluster={cluster} hasActions />,
+    nodes: () => <NodesPanel cluster={cluster} />,
     updates: () => <RollingTab cluster={cluster} />,
     storage: () => <StoragesTab cluster={cluster} />,
     coverage: () => <CoverageTab cluster={cluster} />,

@@ -1,4 +1,4 @@
-/** The nodes, with their state, load and votes. */
+/** The nodes with their load: all of them with their votes and actions, or the busiest for the overview. */
 
 import { nodePath } from "../api/paths";
 import { DayGraph } from "../graphs/DayGraph";
@@ -8,55 +8,101 @@ import { useBeginNodeAction, useNodeChoices } from "../node/NodeActions";
 import { RowMenu } from "../shell/Menu";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
-import { wide } from "../shell/Table";
-import { ByteUsage, CpuUsage } from "../shell/parts";
+import { roomy, Table, wide } from "../shell/Table";
+import { ByteUsage, CpuUsage, Panel } from "../shell/parts";
 import { NodeIcon, StateText } from "../tree/icons";
 import type { Cluster, Node } from "../tree/model";
-import type { Voter } from "./quorum";
+import { useCurrentQuorum } from "./QuorumCard";
 
-interface Props {
-  cluster: Cluster;
-  voters: Voter[];
-  hasActions: boolean;
+const MAX_BUSIEST = 6;
+
+export function NodesPanel({ cluster }: { cluster: Cluster }) {
+  const t = useText();
+  const { clustered, voters } = useCurrentQuorum();
+  const votes = new Map(voters.map((voter) => [voter.name, voter.votes]));
+  const votesHeader = { name: t.column.votes, className: "kv-number kv-wide" };
+  return (
+    <Panel title={t.nodes}>
+      <SortedTable
+        rows={cluster.nodes}
+        columns={[
+          [t.column.name, ({ name }) => name],
+          [wide(t.column.state), ({ state }) => t.state[state]],
+          [wide(t.column.address), ({ address }) => address],
+          [t.column.cpu, ({ resource }) => resource?.cpu],
+          [wide(t.graphs.cpuDay)],
+          [t.column.memory, ({ resource }) => resource?.mem],
+          [wide(t.column.uptime), ({ resource }) => resource?.uptime],
+          ...(clustered ? [[votesHeader, ({ name }: Node) => votes.get(name)] as const] : []),
+        ]}
+      >
+        {(shown) =>
+          shown.map((node) => (
+            <tr key={node.name}>
+              <NodeName node={node} />
+              <td className="kv-wide">
+                <StateText state={node.state} text={t.state[node.state]} />
+              </td>
+              <td className="kv-wide kv-mono">{node.address}</td>
+              <NodeLoad node={node} graphLook="kv-wide" />
+              <td className="kv-wide">
+                {node.state === "online" &&
+                  node.resource?.uptime !== undefined &&
+                  duration(node.resource.uptime)}
+              </td>
+              {clustered && <td className="kv-number kv-wide">{votes.get(node.name)}</td>}
+              <Actions node={node} cluster={cluster} />
+            </tr>
+          ))
+        }
+      </SortedTable>
+    </Panel>
+  );
 }
 
-export function NodesTable({ cluster, voters, hasActions }: Props) {
+/** Memory changes slowly, so the rows don't jump as they would with the processors' load. */
+const urgencyOf = ({ state, resource }: Node): number =>
+  state === "online" ? Math.round((100 * (resource?.mem ?? 0)) / (resource?.maxmem || Infinity)) : 101;
+
+/** Lists the nodes that most need a look, by name: those that are not online, and those with the fullest memory. */
+export function BusiestNodes({ cluster: { nodes } }: { cluster: Cluster }) {
   const t = useText();
-  const votes = new Map(voters.map((voter) => [voter.name, voter.votes]));
+  const busiest = nodes.toSorted((a, b) => urgencyOf(b) - urgencyOf(a)).slice(0, MAX_BUSIEST);
+  const more = nodes.length > MAX_BUSIEST && (
+    <a href={hrefOf({ view: "datacenter", tab: "nodes" })}>{t.ha.outlook.more(nodes.length - MAX_BUSIEST)}</a>
+  );
   return (
-    <SortedTable
-      rows={cluster.nodes}
-      hasActions={hasActions}
-      columns={[
-        [t.column.name, ({ name }) => name],
-        [wide(t.column.state), ({ state }) => t.state[state]],
-        [wide(t.column.address), ({ address }) => address],
-        [t.column.cpu, ({ resource }) => resource?.cpu],
-        [wide(t.graphs.cpuDay)],
-        [t.column.memory, ({ resource }) => resource?.mem],
-        [wide(t.column.uptime), ({ resource }) => resource?.uptime],
-        [{ name: t.column.votes, className: "kv-number kv-wide" }, ({ name }) => votes.get(name)],
-      ]}
-    >
-      {(shown) =>
-        shown.map((node) => (
-          <tr key={node.name}>
-            <th scope="row">
-              <a href={hrefOf({ view: "node", node: node.name })}>
-                <NodeIcon node={node} /> {node.name}
-              </a>
-            </th>
-            <td className="kv-wide">
-              <StateText state={node.state} text={t.state[node.state]} />
-            </td>
-            <td className="kv-wide kv-mono">{node.address}</td>
-            <NodeLoad node={node} />
-            <td className="kv-number kv-wide">{votes.get(node.name)}</td>
-            {hasActions && <Actions node={node} cluster={cluster} />}
-          </tr>
-        ))
-      }
-    </SortedTable>
+    <Panel title={t.nodes} aside={more}>
+      <Table
+        hasActions={false}
+        columns={[t.column.name, t.column.cpu, roomy(t.graphs.lastDay), t.column.memory]}
+      >
+        {nodes
+          .filter((node) => busiest.includes(node))
+          .map((node) => (
+            <tr key={node.name}>
+              <NodeName node={node} />
+              {node.state === "online" ? (
+                <NodeLoad node={node} graphLook="kv-roomy" />
+              ) : (
+                <td colSpan={3}>
+                  <StateText state={node.state} text={t.state[node.state]} />
+                </td>
+              )}
+            </tr>
+          ))}
+      </Table>
+    </Panel>
+  );
+}
+
+function NodeName({ node }: { node: Node }) {
+  return (
+    <th scope="row">
+      <a href={hrefOf({ view: "node", node: node.name })}>
+        <NodeIcon node={node} /> {node.name}
+      </a>
+    </th>
   );
 }
 
@@ -71,7 +117,7 @@ function Actions({ node, cluster }: { node: Node; cluster: Cluster }) {
   return <RowMenu name={node.name} actions={actions} />;
 }
 
-function NodeLoad({ node }: { node: Node }) {
+function NodeLoad({ node, graphLook }: { node: Node; graphLook: string }) {
   const t = useText();
   const resource = node.state === "online" ? node.resource : undefined;
   return (
@@ -79,11 +125,10 @@ function NodeLoad({ node }: { node: Node }) {
       <td>
         <CpuUsage share={resource?.cpu} cpus={resource?.maxcpu} />
       </td>
-      <td className="kv-wide">{resource && <DayGraph path={nodePath(node.name)} column="cpu" />}</td>
+      <td className={graphLook}>{resource && <DayGraph path={nodePath(node.name)} column="cpu" />}</td>
       <td>
         <ByteUsage name={t.fact.memory} used={resource?.mem} total={resource?.maxmem} />
       </td>
-      <td className="kv-wide">{resource?.uptime === undefined ? "" : duration(resource.uptime)}</td>
     </>
   );
 }

@@ -6,13 +6,21 @@
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
 import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
+import { useClusterStatus, useConfiguredNodes, useQuorum } from "../api/live";
 import { withoutQuorumText } from "../ha/model";
 import { useArmedNodes } from "../ha/status";
 import { useText } from "../i18n/text";
 import { Panel } from "../shell/parts";
 import type { Cluster } from "../tree/model";
 import type { ReactNode } from "react";
-import { explainQuorum, lossesText, refusedEdits, quorumHealth, type Quorum } from "./quorum";
+import { explainQuorum, lossesText, refusedEdits, quorumHealth, readQuorum, type Quorum } from "./quorum";
+
+export function useCurrentQuorum(): Quorum {
+  const status = useClusterStatus();
+  const configured = useConfiguredNodes();
+  const answer = useQuorum();
+  return readQuorum(status.data ?? [], configured.data ?? [], answer.data ?? null);
+}
 
 interface Props {
   quorum: Quorum;
@@ -29,27 +37,25 @@ export function QuorumCard({ quorum, cluster, showLosses = false, action }: Prop
   const armed = useArmedNodes(cluster);
   const rest = [...(lossText ? [lossText] : []), ...others, ...refusedEdits(quorum, t)];
   return (
-    <Panel title={t.quorum.title} aside={quorum.clustered && <Verdict quorum={quorum} />}>
+    <Panel title={t.quorum.title} aside={<Verdict quorum={quorum} />}>
       <div className="kv-quorum">
-        {quorum.clustered && (
-          <div className="kv-votes">
-            <Marks quorum={quorum} />
-            <dl>
-              <div>
-                <dt>{t.quorum.present}</dt>
-                <dd>{quorum.present}</dd>
-              </div>
-              <div>
-                <dt>{t.quorum.needed}</dt>
-                <dd>{quorum.needed}</dd>
-              </div>
-              <div>
-                <dt>{t.quorum.expected}</dt>
-                <dd>{quorum.expected}</dd>
-              </div>
-            </dl>
-          </div>
-        )}
+        <div className="kv-votes">
+          <Marks quorum={quorum} />
+          <dl>
+            <div>
+              <dt>{t.quorum.present}</dt>
+              <dd>{quorum.present}</dd>
+            </div>
+            <div>
+              <dt>{t.quorum.needed}</dt>
+              <dd>{quorum.needed}</dd>
+            </div>
+            <div>
+              <dt>{t.quorum.expected}</dt>
+              <dd>{quorum.expected}</dd>
+            </div>
+          </dl>
+        </div>
         <div className="kv-sentences">
           <p>{first}</p>
           {quorumHealth(quorum) !== "fine" && (

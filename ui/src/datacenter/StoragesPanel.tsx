@@ -5,9 +5,10 @@ import { DayGraph } from "../graphs/DayGraph";
 import { useText } from "../i18n/text";
 import { ByteUsage, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import { Table, wide } from "../shell/Table";
+import { roomy, Table } from "../shell/Table";
 import { StateText, StorageIcon } from "../tree/icons";
-import { sharedStorages, storageKey, type Cluster, type Storage } from "../tree/model";
+import { hasPeers, storageKey, type Cluster, type Storage } from "../tree/model";
+import { distinctStorages } from "./totals";
 
 const MAX_LISTED = 6;
 
@@ -17,10 +18,7 @@ const urgencyOf = ({ available, resource: { disk = 0, maxdisk } }: Storage): num
 /** Renders nothing if the user sees no storage. */
 export function StoragesPanel({ cluster }: { cluster: Cluster }) {
   const t = useText();
-  const local = cluster.nodes
-    .filter(({ state }) => state !== "offline")
-    .flatMap(({ storages }) => storages.filter(({ resource }) => !resource.shared));
-  const all = [...sharedStorages(cluster), ...local].sort((a, b) => urgencyOf(b) - urgencyOf(a));
+  const all = distinctStorages(cluster).sort((a, b) => urgencyOf(b) - urgencyOf(a));
   if (all.length === 0) return null;
   const more = all.length > MAX_LISTED && (
     <a href={hrefOf({ view: "datacenter", tab: "storage" })}>{t.ha.outlook.more(all.length - MAX_LISTED)}</a>
@@ -29,7 +27,12 @@ export function StoragesPanel({ cluster }: { cluster: Cluster }) {
     <Panel title={t.storages} aside={more}>
       <Table
         hasActions={false}
-        columns={[t.column.storage, t.column.node, t.fact.room, wide(t.graphs.lastDay)]}
+        columns={[
+          t.column.storage,
+          ...(hasPeers(cluster) ? [t.column.node] : []),
+          t.fact.room,
+          roomy(t.graphs.lastDay),
+        ]}
       >
         {all.slice(0, MAX_LISTED).map((storage) => {
           const { name, node, available, resource } = storage;
@@ -40,7 +43,7 @@ export function StoragesPanel({ cluster }: { cluster: Cluster }) {
                   <StorageIcon storage={storage} /> {name}
                 </a>
               </th>
-              <td>{resource.shared ? t.graphs.shared : node}</td>
+              {hasPeers(cluster) && <td>{resource.shared ? t.graphs.shared : node}</td>}
               <td>
                 {available ? (
                   <ByteUsage name={t.fact.room} used={resource.disk} total={resource.maxdisk} />
@@ -48,7 +51,7 @@ export function StoragesPanel({ cluster }: { cluster: Cluster }) {
                   <StateText state="unknown" text={t.state.unknown} />
                 )}
               </td>
-              <td className="kv-wide">
+              <td className="kv-roomy">
                 {available && (
                   <DayGraph
                     path={`${nodePath(node)}/storage/${encodeURIComponent(name)}`}

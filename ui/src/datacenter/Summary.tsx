@@ -1,51 +1,35 @@
-/** The summary: the problems, what a failure would do or has done, the nodes, the storages and the quorum. */
+/** The overview: the totals and the problems first, then the load, and what a failure would do or has done. */
 
-import { useClusterStatus, useConfiguredNodes, useQuorum } from "../api/live";
 import { Failures } from "../ha/Failures";
 import { OutlookTable } from "../ha/Outlook";
-import { useText } from "../i18n/text";
 import { ProblemsPanel } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
-import { Panel } from "../shell/parts";
-import type { Cluster } from "../tree/model";
-import { NodesTable } from "./NodesTable";
-import { QuorumCard } from "./QuorumCard";
-import { readQuorum } from "./quorum";
+import { hasPeers, type Cluster } from "../tree/model";
+import { BusiestNodes } from "./NodesTable";
+import { QuorumCard, useCurrentQuorum } from "./QuorumCard";
 import { StoragesPanel } from "./StoragesPanel";
+import { TotalTiles } from "./TotalTiles";
 
 const FirstSteps = laterView(async () => (await import("./FirstSteps")).FirstSteps);
 
 export function Summary({ cluster }: { cluster: Cluster }) {
+  const quorum = useCurrentQuorum();
   return (
     <div className="kv-stack">
+      <TotalTiles cluster={cluster} />
       <ProblemsPanel cluster={cluster} />
       {cluster.guests.length <= 1 && <FirstSteps cluster={cluster} />}
-      <OutlookTable cluster={cluster} />
+      <div className="kv-halves">
+        <BusiestNodes cluster={cluster} />
+        <StoragesPanel cluster={cluster} />
+      </div>
+      {quorum.clustered && (
+        <div className="kv-halves">
+          {hasPeers(cluster) && <OutlookTable cluster={cluster} />}
+          <QuorumCard quorum={quorum} cluster={cluster} />
+        </div>
+      )}
       <Failures />
-      <NodesPanel cluster={cluster} />
-      <StoragesPanel cluster={cluster} />
-      <QuorumCard quorum={useCurrentQuorum()} cluster={cluster} />
     </div>
   );
-}
-
-export function NodesPanel({ cluster, hasActions = false }: { cluster: Cluster; hasActions?: boolean }) {
-  const t = useText();
-  const { voters } = useCurrentQuorum();
-  const running = cluster.guests.filter((guest) => guest.state === "running").length;
-  return (
-    <Panel
-      title={t.nodes}
-      aside={<span className="kv-quiet">{t.guestCount(running, cluster.guests.length - running)}</span>}
-    >
-      <NodesTable cluster={cluster} voters={voters} hasActions={hasActions} />
-    </Panel>
-  );
-}
-
-function useCurrentQuorum() {
-  const status = useClusterStatus();
-  const configured = useConfiguredNodes();
-  const answer = useQuorum();
-  return readQuorum(status.data ?? [], configured.data ?? [], answer.data ?? null);
 }

@@ -37,7 +37,14 @@ export function AllGuestsTable({ cluster }: { cluster: Cluster }) {
   const addressOf = ({ vmid, state }: Guest) =>
     state === "running" ? addresses.get(vmid)?.find((address) => !isMac(address)) : undefined;
   const details = { addressOf, safeguardsOf: useSafeguards(cluster.guests) };
-  return <GuestsTable guests={cluster.guests} cluster={cluster} showNode details={details} />;
+  return (
+    <GuestsTable
+      guests={cluster.guests}
+      cluster={cluster}
+      showNode={cluster.nodes.length > 1}
+      details={details}
+    />
+  );
 }
 
 const isMac = (address: string): boolean => /^\w\w(:\w\w){5}$/.test(address);

@@ -33,10 +33,18 @@ test.each([
   ["paused", 2, "resume shutdown reboot stop reset migrate hibernate protect ha clone"],
   ["unknown", 2, "shutdown reboot stop reset migrate hibernate ha clone"],
   ["template", 2, "migrate clone remove"],
-  ["running", 1, "shutdown reboot stop reset hibernate protect ha clone"],
+  ["running", 1, "shutdown reboot stop reset hibernate protect clone"],
 ] as const)("a guest that is %s, in a cluster of %i nodes, offers: %s", (state, count, expected) => {
   const offered = choicesFor(guest(state), clusterOf(count)).filter(({ possible }) => possible);
   expect(offered.map(({ action }) => action).join(" ")).toBe(expected);
+});
+
+test("a single node lists no migration, and lists HA only for a guest under HA", () => {
+  const listed = (hastate?: string) =>
+    choicesFor({ ...guest("running"), resource: { id: "qemu/100", type: "qemu", hastate } }, clusterOf(1))
+      .map(({ action }) => action)
+      .filter((action) => action === "migrate" || action === "ha");
+  expect([listed(), listed("started")]).toEqual([[], ["ha"]]);
 });
 
 test("a hibernated guest can only be resumed, managed by HA or removed", () => {

@@ -1,7 +1,7 @@
 /** Lists the actions that a guest's buttons and the tree's menu offer. Pure. */
 
 import type { PowerAction } from "../api/actions";
-import { isHibernated, isVm, type Cluster, type Guest } from "../tree/model";
+import { hasPeers, isHibernated, isVm, type Cluster, type Guest } from "../tree/model";
 
 export type GuestAction = PowerAction | "migrate" | "protect" | "ha" | "clone" | "template" | "remove";
 
@@ -23,7 +23,10 @@ export interface Choice {
   privilege: string;
 }
 
-/** Returns all actions that the guest's type has, in the order of their buttons. */
+/**
+ * Returns all actions that the guest's type has, in the order of their buttons.
+ * A single node has no migration, and has HA only for a guest that is already under HA.
+ */
 export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   const isTemplate = guest.state === "template";
   const running = guest.state !== "stopped" && !isTemplate;
@@ -36,20 +39,24 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     inMenu: MENU_ACTIONS.has(action) || (!possible && action !== "migrate"),
     privilege: privilegeFor(action),
   });
+  const needsPeer = (action: GuestAction) =>
+    action === "migrate" || (action === "ha" && guest.resource.hastate === undefined);
   return [
     choice(startAction, startAction === "resume" || (!running && !isTemplate)),
     choice("shutdown", running),
     choice("reboot", running),
     choice("stop", running),
     choice("reset", running),
-    choice("migrate", cluster.nodes.length > 1 && !hibernated),
+    choice("migrate", !hibernated),
     choice("hibernate", running),
     choice("protect", !isTemplate && !hibernated && guest.state !== "unknown"),
     choice("ha", !isTemplate),
     choice("clone", !hibernated),
     choice("template", guest.state === "stopped" && !hibernated),
     choice("remove", !running),
-  ].filter(({ action }) => isVm(guest) || !VM_ACTIONS.has(action));
+  ].filter(
+    ({ action }) => (isVm(guest) || !VM_ACTIONS.has(action)) && (hasPeers(cluster) || !needsPeer(action)),
+  );
 }
 
 /** Moves actions into the menu until the buttons fit one row. Only the first possible action stays. */

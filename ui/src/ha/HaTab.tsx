@@ -1,4 +1,4 @@
-/** Datacenter → HA: the state of the HA daemons, the guests under HA, and the rules. */
+/** Protection → HA: the state of the HA daemons, the guests under HA, and the rules. */
 
 import { useState } from "react";
 import { useHaResources, useHaStatus } from "../api/ha";

@@ -3,6 +3,8 @@
  * node.
  */
 
+import { useState } from "react";
+import { Button } from "@patternfly/react-core";
 import { useOutlook, type GuestFate, type NodeOutlook } from "../api/ha";
 import { useText } from "../i18n/text";
 import { SyncLine, useSyncJobs } from "../replication/sync";
@@ -12,13 +14,25 @@ import { isOffline, labelsOf, type Cluster, type Guest, type Node } from "../tre
 import { fatesOf, outcomeText, nameOf, remarksOf, withoutQuorumText, type Fate } from "./model";
 import { useArmedNodes } from "./status";
 
-/** A table with a row for each node. Renders nothing if there is only one node. */
+const FIRST_NODES = 6;
+
+/**
+ * A table with a row for each node. Renders nothing if there is only one node.
+ * A large cluster shows the worst cases first, and the other nodes on request.
+ */
 export function OutlookTable({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const { guests } = cluster;
   const armed = useArmedNodes(cluster);
   const rows = useOutlook().data ?? [];
+  const [showsAll, setShowsAll] = useState(false);
   if (rows.length < 2) return null;
+  const harmOf = (row: NodeOutlook) =>
+    isOffline(cluster, row.node) || !row.quorate || row.resets?.length
+      ? guests.length + 1
+      : fatesOf(row).filter((fate) => !startsElsewhere(fate)).length;
+  const sorted = rows.length > FIRST_NODES ? rows.toSorted((a, b) => harmOf(b) - harmOf(a)) : rows;
+  const shown = showsAll ? sorted : sorted.slice(0, FIRST_NODES);
   return (
     <Panel title={t.ha.outlook.title}>
       <div className="kv-scroll">
@@ -31,7 +45,7 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
             </tr>
           </thead>
           <tbody>
-            {rows.map((row) => (
+            {shown.map((row) => (
               <tr key={row.node}>
                 <th scope="row">
                   <a href={hrefOf({ view: "node", node: row.node })}>{row.node}</a>
@@ -62,6 +76,11 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
           </tbody>
         </table>
       </div>
+      {shown.length < rows.length && (
+        <Button variant="link" isInline onClick={() => setShowsAll(true)}>
+          {t.lists.more(rows.length - shown.length)}
+        </Button>
+      )}
     </Panel>
   );
 }

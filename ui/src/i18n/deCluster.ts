@@ -1,7 +1,7 @@
 import type { Shape } from "./en";
 import type { enCluster } from "./enCluster";
 
-/** Datacenter → Cluster and its dialogs, in German. */
+/** Settings → Cluster and its dialogs, in German. */
 export const deCluster: Shape<typeof enCluster> = {
   cluster: {
     title: "Cluster-Information",
@@ -49,7 +49,7 @@ export const deCluster: Shape<typeof enCluster> = {
   information: {
     open: "Beitrittsinformationen",
     title: "Beitrittsinformationen des Clusters",
-    text: "Kopieren Sie diesen Text. Öffnen Sie auf dem Knoten, der beitreten soll, Rechenzentrum → Cluster → Cluster beitreten, und fügen Sie ihn ein. Er ist nicht geheim: Der andere Knoten fragt zusätzlich nach dem root-Passwort dieses Knotens.",
+    text: "Kopieren Sie diesen Text. Öffnen Sie auf dem Knoten, der beitreten soll, Einstellungen → Cluster → Cluster beitreten, und fügen Sie ihn ein. Er ist nicht geheim: Der andere Knoten fragt zusätzlich nach dem root-Passwort dieses Knotens.",
     address: "IP-Adresse",
     over: "Über Knoten",
     coded: "Beitrittsinformationen",

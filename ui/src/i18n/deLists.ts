@@ -81,7 +81,7 @@ export const deLists: Shape<typeof enLists> = {
     text: "Ein Pool fasst Gäste zusammen, sodass ein Recht oder ein Sicherungsjob für alle gilt. Um ihn zu füllen, wählen Sie unter „VMs und Container“ einige aus und klicken auf „Pool“.",
     add: "Pool hinzufügen",
     without: "Kein Pool",
-    createFirst: "Es gibt noch keinen Pool. Legen Sie unter Einstellungen → Pools einen an.",
+    createFirst: "Es gibt noch keinen Pool. Legen Sie unter Benutzer und Rechte → Pools einen an.",
     rights: "Rechte und Sicherungsjobs des Pools gelten für seine Gäste.",
     notEmpty: "Nehmen Sie zuerst die Gäste aus dem Pool.",
     removeAsk: (name) => `Pool ${name} entfernen?`,

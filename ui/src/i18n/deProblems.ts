@@ -21,7 +21,7 @@ export const deProblems: Shape<typeof enProblems> = {
     disableAsk: (storage) => `Storage ${storage} deaktivieren?`,
     disableText:
       "Kein Knoten verwendet den Storage mehr, und Gäste mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Storage aktivieren Sie ihn wieder.",
-    haOff: "Aktivieren Sie HA unter Rechenzentrum → HA.",
+    haOff: "Aktivieren Sie HA unter Schutz → HA.",
     disarmed: "HA ist deaktiviert (disarmed). Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     arm: "Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
     armHa: "HA wieder aktivieren",
@@ -75,7 +75,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "disk-pool-degraded":
       "Der ZFS-Pool {pool} auf Knoten {node} ist {state}.|Führen Sie „zpool status {pool}“ auf {node} aus, und tauschen Sie den genannten Datenträger.",
     "node-offline":
-      "Knoten {node} ist offline.|Starten Sie {node}, oder prüfen Sie sein Netzwerk. Kommt er nicht wieder, entfernen Sie ihn unter Rechenzentrum → Cluster.",
+      "Knoten {node} ist offline.|Starten Sie {node}, oder prüfen Sie sein Netzwerk. Kommt er nicht wieder, entfernen Sie ihn unter Einstellungen → Cluster.",
     "node-silent":
       "Knoten {node} ist online, meldet aber seine Probleme nicht.|Ist er gerade gestartet, warten Sie kurz. Sonst prüfen Sie dort „systemctl status pvedaemon pve-cluster“.",
     "node-too-old":

@@ -20,7 +20,16 @@ export const en = {
   nodes: "Nodes",
   guests: "Guests",
   storages: "Storages",
-  guestCount: (running: number, others: number) => `${running} of ${running + others} guests running`,
+  totals: {
+    title: "Totals",
+    running: (count: number) => `${count} running`,
+    online: (count: number) => `${count} online`,
+    offline: (count: number) => `${count} offline`,
+    formCluster: "Create or join a cluster",
+    processors: "Processors",
+    cpus: (count: number) => (count === 1 ? "of 1 CPU" : `of ${count} CPUs`),
+    storage: "Storage for guests",
+  },
   standalone: "Standalone node",
   noGuests: "There are no VMs or containers yet.",
   /** The label of a list of guests. `WordsFor` changes it where the list has containers. */
@@ -65,6 +74,7 @@ export const en = {
     storage: "Storage",
     protection: "Protection",
     activity: "Activity",
+    access: "Users and rights",
     settings: "Settings",
   },
   tab: {

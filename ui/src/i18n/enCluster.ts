@@ -1,4 +1,4 @@
-/** Datacenter → Cluster and its dialogs, in English. */
+/** Settings → Cluster and its dialogs, in English. */
 
 /** The values that a warning about the cluster's votes can mention. */
 export interface CautionFacts {
@@ -55,7 +55,7 @@ export const enCluster = {
   information: {
     open: "Join Information",
     title: "Cluster Join Information",
-    text: "Copy this. On the node that is to join, open Datacenter → Cluster → Join Cluster and paste it. It is not secret: the other node also asks for the root password of this node.",
+    text: "Copy this. On the node that is to join, open Settings → Cluster → Join Cluster and paste it. It is not secret: the other node also asks for the root password of this node.",
     address: "IP Address",
     over: "Over node",
     coded: "Join Information",

@@ -1,4 +1,4 @@
-/** Datacenter → HA and a guest's HA dialog, in English. */
+/** Protection → HA and a guest's HA dialog, in English. */
 export const enHa = {
   ha: {
     title: "High availability",

@@ -81,7 +81,7 @@ export const enLists = {
     text: "A pool groups guests, so that a permission or a backup job covers all of them. To fill it, select some under “VMs and containers”, and click “Pool”.",
     add: "Add a pool",
     without: "No pool",
-    createFirst: "There is no pool yet. Add one under Settings → Pools.",
+    createFirst: "There is no pool yet. Add one under Users and rights → Pools.",
     rights: "The pool's permissions and backup jobs apply to its guests.",
     notEmpty: "Take the guests out of the pool first.",
     removeAsk: (name: string) => `Remove pool ${name}?`,

@@ -19,7 +19,7 @@ export const enProblems = {
     disableAsk: (storage: string) => `Disable storage ${storage}?`,
     disableText:
       "No node uses the storage any more, and guests with disks there can't start. Its data stays. You can enable it again under Storage.",
-    haOff: "Enable HA under Datacenter → HA.",
+    haOff: "Enable HA under Protection → HA.",
     disarmed: "HA is disarmed, so no VM is restarted when its node fails.",
     arm: "Arm HA when your work is done.",
     armHa: "Arm HA",

@@ -1,4 +1,4 @@
-/** Settings → Pools: the pools with their guests. The table of guests puts guests into a pool. */
+/** Users and rights → Pools: the pools with their guests. The table of guests puts guests into a pool. */
 
 import { useState } from "react";
 import { addPool, changePool, removePool, usePools, type Pool } from "../api/pools";

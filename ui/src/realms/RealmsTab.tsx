@@ -1,4 +1,4 @@
-/** Settings → Realms: the realms for logins, and the jobs that sync them with their directories. */
+/** Users and rights → Realms: the realms for logins, and the jobs that sync them with their directories. */
 
 import { useState } from "react";
 import { useRealms } from "../api/live";

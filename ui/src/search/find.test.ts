@@ -49,7 +49,7 @@ test.each([
   ["192.0.2.2", ["n2|Node, 192.0.2.2", "100 web|on n1, 192.0.2.20"]],
   ["bc:24:11", ["100 web|on n1, BC:24:11:00:00:01"]],
   ["nas", ["nas|Storage"]],
-  ["ldap", ["Realms|Settings"]],
+  ["ldap", ["Realms|Users and rights"]],
   ["new vm", ["Create VM|"]],
   ["start web", ["Start|2100 old-web"]],
   ["start", []],

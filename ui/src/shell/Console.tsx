@@ -29,6 +29,7 @@ import { Loading } from "./Loading";
 import { Masthead } from "./Masthead";
 import { BottomBar, Navigation } from "./Navigation";
 import { hrefOf, sectionOf, useRoute, type Route } from "./route";
+import { HiddenTabsContext, useUnusedTabs } from "./singleNode";
 
 export function Console({ user }: { user: string }) {
   const t = useText();
@@ -46,45 +47,48 @@ export function Console({ user }: { user: string }) {
   );
   const loaded = status.data !== undefined && resources.data !== undefined && !rights.isPending;
   useWindowTitle(route, cluster);
+  const hiddenTabs = useUnusedTabs(cluster);
   const failure = status.error ?? resources.error;
   const silent = useSilent() || isUnanswered(failure);
   return (
     <TaskFocusProvider>
       <GuestActionsProvider cluster={cluster}>
         <NodeActionsProvider cluster={cluster}>
-          <div className="kv-console" data-stale={silent} data-tree={treeOpen ? "open" : "closed"}>
-            <a className="kv-skip" href="#main" onClick={skipToContent}>
-              {t.shell.skip}
-            </a>
-            <Masthead
-              user={user}
-              cluster={cluster}
-              treeOpen={treeOpen}
-              onToggleTree={() => setTreeOpen(!treeOpen)}
-            />
-            <div className="kv-side" id="side">
-              {!rights.isPending && <Navigation route={route} onChosen={closeTree} />}
-              <nav id="tree" aria-label={t.tree.label}>
-                <Tree cluster={cluster} route={route} onChosen={closeTree} />
-              </nav>
+          <HiddenTabsContext value={hiddenTabs}>
+            <div className="kv-console" data-stale={silent} data-tree={treeOpen ? "open" : "closed"}>
+              <a className="kv-skip" href="#main" onClick={skipToContent}>
+                {t.shell.skip}
+              </a>
+              <Masthead
+                user={user}
+                cluster={cluster}
+                treeOpen={treeOpen}
+                onToggleTree={() => setTreeOpen(!treeOpen)}
+              />
+              <div className="kv-side" id="side">
+                {!rights.isPending && <Navigation route={route} onChosen={closeTree} />}
+                <nav id="tree" aria-label={t.tree.label}>
+                  <Tree cluster={cluster} route={route} onChosen={closeTree} />
+                </nav>
+              </div>
+              <div className="kv-shade" onClick={closeTree} aria-hidden="true" />
+              <main className="kv-main" id="main" tabIndex={-1}>
+                <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
+                <Outages cluster={cluster} />
+                <ActionError />
+                <Warnings />
+                {loaded ? (
+                  <Boundary resetKey={hrefOf(route)}>
+                    <CurrentView route={route} cluster={cluster} />
+                  </Boundary>
+                ) : (
+                  !failure && <Loading />
+                )}
+              </main>
+              <TaskDrawer />
+              <BottomBar route={route} onChosen={closeTree} />
             </div>
-            <div className="kv-shade" onClick={closeTree} aria-hidden="true" />
-            <main className="kv-main" id="main" tabIndex={-1}>
-              <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
-              <Outages cluster={cluster} />
-              <ActionError />
-              <Warnings />
-              {loaded ? (
-                <Boundary resetKey={hrefOf(route)}>
-                  <CurrentView route={route} cluster={cluster} />
-                </Boundary>
-              ) : (
-                !failure && <Loading />
-              )}
-            </main>
-            <TaskDrawer />
-            <BottomBar route={route} onChosen={closeTree} />
-          </div>
+          </HiddenTabsContext>
         </NodeActionsProvider>
       </GuestActionsProvider>
     </TaskFocusProvider>

@@ -9,9 +9,10 @@ import HomeIcon from "@patternfly/react-icons/dist/esm/icons/home-icon";
 import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import ShieldIcon from "@patternfly/react-icons/dist/esm/icons/shield-alt-icon";
+import UsersIcon from "@patternfly/react-icons/dist/esm/icons/users-icon";
 import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
-import { hrefOf, maySee, SECTION_NAMES, sectionOf, tabsBeside, type Route, type Section } from "./route";
+import { hrefOf, maySee, SECTION_NAMES, sectionOf, tabsIn, type Route, type Section } from "./route";
 
 const ICONS: Record<Section, ComponentType> = {
   overview: HomeIcon,
@@ -20,6 +21,7 @@ const ICONS: Record<Section, ComponentType> = {
   storage: DatabaseIcon,
   protection: ShieldIcon,
   activity: HistoryIcon,
+  access: UsersIcon,
   settings: CogIcon,
 };
 
@@ -61,7 +63,7 @@ export function BottomBar(props: Props) {
 /** Links to the first tab of a section that the user may see. Renders nothing if there is none. */
 function SectionLink({ section, name, route, onChosen }: Props & { section: Section; name: string }) {
   const may = useRights();
-  const target = tabsBeside({ view: "datacenter", section }).find((tab) => maySee(tab, may));
+  const target = tabsIn(section).find((tab) => maySee(tab, may));
   if (target === undefined) return null;
   const Icon = ICONS[section];
   const isCurrent = route.view === "datacenter" && sectionOf(route) === section;

@@ -6,12 +6,16 @@ import { useText } from "../i18n/text";
 import type { GuestType } from "../api/paths";
 import { useRights } from "../api/rights";
 import { hrefOf, maySee, tabsBeside, type TabRoute } from "./route";
+import { useHiddenTabs } from "./singleNode";
 
 /** A guest's tabs depend on its `type`. */
 export function PlaceTabs({ route, type }: { route: TabRoute; type?: GuestType }) {
   const may = useRights();
+  const hidden = useHiddenTabs();
   const active = route.tab ?? "summary";
-  const tabs = tabsBeside(route, type).filter((other) => other.tab === active || maySee(other, may));
+  const tabs = tabsBeside(route, type).filter(
+    (other) => other.tab === active || (maySee(other, may) && !hidden.has(other.tab)),
+  );
   // Another set of tabs gets a new list, which would otherwise keep its scroll buttons.
   return tabs.length > 1 && <TabLinks key={tabs.map(({ tab }) => tab).join()} tabs={tabs} active={active} />;
 }

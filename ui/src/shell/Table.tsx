@@ -55,3 +55,6 @@ export function Table({ columns, look = "", hasActions = true, children }: Props
 
 /** Returns the header for a column that only wide screens show. */
 export const wide = (name: string): Header => ({ name, className: "kv-wide" });
+
+/** Returns the header for a column that also fits into half of a wide screen, but not on a phone. */
+export const roomy = (name: string): Header => ({ name, className: "kv-roomy" });

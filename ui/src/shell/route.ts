@@ -7,30 +7,16 @@ import { useSyncExternalStore } from "react";
 import type { GuestType } from "../api/paths";
 import type { May } from "../api/rights";
 
-/**
- * The sections of the navigation, each with its tabs of the datacenter.
- * `cluster` and `ha` are also in the overview, where guides for Proxmox VE send their readers.
- */
+/** The sections of the navigation, each with its tabs of the datacenter. A tab belongs to one section. */
 const SECTIONS = {
-  overview: ["summary", "cluster", "ha"],
+  overview: ["summary"],
   guests: ["guests"],
   nodes: ["nodes", "updates"],
   storage: ["storage"],
   protection: ["coverage", "backups", "replication", "ha"],
   activity: ["tasks", "log", "journal"],
-  settings: [
-    "cluster",
-    "users",
-    "permissions",
-    "tokens",
-    "realms",
-    "pools",
-    "mappings",
-    "notifications",
-    "options",
-    "certificates",
-    "metrics",
-  ],
+  access: ["users", "permissions", "tokens", "realms", "pools"],
+  settings: ["cluster", "notifications", "metrics", "mappings", "certificates", "options"],
 } as const;
 
 export type Section = keyof typeof SECTIONS;
@@ -41,7 +27,7 @@ export const SECTION_NAMES = Object.keys(SECTIONS) as Section[];
  * A new tab also needs a label under `tab` in the dictionaries, and a component in its view.
  */
 export const TABS = {
-  datacenter: [...new Set(Object.values(SECTIONS).flat())],
+  datacenter: Object.values(SECTIONS).flat(),
   node: ["summary", "disks", "network", "devices", "updates", "shell", "tasks", "journal"],
   guest: [
     "summary",
@@ -107,8 +93,6 @@ const NODE_NEEDS: Partial<Record<Tab<"node">, string>> = {
 export interface DatacenterRoute {
   view: "datacenter";
   tab?: Tab<"datacenter">;
-  /** The default is the first section that has the tab. */
-  section?: Section;
 }
 
 export type TabRoute = Exclude<Route, { view: "storage" }>;
@@ -120,17 +104,18 @@ export type Route =
   | { view: "guest"; vmid: number; tab?: Tab<"guest"> };
 
 const tabsOf = (section: Section): readonly Tab<"datacenter">[] => SECTIONS[section];
-const homeOf = (tab: Tab<"datacenter"> = "summary"): Section =>
+
+export const sectionOf = ({ tab = "summary" }: DatacenterRoute): Section =>
   SECTION_NAMES.find((section) => tabsOf(section).includes(tab)) ?? "overview";
 
-export const sectionOf = ({ section, tab }: DatacenterRoute): Section => section ?? homeOf(tab);
+export const tabsIn = (section: Section): DatacenterRoute[] =>
+  tabsOf(section).map((tab) => ({ view: "datacenter", tab }));
 
 /** Returns the tabs of a node, of a guest, or of the section that `route` is in. */
 export function tabsBeside(route: TabRoute, type: GuestType = "qemu"): TabRoute[] {
   if (route.view === "node") return TABS.node.map((tab) => ({ ...route, tab }));
   if (route.view === "guest") return guestTabs(type).map((tab) => ({ ...route, tab }));
-  const section = sectionOf(route);
-  return tabsOf(section).map((tab) => ({ view: "datacenter", section, tab }));
+  return tabsIn(sectionOf(route));
 }
 
 /** Returns whether the user's privileges let a tab show anything. The page offers only such tabs. */
@@ -153,8 +138,9 @@ export function parseRoute(hash: string): Route {
   if (view === "guest" && /^\d+$/.test(name)) return { view, vmid: Number(name), ...parseTab(view, segment) };
   const section = SECTION_NAMES.find((known) => known === view);
   if (section !== undefined) {
-    const tab = tabsOf(section).find((known) => known === name) ?? SECTIONS[section][0];
-    return { view: "datacenter", section, tab };
+    // Bookmarks may name a tab under any section, such as `#/settings/users`.
+    const tab = TABS.datacenter.find((known) => known === name) ?? SECTIONS[section][0];
+    return { view: "datacenter", tab };
   }
   return { view: "datacenter", ...parseTab("datacenter", view === "datacenter" ? name : "") };
 }
@@ -167,7 +153,6 @@ export function hrefOf(route: Route): string {
   const tab = route.tab === undefined || route.tab === "summary" ? "" : `/${route.tab}`;
   if (route.view === "node") return `#/node/${encodeURIComponent(route.node)}${tab}`;
   if (route.view === "guest") return `#/guest/${route.vmid}${tab}`;
-  if (sectionOf(route) !== homeOf(route.tab)) return `#/${sectionOf(route)}${tab}`;
   return tab === "" ? "#/" : `#/datacenter${tab}`;
 }
 

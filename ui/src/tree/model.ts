@@ -133,6 +133,9 @@ export function labelsOf(guests: readonly Guest[], limit = 5): string {
   return [...guests.slice(0, limit).map(labelOf), ...more].join(", ");
 }
 
+/** Returns whether there is another node, to which guests could move or be replicated. */
+export const hasPeers = ({ nodes }: Pick<Cluster, "nodes">): boolean => nodes.length > 1;
+
 export const isOffline = (cluster: Pick<Cluster, "nodes">, node: string): boolean =>
   cluster.nodes.some(({ name, state }) => name === node && state === "offline");
 

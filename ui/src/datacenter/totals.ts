@@ -1,0 +1,47 @@
+/** Adds up the guests, processors, memory and storage of the cluster. Pure. */
+
+import { sharedStorages, type Cluster, type Storage } from "../tree/model";
+
+export interface Share {
+  used: number;
+  total: number;
+}
+
+export interface Totals {
+  /** The running guests, of all guests but templates. */
+  guests: Share;
+  /** The online nodes, of all nodes. */
+  nodes: Share;
+  /** In processors: a node with 8 processors and a load of 50 % uses 4. */
+  cpus: Share;
+  memory: Share;
+  storage: Share;
+}
+
+/** Returns each shared storage once, and the local storages of the nodes that are not offline. */
+export function distinctStorages(cluster: Cluster): Storage[] {
+  const local = cluster.nodes
+    .filter(({ state }) => state !== "offline")
+    .flatMap(({ storages }) => storages.filter(({ resource }) => !resource.shared));
+  return [...sharedStorages(cluster), ...local];
+}
+
+/** Counts only what guests can use now: the online nodes, and the available storages for guests' disks. */
+export function totalsOf(cluster: Cluster): Totals {
+  const guests = cluster.guests.filter(({ state }) => state !== "template");
+  const online = cluster.nodes.filter(({ state }) => state === "online");
+  const reports = online.flatMap(({ resource }) => resource ?? []);
+  const storages = distinctStorages(cluster)
+    .filter(({ available, resource }) => available && /\b(images|rootdir)\b/.test(resource.content ?? ""))
+    .map(({ resource }) => resource);
+  return {
+    guests: { used: guests.filter(({ state }) => state === "running").length, total: guests.length },
+    nodes: { used: online.length, total: cluster.nodes.length },
+    cpus: sum(reports.map(({ cpu = 0, maxcpu = 0 }) => ({ used: cpu * maxcpu, total: maxcpu }))),
+    memory: sum(reports.map(({ mem = 0, maxmem = 0 }) => ({ used: mem, total: maxmem }))),
+    storage: sum(storages.map(({ disk = 0, maxdisk = 0 }) => ({ used: disk, total: maxdisk }))),
+  };
+}
+
+const sum = (shares: Share[]): Share =>
+  shares.reduce((a, b) => ({ used: a.used + b.used, total: a.total + b.total }), { used: 0, total: 0 });
