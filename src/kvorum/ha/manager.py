@@ -325,10 +325,11 @@ def _fence(round: Round) -> None:
             )
         for sid in lost:
             if sid in unprotected:
+                state = "mounted" if round.resources[sid].is_mounted else "running"
                 round.wait(
                     sid,
                     Cause.UNPROTECTED,
-                    f"HA did not protect it when node {node} was lost, so it may still be running there. "
+                    f"HA did not protect it when node {node} was lost, so it may still be {state} there. "
                     f"Start {node} again, or confirm that it is off: ha-manager fence-confirm {node}",
                 )
             else:

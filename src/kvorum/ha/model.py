@@ -212,6 +212,11 @@ class Resource:
             return frozenset(self.lags)
         return frozenset(node for node, lag in self.lags.items() if is_too_old(lag, self.max_replica_age))
 
+    @property
+    def is_mounted(self) -> bool:
+        """Whether ``pct mount`` has a stopped container's volumes. No watchdog ends that mount."""
+        return self.lock == "mounted"
+
 
 @dataclass(frozen=True, slots=True)
 class Move:

@@ -194,7 +194,7 @@ def _fate(sid: str, outlook: Outlook, situation: Situation, others: Survivors) -
     status, cause = situation.statuses.get(sid), _stay_off_cause(sid, situation, others.quorate)
     if not cause and target and not others.can_recover:
         cause = "agents"
-    elif not cause and target and (status is None or not status.seen):
+    elif not cause and target and (status is None or not status.seen or situation.resources[sid].is_mounted):
         cause = "unprotected"
     elif not cause and not target and shortage is None:
         cause = "frozen"

@@ -340,7 +340,7 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
         return
     lost = manager.lost.get(status.node)
     fencing: FencingRow = {} if lost is None else {"silent": max(0, int(now - lost.last_heartbeat))}
-    if not status.seen or status.node in facts.waivers:
+    if not status.seen or status.node in facts.waivers or (wait and wait.cause is Cause.UNPROTECTED):
         fencing["unprotected"] = 1
     elif lost is not None and lost.stopped_by is not None:
         fencing["left"] = max(0, int(lost.stopped_by - now))

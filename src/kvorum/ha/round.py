@@ -178,7 +178,8 @@ class Round:
         """Returns whether a watchdog ends the guest when its node loses the lease."""
         status = self.statuses[sid]
         observed = self.facts.nodes.get(status.node)
-        return status.seen and not (observed is not None and observed.has_waiver)
+        is_waived = observed is not None and observed.has_waiver
+        return status.seen and not is_waived and not self.resources[sid].is_mounted
 
     def is_rejoining(self, node: str) -> bool:
         """Returns whether a node has just rejoined the cluster, and may get resources in the next round."""

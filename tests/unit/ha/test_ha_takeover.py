@@ -17,7 +17,7 @@ from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts, replica_used
 from kvorum.ha.daemons.takeover import operations
 from kvorum.ha.manager import decide
-from kvorum.ha.model import ManagerStatus, Node, NodeState, Resource, State, Status
+from kvorum.ha.model import ManagerStatus, Node, NodeState, Request, Resource, State, Status
 from kvorum.ha.round import Facts, Lock, Takeover
 from kvorum.ha.sentences import sentence
 from kvorum.replication.copies import failover
@@ -57,6 +57,17 @@ async def test_a_lock_that_ended_with_its_node_is_removed(lock: str) -> None:
 @pytest.mark.parametrize("lock", ["create", "clone"])
 async def test_a_guest_that_was_never_whole_is_not_taken_over(lock: str) -> None:
     assert await taken_over(lock) == []
+
+
+@pytest.mark.parametrize("is_off", [False, True])
+def test_a_mounted_container_is_taken_over_only_from_a_node_that_is_off(is_off: bool) -> None:
+    """A node whose guests are all stopped has no lease, so it counts as fenced although it may live on."""
+    record = ManagerStatus({"ct:200": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})
+    nodes = {"n1": Node("n1", member=False, silent=True, fenced=True, off=is_off), "n2": Node("n2")}
+    container = Resource("ct:200", node="n1", request=Request.STOPPED, lock="mounted")
+    decisions = decide(record, Facts(nodes, {"ct:200": container}))
+    assert [each.lock for each in decisions.takeovers] == [Lock.REMOVE] * is_off
+    assert is_off or "may still be mounted there" in decisions.waiting["ct:200"].sentence
 
 
 async def test_an_old_replica_on_the_guests_own_node_does_not_count() -> None:
