@@ -19,7 +19,7 @@ from stand_ins import Lines
 
 from kvorum.guests import GuestError
 from kvorum.guests.container import inside
-from kvorum.guests.container.inside import Tree, Volume, jail
+from kvorum.guests.container.inside import Tree, Volume, archives, jail
 
 pytestmark = needs_root
 PING = struct.pack("<5I", 0x2000001, 1 << 13, 0, 0, 0)
@@ -83,6 +83,14 @@ async def test_a_copy_has_the_owners_that_the_container_saw(tmp_path: Path, root
     await inside.copy(Tree(Volume(source, inside.SHIFTED)), Tree(Volume(root)), Lines())
     assert everything(root) == everything(rich_tree(tmp_path / "expected"))
     assert everything(source) == before
+
+
+def test_a_backups_acls_name_no_account_of_the_node(root: Path) -> None:
+    """Another node may lack the name, or give it another id."""
+    make_tree(root, {"file": "x"})
+    os.setxattr(root / "file", "system.posix_acl_access", acl(1))  # Debian's user "daemon"
+    stream = subprocess.run(archives.packing(Tree(Volume(root)), []), capture_output=True, check=True).stdout
+    assert b"user:1:r--" in stream
 
 
 async def test_only_the_listed_volumes_are_written(tmp_path: Path, small: Path) -> None:

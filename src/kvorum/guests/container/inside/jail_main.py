@@ -34,7 +34,11 @@ _READ_ONLY, _NO_DEVICES_OR_PROGRAMS = 1, 4 | 8
 _OPENAT2, _RESOLVE_IN_ROOT = 437, 0x10
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4
 _FILE_CAPABILITIES = (0, 1, 3, 4, 31)  # CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETFCAP
-_ACL_NAMES = ("/etc/passwd", "/etc/group")  # tar has written the names in ACLs with a host's accounts
+_ACL_NAMES = ("/etc/passwd", "/etc/group")
+"""Despite --numeric-owner, tar writes an ACL with the names of the accounts that it sees.
+
+So only a tar that unpacks sees them, for the archives of other programs.
+"""
 _Ranges = list[list[int]]
 
 
@@ -103,7 +107,8 @@ def _enter_volumes(order: dict[str, Any]) -> None:
     if order["holder"]:
         call("setns", os.open(f"/proc/{order['holder']}/ns/mnt", os.O_RDONLY), _NEW_MOUNTS)
     users, mounts = _mounts(order["volumes"], order["read_only"])
-    shown = (*launcher.SYSTEM, *_ACL_NAMES) if order["command"] else ()
+    names = () if order["read_only"] else _ACL_NAMES
+    shown = (*launcher.SYSTEM, *names) if order["command"] else ()
     launcher.enter_empty_root(dict.fromkeys(filter(os.path.exists, shown), False), [_TREE])
     root = mounts.pop("/")
     launcher.attach(root, os.open(_TREE, os.O_PATH))
