@@ -231,4 +231,6 @@ def test_commands_skip_containers_devices_and_keep_the_administrators_filter(
     for name, backend in {"nbd0": "kvorum:/a", "nbd1": "another", "nbd2": "kvorum-view:/b"}.items():
         (tmp_path / "sys/block" / name).mkdir(parents=True)
         (tmp_path / "sys/block" / name / "backend").write_text(backend)
-    assert commands.run(["vgs"]) == f'{plain} devices/global_filter=["r#^/dev/(nbd0|nbd2)$#"{kept}]'
+        (tmp_path / "sys/block" / name / "dev").write_text(f"43:{name[-1]}\n")
+    rejected = "nbd0|block/43:0|nbd2|block/43:2"  # LVM reads a device if it accepts any of its names
+    assert commands.run(["vgs"]) == f'{plain} devices/global_filter=["r#^/dev/({rejected})$#"{kept}]'

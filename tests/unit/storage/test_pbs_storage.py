@@ -139,7 +139,7 @@ async def test_the_list_has_the_complete_backups_of_the_namespace(world: World, 
     assert await call(world, "GET", CONTENT, {"vmid": 104}) == [backup]
     kind = world.storages.get("pbs")
     for name, sentence in {
-        container.volid: "backup of a container",
+        container.volid: r"\(pxar\), .* back the container up to a directory or a share",
         "pbs:backup/vm/104/2026-03-13T21:00:13Z": "does not exist",
         "pbs:backup/vm/104/today": "is not the name of a backup",
     }.items():

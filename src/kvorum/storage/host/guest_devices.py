@@ -51,9 +51,13 @@ def is_guests(device: str, drives: Collection[str]) -> bool:
 
 
 def served() -> list[str]:
-    """Returns the names of the NBD devices that have containers' volumes, such as ``nbd0``."""
-    backends = (ROOT / "sys/block").glob("nbd*/backend")
-    return sorted(file.parent.name for file in backends if _text(file).startswith(BACKEND))
+    """Returns all names below /dev of the NBD devices that have containers' volumes.
+
+    Each has two, such as ``nbd0`` and ``block/43:0``. Kvorum's udev rules prevent those in /dev/disk.
+    """
+    backends = sorted((ROOT / "sys/block").glob("nbd*/backend"))
+    folders = (file.parent for file in backends if _text(file).startswith(BACKEND))
+    return [name for each in folders for name in (each.name, f"block/{_text(each / 'dev')}")]
 
 
 def _kernel_name(device: str) -> str:
