@@ -71,6 +71,7 @@ from kvorum.guests import start_problems
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
+from kvorum.guests.container.mounted import MountedContainers
 from kvorum.guests.container.restore import BlockBackups
 from kvorum.guests.container.runner import ContainerRunner
 from kvorum.guests.container.templates.catalogue import Catalogue
@@ -468,11 +469,12 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         starter,
         CLUSTER_FILES,
         report_crash=base.report,
-        participants=lambda: [*participants(), points, arrivals],
+        participants=lambda: [*participants(), points, arrivals, mounted],
         runners=lambda: runners,
     )
     add(GuestManager, manager)
     container_volumes = _container_volumes(base, starter)
+    mounted = MountedContainers(container_volumes)
     restore = DiskReconciler(manager, storages).restore
     unfinished = add(
         Unfinished,

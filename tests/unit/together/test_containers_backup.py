@@ -146,6 +146,21 @@ async def test_the_mode_stop_restarts_the_container(cluster: ThreeNodes) -> None
     assert cluster["n1"].service(GuestManager).running(200).status == "running"
 
 
+async def test_a_direct_mount_is_backed_up_from_a_snapshot_and_runs_the_hook(cluster: ThreeNodes) -> None:  # noqa: F811
+    await cluster.add_lvm()
+    await cluster.call("PUT", "/storage/thin", {"content": "rootdir"})
+    await create(cluster, storage="thin", hostname="dns", start=1)
+    root, hook = root_of(cluster, "n1"), cluster.root / "hook"
+    (root / "before").touch()
+    hook.write_text(f'#!/bin/sh\n[ $1 != post-restart ] || echo "$3 $VMTYPE $HOSTNAME" >{root}/after\n')
+    hook.chmod(0o755)
+    await cluster.run("POST", DUMP, {"vmid": 200, "script": str(hook)})
+    assert (root / "after").read_text() == "200 lxc dns\n"
+    with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
+        assert {"./before", "./after"} & {*archive.getnames()} == {"./before"}
+    assert not list(cluster.root.glob("lvm/**/*point-*"))
+
+
 async def test_a_stopped_backup_leaves_nothing(cluster: ThreeNodes) -> None:  # noqa: F811
     await create(cluster)
     upid = await cluster.call("POST", DUMP, {"vmid": 200, "bwlimit": 1})

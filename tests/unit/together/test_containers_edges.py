@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import subprocess
 import tarfile
 
 import pytest
@@ -162,3 +163,64 @@ async def test_a_restored_container_can_still_take_snapshots(cluster: ThreeNodes
         "one",
         "current",
     ]
+
+
+async def test_a_snapshot_has_a_read_only_volume(cluster: ThreeNodes) -> None:
+    await cluster.call("PUT", "/storage/local", {"format": "qcow2"})
+    await create(cluster, mp0="local:0.02,mp=/data,ro=1", start=1)
+    await cluster.run("POST", f"{CT}/snapshot", {"snapname": "one"})
+    await cluster.run("POST", f"{CT}/status/stop")
+    await cluster.replicate(200, "n2")
+    writable = (await cluster.call("GET", f"{CT}/config"))["mp0"].replace(",ro=1", "")
+    await cluster.call("PUT", f"{CT}/config", {"mp0": writable})
+    await cluster.run("POST", f"{CT}/status/start")
+    (root_of(cluster, "n1", key="mp0") / "later").touch()
+    await cluster.run("POST", f"{CT}/clone", {"newid": 201, "snapname": "one"})
+    await cluster.run("POST", f"{CT}/migrate", {"target": "n2", "restart": 1})
+    await cluster.run("POST", "/nodes/n2/lxc/200/snapshot/one/rollback", {"start": 1})
+    assert not (root_of(cluster, "n2", key="mp0") / "later").exists()
+
+
+async def test_a_clone_shares_no_root_and_no_device_and_names_the_shared_folders(cluster: ThreeNodes) -> None:
+    for text, what in (
+        ("rootfs: /srv/root", "rootfs is the bind mount '/srv/root'"),
+        ("mp0: /dev/disk/by-id/san,mp=/data,shared=1", "mp0 is the device mount"),
+    ):
+        await cluster.store.write(CONFIG, f"{text}\n")
+        assert not (await cluster.call("GET", f"{CT}/feature", {"feature": "copy"}))["hasFeature"]
+        with pytest.raises(KvorumError, match=f"CT 200 can't be cloned: {what}"):
+            await cluster.call("POST", f"{CT}/clone", {"newid": 201})
+    await cluster.store.write(CONFIG, "mp0: /srv,mp=/data\nlxc.mount.entry: /tank tank none bind\n")
+    log = (await cluster.run("POST", f"{CT}/clone", {"newid": 201})).log
+    assert all(f"'{path}' is not copied" in log for path in ("/srv", "/tank"))
+
+
+async def test_a_mounted_container_keeps_its_volumes_although_it_was_unlocked(cluster: ThreeNodes) -> None:
+    await cluster.add_lvm()
+    await cluster.call("PUT", "/storage/thin", {"content": "rootdir"})
+    await create(cluster, storage="thin")
+    volumes, registry = cluster["n1"].service(ContainerVolumes), cluster["n1"].service(GuestManager).registry
+    await volumes.mount(registry.container_config(200), print)
+    try:
+        for verb, path, parameters in (
+            ("POST", "/snapshot", {"snapname": "one"}),
+            ("POST", "/clone", {"newid": 201}),
+            ("POST", "/move_volume", {"volume": "rootfs", "storage": "shared", "delete": 1}),
+            ("POST", "/template", {}),
+            ("DELETE", "", {}),
+        ):
+            with pytest.raises(KvorumError, match="run 'pct unmount 200'"):
+                await cluster.call(verb, CT + path, parameters)
+    finally:
+        await volumes.unmount(200)
+    await cluster.run("DELETE", CT)
+
+
+async def test_a_new_daemon_thaws_what_a_killed_freezer_has_left(cluster: ThreeNodes) -> None:
+    await create(cluster, start=1)
+    subprocess.run(["fsfreeze", "--freeze", root := root_of(cluster, "n1")], check=True)
+    try:
+        await cluster["n1"].restart_daemon()
+    finally:
+        thawing = subprocess.run(["fsfreeze", "--unfreeze", root], check=False, capture_output=True)
+    assert b"Invalid argument" in thawing.stderr

@@ -93,6 +93,7 @@ class Clones:
         if self._manager.running(options.vmid) is None:
             config = config.applied()  # the clone also gets the pending changes
         options.check(config)
+        plan.shared_paths(config, options.snapshot)
         if owner := self._registry.owner(options.newid):
             raise Conflict(
                 f"unable to create {config.type.label(options.newid)}: {self._registry.label(options.newid)} "
@@ -138,6 +139,8 @@ class Clones:
             await self._registry.create(
                 clone, who, passwords=windows_passwords.read(self._store, options.vmid)
             )
+            for path in plan.shared_paths(config, options.snapshot):
+                log.line(f"'{path}' is not copied: the clone shows the same files of the node")
             if options.linked(config):
                 disks = await self._create_linked(options, copies, operation, log)
             else:

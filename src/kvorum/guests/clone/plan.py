@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
-from kvorum.guests.container.config import Card
+from kvorum.guests.container.config import ROOT, Card, ContainerConfig, Source
 from kvorum.guests.errors import GuestError
 from kvorum.guests.snapshots import tree
 from kvorum.guests.vm.config.cloud import INSTANCE_KEY
@@ -103,6 +103,26 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
             )
         disks[key] = disk
     return disks
+
+
+def shared_paths(config: GuestConfig, snapshot: str) -> list[str]:
+    """Returns the node's paths that a container and its clone both show.
+
+    Raises ``GuestError`` for a root, and for a writable device, which two nodes could later mount at once.
+    """
+    if not isinstance(config, ContainerConfig):
+        return []
+    clone = ContainerConfig.parse(config.vmid, "").edit(original(config, snapshot))
+    mounts = [mount for mount in clone.mounts.values() if mount.volume is None]
+    for mount in mounts:
+        if mount.key == ROOT or (mount.source is Source.DEVICE and not mount.read_only):
+            remedy = "move its files to a volume" if mount.key == ROOT else "detach it first"
+            raise GuestError(
+                f"{config.label} can't be cloned: {mount.key} is the {mount.source.value} "
+                f"'{mount.disk.file}', to which both containers would write; {remedy}"
+            )
+    raw_binds = tree.with_raw_lines(clone, tree.raw_lines(config, snapshot)).raw_binds
+    return [*(mount.disk.file for mount in mounts), *raw_binds]
 
 
 def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:

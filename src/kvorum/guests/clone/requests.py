@@ -61,6 +61,7 @@ def _has_feature(storages: Storages, config: GuestConfig, feature: str, snapshot
             Disks(storages, config.vmid, None).check(tree.disks(config))
             return not config.template
         drives = plan.drives(config, snapshot)
+        plan.shared_paths(config, snapshot)
         if feature == "copy":
             return True
         CloneOptions(config.vmid, 0, full=False, snapshot=snapshot).check(config)

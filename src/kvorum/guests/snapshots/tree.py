@@ -154,6 +154,11 @@ def _is_bind_mount(key: str, disk: Disk) -> bool:
     return key.startswith("mp") and disk.volume is None
 
 
+def is_never_written(key: str, disk: Disk) -> bool:
+    """Returns whether a drive is a VM's read-only disk. The node opens a container's volume for writing."""
+    return disk.flag("ro") and not (key == "rootfs" or key.startswith("mp"))
+
+
 def raw_lines(config: GuestConfig, name: str = "") -> tuple[RawLine, ...]:
     """Returns a container's ``lxc.*`` lines in the snapshot ``name``, or else the present ones."""
     sections = ((name,) if name else ("", SECTION)) if config.schema.has_raw_lines else ()
@@ -410,7 +415,7 @@ def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str
     writable = {
         k: d
         for k, d in parse_drives(settings).items()
-        if not (d.is_cdrom or d.flag("ro")) and d.file != "none" and not _is_bind_mount(k, d)
+        if not (d.is_cdrom or is_never_written(k, d)) and d.file != "none" and not _is_bind_mount(k, d)
     }
     return {key: disk for key, disk in writable.items() if is_foreign(vmid, disk) == foreign}
 

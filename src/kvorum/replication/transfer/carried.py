@@ -148,7 +148,8 @@ def holding(config: GuestConfig, shared: Collection[str], replica: Replica) -> H
     read_only = {}
     for ref in volume_references(config):
         is_local = ref.is_owned and ref.volume.storage not in shared
-        if ref.snapshot and is_local and ref.disk.flag("ro") and not is_cloudinit(ref.disk):
+        is_read_only = tree.is_never_written(ref.key, ref.disk)
+        if ref.snapshot and is_local and is_read_only and not is_cloudinit(ref.disk):
             if ref.disk.file in attached:
                 read_only[ref.disk.file] = disks[attached[ref.disk.file]]
             else:
