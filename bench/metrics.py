@@ -38,6 +38,7 @@ from kvorum.metrics import catalog, exporter, host, prometheus
 from kvorum.metrics.collector import Collector
 from kvorum.node import record
 from kvorum.node.facts import Sampler
+from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.transfer import announcement, contents
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -125,7 +126,7 @@ async def measure(http: int, tcp: int, udp: int) -> None:
     store = await cluster()
     prospects = Prospects(store)
     clock = [0.0]
-    collector = Collector(store, prospects, lambda: clock[0])
+    collector = Collector(store, Verdicts(store, prospects), lambda: clock[0])
     sender = exporter.Exporter(store, collector, lambda: None)
     taps = tuple((f"tap{vmid}i0", vmid << 20, vmid << 21) for vmid in VMIDS)
     host.measure = lambda real=host.measure: real()._replace(nics=taps)

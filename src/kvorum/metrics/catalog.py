@@ -173,10 +173,14 @@ SCRAPED_SIZES = Group("", "", "", (Label("node"), Label("storage")), (
     Figure("", "", "kvorum_storage_used_bytes", "Space in use on the storage."),
 ))
 PROTECTION = Group("protection", "qemu", "qemu.{vmid}.protection", _GUEST, (
-    _own("backup_age", "guest_backup_age_seconds", "Seconds since the guest's last good backup began."),
+    _own("backup_age", "guest_backup_age_seconds", "Seconds since the guest's newest existing backup began."),
     _own("ha_managed", "guest_ha_managed", "Whether HA manages the guest."),
     _own("ha_restartable", "guest_ha_restartable",
          "Whether HA could start the guest on another node if its node failed now."),
+    _own("level", "guest_protection_level", "The guest's protection: 0 fine, 1 unknown, 2 gap, 3 broken."),
+    _own("backup_level", "guest_backup_level", "The guest's backup: 0 fine, 1 unknown, 2 gap, 3 broken."),
+    _own("restore_test_age", "guest_restore_test_age_seconds", "Seconds since the last restore test."),
+    _own("restore_test_passed", "guest_restore_test_passed", "Whether the last restore test has passed."),
 ))
 REPLICAS = Group("replicas", "qemu", "qemu.{vmid}.replicas.{target}.{replication}", (
     *_GUEST, Label("target", "target"), Label("replication", "replication"),

@@ -14,18 +14,13 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
-from kvorum.backup.jobs.watch import last_backups
 from kvorum.cluster.current import configuration_of, present_shape, stored_shape
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.quorum import Shape, explain
 from kvorum.core.connection_errors import describe_unexpected
-from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests import GuestRecord, owners
 from kvorum.guests import read_records as read_guests
-from kvorum.ha.model import Request, vmid_of
-from kvorum.ha.node_loss import node_loss, survivors
-from kvorum.ha.prospects import Prospects
 from kvorum.metrics import catalog, host, tables
 from kvorum.metrics.catalog import Reading, Table
 from kvorum.metrics.rationed import Rationed
@@ -33,7 +28,8 @@ from kvorum.metrics.states import State
 from kvorum.node import record
 from kvorum.problems import findings, report
 from kvorum.problems.listing import Rights, may_see
-from kvorum.replication.jobs.freshness import Freshness
+from kvorum.protection.verdict import Verdict
+from kvorum.protection.verdict_reader import Verdicts
 from kvorum.storage import read_records as read_storages
 from kvorum.store import Store
 
@@ -56,16 +52,15 @@ class Collector:
     def __init__(
         self,
         store: Store,
-        prospects: Prospects,
+        verdicts: Verdicts,
         clock: Callable[[], float] = time.monotonic,
         *,
         asks_corosync: bool = True,
     ) -> None:
         self._asks_corosync = asks_corosync
         self._logged: set[type[Exception]] = set()
-        self._store, self._prospects, self._clock = store, prospects, clock
-        self._forecast = Rationed[tables.Ha | None](clock)
-        self._freshness = Rationed[Mapping[int, Sequence[Freshness]]](clock)
+        self._store, self._verdicts, self._clock = store, verdicts, clock
+        self._recent = Rationed[Mapping[int, Verdict]](clock)
         self._tolerated: Memo[Shape, int] = Memo(lambda shape: explain(shape).may_fail)
         self._device_guest: tuple[float, str] = (-_DEVICE_SEARCH_S, "")
         """The time of the last search, and the node of the guest in which the QDevice runs."""
@@ -92,7 +87,6 @@ class Collector:
         ]
         for source in (
             partial(self._protection, visible, shape, now),
-            partial(self._replicas, visible, now),
             partial(self._problems, is_allowed),
         ):
             await asyncio.sleep(0)  # lets the daemon's other work run
@@ -130,41 +124,13 @@ class Collector:
         return shape, self._tolerated.of(shape) if quorate and store.membership.quorate else 0
 
     def _protection(self, guests: Sequence[GuestRecord], shape: Shape | None, now: float) -> Iterator[Table]:
-        backups = {vmid: state.last_success for vmid, state in last_backups(self._store).items()}
-        yield tables.of_protection(
-            self._store.node, guests, backups, self._ha(shape) if guests else None, now
-        )
-
-    def _ha(self, shape: Shape | None) -> tables.Ha | None:
-        """Returns a recent forecast. A change of the voters always brings a new one."""
-        return self._forecast.get((self._store.membership, shape), lambda: self._predict(shape))
-
-    def _predict(self, shape: Shape | None) -> tables.Ha | None:
-        node, prospects = self._store.node, self._prospects
-        try:
-            situation = prospects.situation()
-            outlook = next((each for each in prospects.outlooks() if each.node == node), None)
-        except KvorumError:
-            return None  # the list of problems has the cause
-        resources = ((sid, each) for sid, each in situation.resources.items() if each.node)
-        managed = frozenset(vmid_of(sid) for sid, each in resources if each.request is not Request.IGNORED)
-        if shape is None:
-            return tables.Ha(managed, {})
-        voters = shape if shape.device is not None else prospects.shape()
-        loss = node_loss(node, outlook, (), situation, survivors(node, voters, situation))
-        # Without quorum, this node's view of HA may be outdated.
-        is_current = self._store.membership.quorate
-        return tables.Ha(
-            managed, {g.vmid: bool(is_current and g.target and not g.cause) for g in loss.guests}
-        )
-
-    def _replicas(self, guests: Sequence[GuestRecord], now: float) -> Iterator[Table]:
-        """Yields the replicas. A kept restore point goes on ageing, and the start of a guest renews them."""
+        """Yields recent verdicts. A change of the voters or the start of a guest always brings new ones."""
         vmids = {guest.vmid: guest.status for guest in guests}
-        by_guest = self._freshness.get(
-            (self._store.membership, vmids), lambda: {vmid: self._prospects.replicas(vmid) for vmid in vmids}
-        )
-        replicas = ((guest, each) for guest in guests for each in by_guest[guest.vmid])
+        key = self._store.membership, shape, vmids
+        verdicts = self._recent.get(key, lambda: self._verdicts.of(vmids, shape))
+        judged = [(guest, verdicts[guest.vmid]) for guest in guests if guest.vmid in verdicts]
+        yield tables.of_protection(self._store.node, judged, now)
+        replicas = ((guest, each) for guest, verdict in judged for each in verdict.facts.replicas)
         yield tables.of_replicas(self._store.node, replicas, now)
 
     def _problems(self, is_allowed: Rights) -> Iterator[Table]:

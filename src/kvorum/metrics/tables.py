@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from kvorum.core.problems import Object, Problem, Severity
@@ -12,12 +12,14 @@ from kvorum.guests import GuestRecord
 from kvorum.metrics import catalog
 from kvorum.metrics.catalog import Row, Table
 from kvorum.node.record import NodeRecord
+from kvorum.protection.verdict import Code, Level, Verdict
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.storage import StorageRecord
 from kvorum.store import Membership
 
 CLOCK_SKEW_S = 60.0
 """A backup that lies further in the future than this has no known age."""
+_LEVELS = {Level.FINE: 0, Level.UNKNOWN: 1, Level.GAP: 2, Level.BROKEN: 3}
 _TAP = re.compile(r"(?:tap|veth)([0-9]+)i[0-9]+")
 
 
@@ -34,14 +36,6 @@ class Host(NamedTuple):
     """The size of ZFS's cache in bytes."""
     nics: tuple[tuple[str, int, int], ...] = ()
     """Each network interface's name, received bytes and sent bytes."""
-
-
-class Ha(NamedTuple):
-    """What HA would do for a node's guests."""
-
-    managed: frozenset[int]
-    restartable: Mapping[int, bool]
-    """Has only the guests that run or that HA is about to start."""
 
 
 def of_quorum(node: str, membership: Membership, tolerated_failures: int | None) -> Iterator[Table]:
@@ -105,17 +99,21 @@ def of_storages(node: str, storages: Sequence[StorageRecord]) -> Iterator[Table]
     yield Table(catalog.SCRAPED_SIZES, [((node, s.storage), (s.maxdisk, s.disk)) for s in storages])
 
 
-def of_protection(
-    node: str, guests: Iterable[GuestRecord], backups: Mapping[int, float], ha: Ha | None, now: float
-) -> Table:
-    """Returns each guest's backup age and HA state. ``backups`` has the start of each last good backup."""
+def of_protection(node: str, guests: Iterable[tuple[GuestRecord, Verdict]], now: float) -> Table:
+    """Returns the figures of each guest's verdict."""
+
+    def age(time: int | None) -> int | None:
+        return max(0, round(now - time)) if time and time < now + CLOCK_SKEW_S else None
+
     rows: list[Row] = []
-    for guest in guests:
-        vmid, last = guest.vmid, backups.get(guest.vmid)
-        age = max(0, round(now - last)) if last and last < now + CLOCK_SKEW_S else None
-        managed = None if ha is None else int(vmid in ha.managed)
-        restartable = None if ha is None or vmid not in ha.restartable else int(ha.restartable[vmid])
-        rows.append(((node, str(vmid), guest.name), (age, managed, restartable)))
+    for guest, verdict in guests:
+        ha, test = verdict.facts.ha, verdict.test
+        managed = None if ha is None else int(ha.is_managed)
+        restartable = None if ha is None or ha.is_restartable is None else int(ha.is_restartable)
+        tested = (age(test.time), int(test.code is Code.TEST_PASSED)) if test and test.time else (None, None)
+        levels = _LEVELS[verdict.level], _LEVELS[verdict.backup_level]
+        values = (age(verdict.newest_backup), managed, restartable, *levels, *tested)
+        rows.append(((node, str(guest.vmid), guest.name), values))
     return Table(catalog.PROTECTION, rows)
 
 

@@ -158,6 +158,9 @@ from kvorum.notifications.senders import Senders
 from kvorum.notifications.states import TargetStates
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
+from kvorum.protection import problems as backup_problems
+from kvorum.protection.backup_lister import BackupLister
+from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.failover_runner import Failovers
@@ -385,6 +388,7 @@ def build(
         "node": node.part,
         "updates": _updates(base, machine, manager, notifications.notifier),
         "rolling": _rolling(base, closing, notifications.conditions),
+        "verdicts": _verdicts(base),
         "problems": _problems(base, machine, services.checks, manager, device),
         "metrics": _metrics(base),
     }
@@ -664,7 +668,6 @@ def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Pac
     backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds, views))
     jobs = add(BackupJobs, BackupJobs(manager, backups, reporter, state / "backup-runs"))
     backup_watch.register(notifications.conditions, store)
-    base.services.checks.add("backups", lambda: backup_watch.find_problems(store))
     part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter, base.warn)
     return _Package([views.finisher, holds.finisher, tests.finisher, jobs.finisher], part)
 
@@ -781,9 +784,16 @@ def _rolling(base: _Base, closing: Closing, conditions: Conditions) -> Part:
     return rolling_service.running(Driver(store, survey), worker)
 
 
+def _verdicts(base: _Base) -> Part:
+    store, services, check = base.store, base.services, backup_problems.CHECK
+    verdicts = services.add(Verdicts, Verdicts(store, services.get(Prospects)))
+    services.checks.add(check, partial(backup_problems.find_problems, store, verdicts))
+    return BackupLister(store, base.storages, partial(services.checks.run_soon, check)).running()
+
+
 def _metrics(base: _Base) -> Part:
     services, check = base.services, metrics_exporter.CHECK
-    collector = services.add(Collector, Collector(base.store, services.get(Prospects)))
+    collector = services.add(Collector, Collector(base.store, services.get(Verdicts)))
     exporter = metrics_exporter.Exporter(base.store, collector, partial(services.checks.run_soon, check))
     services.checks.add(check, services.add(metrics_exporter.Exporter, exporter).problems)
     return exporter.running()

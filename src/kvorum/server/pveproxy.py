@@ -21,6 +21,7 @@ from kvorum.ha.prospects import Prospects
 from kvorum.interface import Caller, NoAudit, NoTasks, Router, Services
 from kvorum.metrics.collector import Collector
 from kvorum.node.resource_rows import ResourceRows
+from kvorum.protection.verdict_reader import Verdicts
 from kvorum.server import packages
 from kvorum.server.api import METRICS, PREFIX, Api
 from kvorum.server.certificates import Certificates
@@ -85,7 +86,7 @@ def proxy_services(store: Store, authentication: Authentication, realms: Sequenc
     add_file_checks(services, store)
     services.add(ResourceRows, ResourceRows(store))
     prospects = services.add(Prospects, Prospects(store))
-    services.add(Collector, Collector(store, prospects, asks_corosync=False))
+    services.add(Collector, Collector(store, Verdicts(store, prospects), asks_corosync=False))
     services.add(DefaultsFile, DefaultsFile())
     return services
 

@@ -91,8 +91,11 @@ def configuration(store: Store, vmid: int) -> File | None:
 
 def read(store: Store, vmid: int) -> VmIdentity | None:
     """Returns the identity of the VM that has this id now, or ``None`` if no VM has it."""
-    if configuration(store, vmid) is None:
-        return None
+    return None if configuration(store, vmid) is None else of_existing(store, vmid)
+
+
+def of_existing(store: Store, vmid: int) -> VmIdentity:
+    """Returns the identity of a VM that is known to exist."""
     file = store.read(path(vmid))
     token, *allocated = (file.text.split() if file is not None else [ORIGINAL]) or ["damaged"]
     return VmIdentity(token, tuple(allocated))

@@ -17,6 +17,7 @@ import contextlib
 import os
 import secrets
 import stat
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 
@@ -63,6 +64,15 @@ class Volumes:
         self.in_change: list[int] = []
         self.changed = asyncio.Event()
         """Is set when this node may have other volumes than before. ``stray_ids`` clears it."""
+        self.backup_changes: dict[str, float] = {}
+        """When this node last removed or tested a backup, in Unix seconds, by storage."""
+        self.backups_changed = asyncio.Event()
+        """Is set with each such change. The lister of backups clears it."""
+
+    def note_changed_backups(self, storage: str) -> None:
+        """Have a storage's backups listed again."""
+        self.backup_changes[storage] = time.time()
+        self.backups_changed.set()
 
     # Opening
 
@@ -277,6 +287,8 @@ class Volumes:
             await self.check_unneeded(volume, releasing=releasing, insist=insist)
             existed = await self._storage(volume.storage).free(volume)
         self.changed.set()
+        if names.content(volume) == "backup":
+            self.note_changed_backups(volume.storage)
         return existed
 
 

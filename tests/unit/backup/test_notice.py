@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 from typing import Any
 
@@ -116,8 +115,8 @@ def test_a_long_log_is_shortened() -> None:
 async def test_a_good_backup_is_recorded_for_the_whole_cluster(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     reporter, _ = make_reporter(tmp_path, store)
-    await reporter.record_success(104, 100.0)
-    await reporter.record_success(105, 200.0)
+    await reporter.record_success(104, 100.0, "nas")
+    await reporter.record_success(105, 200.0, "nas")
     file = store.read(overdue.FILE)
     assert file is not None
     assert {vmid: record.last_success for vmid, record in overdue.decode(file.data).items()} == {
@@ -143,24 +142,3 @@ async def test_a_job_that_cannot_start_has_the_nodes_default_recipients(
     [job] = sections.parse(f"vzdump: nightly\n\tall 1\n{job_settings}")
     await reporter.notify_not_started(job, "storage 'gone' does not exist")
     assert [delivery.mailto for delivery in deliveries.waiting] == mailto
-
-
-async def test_a_failed_backup_is_a_problem_until_a_backup_succeeds(tmp_path: Path) -> None:
-    store = MemoryStore("n1")
-    reporter, _ = make_reporter(tmp_path, store)
-    for node, vmid in (("n1", 104), ("n1", 105), ("n1", 106), ("n2", 107)):
-        await store.write(f"nodes/{node}/qemu-server/{vmid}.conf", "")
-    await store.write("jobs.cfg", "vzdump: nightly\n\tschedule 21:00\n\tvmid 104,105,107\n")
-
-    async def listed() -> list[tuple[str, str]]:
-        return [(problem.code, problem.object.id) for problem in await watch.find_problems(store)]
-
-    assert await listed() == []
-    await reporter.record_success(105, 200.0)
-    await reporter.record_failure([104, 106, 107])  # 106 has no job, and n2 reports 107
-    assert await listed() == [("backup-failed", "104"), ("backup-overdue", "105")]
-    states = watch.last_backups(store)
-    assert overdue.updated_states(states, [104], [104], 1.0)[104].last_failure == states[104].last_failure
-    for vmid in (104, 105):
-        await reporter.record_success(vmid, time.time())
-    assert await listed() == []

@@ -26,11 +26,13 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.corosync import CorosyncGone
 from kvorum.guests.status.statistics import KEY as GUESTS
 from kvorum.guests.status.statistics import GuestRecord
-from kvorum.ha.prospects import Prospects
 from kvorum.interface import Caller, Identity, NoAudit, NoTasks
 from kvorum.metrics import collector, lines, rationed, states, tables
 from kvorum.problems import report
+from kvorum.protection import backup_lists, verdict_reader
+from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.replication.jobs.freshness import Freshness
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.server.pveproxy import proxy_services
 from kvorum.store import Rename
 from kvorum.store.memory import MemoryStore
@@ -62,13 +64,17 @@ async def test_a_node_exports_its_load_and_its_guests_in_a_valid_format(world: W
 
 
 async def test_an_unknown_value_is_absent(world: World) -> None:
-    now, state = time.time(), overdue.BackupState
-    backups = {100: state(last_success=now - 3600), 101: state(covered_since=now), 102: state(0, now + 86400)}
-    await world.store.write(overdue.FILE, overdue.encode(backups))
+    now, owner = int(time.time()), backup_lists.owner_of(None)
+    entries = Entry(100, owner, now - 3600, now - 60, True), Entry(102, owner, now + 86400)
+    await world.store.write("storage.cfg", "nfs: nas.1\n\tserver 192.0.2.1\n\texport /a\n\tcontent backup\n")
+    await world.store.write(overdue.FILE, overdue.encode({101: overdue.BackupState(now, now)}))  # deleted
+    await world.store.publish(backup_lists.KEYS[0], *backup_lists.encode([BackupList("nas.1", now, entries)]))
     values = await scrape(world)
     ages = {key[3]: value for key, value in values.items() if key[0] == "kvorum_guest_backup_age_seconds"}
     assert ages.keys() == {"100"} and ages["100"] >= 3600
     assert [key[3] for key in values if key[0] == "kvorum_guest_ha_restartable"] == ["100"], "only it runs"
+    tested = {key[3]: value for key, value in values.items() if key[0] == "kvorum_guest_restore_test_passed"}
+    assert tested == {"100": 1} and values["kvorum_guest_backup_level", "web", "n1", "100"] == 2, "no job"
 
 
 async def test_only_prometheus_gets_sizes_of_a_dead_storage_as_in_version_0_2(world: World) -> None:
@@ -95,18 +101,18 @@ async def test_pveproxy_answers_without_pvedaemon_and_without_asking_corosync(
     assert in_daemon["kvorum_metric_server_sent_total", "n1", "db"] == 3
 
 
-@pytest.mark.parametrize("source", ["present_shape", "last_backups", "configuration_of"])
+@pytest.mark.parametrize("source", ["present_shape", "node_versions", "configuration_of"])
 async def test_a_failing_source_loses_only_its_own_figures(
     world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, source: str
 ) -> None:
     def fail(store: MemoryStore) -> None:
         raise ValueError("broken")
 
-    monkeypatch.setattr(collector, source, fail)
+    monkeypatch.setattr(verdict_reader if source == "node_versions" else collector, source, fail)
     for _ in range(2):
         values = await scrape(world)
         assert values["kvorum_quorate",] == values["kvorum_guest_up", "web", "n1", "100"] == 1
-        assert (("kvorum_quorum_tolerated_failures",) in values) == (source == "last_backups")
+        assert (("kvorum_quorum_tolerated_failures",) in values) == (source == "node_versions")
     assert caplog.text.count("some figures are left out") == 1
 
 
@@ -139,7 +145,7 @@ async def test_a_replica_stops_having_everything_when_its_guest_starts(
     monkeypatch.setattr(rationed, "SHARE", 1e-12)
     for status, is_complete in (("stopped", True), ("running", False)):
         replica = Freshness("100-0", 100, "n2", time.time() - 7200, is_marked=is_complete)
-        monkeypatch.setattr(Prospects, "replicas", lambda self, vmid, replica=replica: (replica,))
+        monkeypatch.setattr(FreshnessReader, "of_each", lambda self, vmids, each=replica: {100: (each,)})
         await world.store.publish(GUESTS, msgspec.msgpack.encode([replace(WEB, status=status)]))
         age = (await scrape(world))["kvorum_guest_replica_age_seconds", "web", "n1", "100-0", "n2", "100"]
         assert (age == 0) == is_complete
@@ -225,6 +231,11 @@ async def test_a_cluster_exports_its_protection_and_every_series_of_the_alert_ru
     await scrape_until({("kvorum_guest_ha_managed", *guest): 0, ("kvorum_guest_replica_usable", *replica): 1})
     await three_nodes.manage(100)
     await three_nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+
+    async def has_backup() -> bool:
+        return "kvorum_guest_backup_age_seconds{" in await three_nodes.call("GET", "/kvorum/metrics", on="n1")
+
+    await eventually(has_backup)
     good = await scrape_until(
         {("kvorum_guest_ha_restartable", *guest): 1, ("kvorum_quorum_tolerated_failures",): 1}
     )

@@ -1216,6 +1216,59 @@ export interface Answers {
       "last-error"?: string;
     }>;
   };
+  "GET /kvorum/cluster/protection": {
+    data: Array<{
+      vmid: number;
+      node: string;
+      name: string;
+      type: "qemu" | "lxc";
+      level: "fine" | "note" | "unknown" | "gap" | "broken";
+      backup: Array<{
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        level: "fine" | "note" | "unknown" | "gap" | "broken";
+        time?: number;
+        storage?: string;
+        node?: string;
+        cause?: string;
+        names?: Array<string>;
+        percent?: number;
+        reason?: string;
+      }>;
+      test?: {
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        level: "fine" | "note" | "unknown" | "gap" | "broken";
+        time?: number;
+        storage?: string;
+        node?: string;
+        cause?: string;
+        names?: Array<string>;
+        percent?: number;
+        reason?: string;
+      };
+      replica: Array<{
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        level: "fine" | "note" | "unknown" | "gap" | "broken";
+        time?: number;
+        storage?: string;
+        node?: string;
+        cause?: string;
+        names?: Array<string>;
+        percent?: number;
+        reason?: string;
+      }>;
+      ha: Array<{
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        level: "fine" | "note" | "unknown" | "gap" | "broken";
+        time?: number;
+        storage?: string;
+        node?: string;
+        cause?: string;
+        names?: Array<string>;
+        percent?: number;
+        reason?: string;
+      }>;
+    }>;
+  };
   "DELETE /kvorum/cluster/qdevice": { data: string };
   "GET /kvorum/cluster/qdevice": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/qdevice": { data: string };

@@ -157,6 +157,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die letzte Sicherung von VM {vmid} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
     "backup-overdue":
       "VM {vmid} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
+    "backup-missing":
+      "Von VM {vmid} ist trotz Sicherungsjob keine Sicherung mehr vorhanden.|Sichern Sie die VM jetzt, und klären Sie, was ihre Sicherungen entfernt hat.",
     "backup-package-missing":
       "Dem Sicherungsjob {job} fehlt das Paket lzop.|Führen Sie „apt install lzop“ aus, oder stellen Sie den Job auf zstd um.",
     "cluster-update-stopped":

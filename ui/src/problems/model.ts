@@ -96,6 +96,7 @@ export type Remedy =
 const PROTECTION_CODES = new Set([
   "backup-failed",
   "backup-overdue",
+  "backup-missing",
   "ha-no-replica",
   "ha-old-replica",
   "ha-unprotected",

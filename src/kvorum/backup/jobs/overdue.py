@@ -15,7 +15,9 @@ started, and since when it has had a backup job. The later of these times counts
 from __future__ import annotations
 
 import datetime
+import functools
 import itertools
+import math
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
@@ -40,6 +42,12 @@ class BackupState(msgspec.Struct, frozen=True):
     """The start of the guest's last good backup, in Unix seconds, or 0 if there is none."""
     last_failure: float = msgspec.field(default=0.0, name="failed")
     """The time at which the guest's last backup failed, in Unix seconds, or 0 if that backup succeeded."""
+    ended: float = 0.0
+    """The end of the last good backup, in Unix seconds. Kvorum 0.3 drops this field and the following."""
+    storage: str = ""
+    """The storage that got the last good backup; empty for a ``dumpdir``."""
+    node: str = ""
+    """The node that made the last good backup."""
 
 
 def decode(data: bytes) -> dict[int, BackupState]:
@@ -97,14 +105,18 @@ def overdue(
 
 
 def _is_overdue(event: CalendarEvent, state: BackupState, now: float) -> bool:
-    reference = max(state.last_success, state.covered_since)
-    run = event.next_after(datetime.datetime.fromtimestamp(reference))
-    next_run = event.next_after(run) if run is not None else None
-    if run is None or next_run is None:
-        return run is not None and now > run.timestamp() + LONGEST_RUN_S
-    interval = (next_run - run).total_seconds()
-    past_grace = now > run.timestamp() + min(interval / 2, LONGEST_RUN_S)
-    return past_grace and now > reference + _shortest_interval(event, run)
+    return now > overdue_at(event, max(state.last_success, state.covered_since))
+
+
+@functools.lru_cache(maxsize=16384)
+def overdue_at(event: CalendarEvent, backup: float) -> float:
+    """Returns when a backup from the time ``backup`` becomes overdue. Both are in Unix seconds."""
+    if (run := event.next_after(datetime.datetime.fromtimestamp(backup))) is None:
+        return math.inf
+    if (next_run := event.next_after(run)) is None:
+        return run.timestamp() + LONGEST_RUN_S
+    grace_s = min((next_run - run).total_seconds() / 2, LONGEST_RUN_S)
+    return max(run.timestamp() + grace_s, backup + _shortest_interval(event, run))
 
 
 def _shortest_interval(event: CalendarEvent, run: datetime.datetime) -> float:

@@ -1,4 +1,4 @@
-"""Finds guests whose backup has failed or is overdue, and sends one notification about each overdue one."""
+"""Keeps the record of the guests' past backups, and sends one notification about each overdue backup."""
 
 from __future__ import annotations
 
@@ -7,8 +7,6 @@ from collections.abc import Collection, Iterable, Sequence
 
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, overdue, updated_states
-from kvorum.core.guest_types import GuestType
-from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.sections import Section
 from kvorum.guests import owners, read_records
 from kvorum.notifications import Event
@@ -43,43 +41,6 @@ def answers_for(store: Store, job: Section) -> bool:
         return False
     online = [member.name for member in store.membership.members if member.online]
     return store.node == job.options.get("node", min(online, default=store.node))
-
-
-async def find_problems(store: Store) -> list[Problem]:
-    """Returns a problem for each guest of this node that has a job, and a failed or overdue backup."""
-    vmids = local_guests(store, backup_jobs(store).values())
-    if not vmids:
-        return []
-    states, late = last_backups(store), overdue_now(store, time.time())
-    failed = {vmid for vmid, state in states.items() if state.last_failure}
-    guests = store.guests()
-    return [
-        (_failed if vmid in failed else _overdue)(vmid, GuestType.of_id(guests, vmid).noun)
-        for vmid in sorted((failed | late) & set(vmids))
-    ]
-
-
-def _failed(vmid: int, noun: str) -> Problem:
-    return Problem(
-        code="backup-failed",
-        severity=Severity.ERROR,
-        object=Object.guest(vmid),
-        message=f"The last backup of {noun} {vmid} failed.",
-        remedy=f"Read the log of the backup's task, and check the job's storage. Then back the {noun} up "
-        "again.",
-        values={"vmid": vmid},
-    )
-
-
-def _overdue(vmid: int, noun: str) -> Problem:
-    return Problem(
-        code="backup-overdue",
-        severity=Severity.WARNING,
-        object=Object.guest(vmid),
-        message=f"{noun} {vmid} has no recent backup, although it has a backup job.",
-        remedy=f"Back the {noun} up now, and check that its node is on at the job's time.",
-        values={"vmid": vmid},
-    )
 
 
 def register(conditions: Conditions, store: Store) -> None:

@@ -100,6 +100,7 @@ class RestoreTests:
             try:
                 self._storages.volumes.check_unfrozen(volume, "changed")
                 await Backups.of(self._storages.of(volume)).save_verification(volume, result)
+                self._storages.volumes.note_changed_backups(volume.storage)
             except KvorumError as error:
                 log.warn(f"can't save the result: {error}")
         if failed:

@@ -33,23 +33,25 @@ class BackupReporter:
         self._notifier = notifier
         self._defaults = defaults
 
-    async def record_success(self, vmid: int, start_time: float) -> None:
+    async def record_success(self, vmid: int, start_time: float, storage: str) -> None:
         """Record a guest's successful backup in backup-state.json.
 
-        ``start_time`` is the time at which the backup started, in Unix seconds.
+        ``start_time`` is the time at which the backup started, in Unix seconds. ``storage`` is empty for a
+        backup to a ``dumpdir``.
         """
-        await self._record([vmid], last_success=start_time, last_failure=0.0)
+        place = {"storage": storage, "node": self._store.node}
+        await self._record([vmid], last_success=start_time, last_failure=0.0, ended=time.time(), **place)
 
     async def record_failure(self, vmids: Sequence[int]) -> None:
         """Record in backup-state.json that the backups of these guests have just failed."""
         if vmids:
             await self._record(vmids, last_failure=time.time())
 
-    async def _record(self, vmids: Sequence[int], **times: float) -> None:
+    async def _record(self, vmids: Sequence[int], **fields: float | str) -> None:
         def change(edit: Edit) -> None:
             file = edit.original(FILE)
             states = decode(file.data) if file is not None else {}
-            states |= {vmid: replace(states.get(vmid, BackupState()), **times) for vmid in vmids}
+            states |= {vmid: replace(states.get(vmid, BackupState()), **fields) for vmid in vmids}
             edit.write(FILE, encode(states))
 
         try:

@@ -61,6 +61,7 @@ _PRINTERS = {
     "pvecm upgrade status": "cluster_update:status",
     "pvecm upgrade pause": "cluster_update:outcome",
     "pvecm upgrade cancel": "cluster_update:outcome",
+    "pvecm protection": "protection:listing",
     "pvecm delnode": "plain:nothing",
     "pvecm keys renew": "plain:without_warnings",
     "pvenode cert info": "plain:certificates",

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -63,31 +63,45 @@ class FreshnessReader:
 
     def of(self, vmid: int, now: float | None = None) -> tuple[Freshness, ...]:
         """Returns the state of each job's replica, followed by the guest's replicas without a job."""
+        return self.of_each([vmid], now)[vmid]
+
+    def of_each(self, vmids: Collection[int], now: float | None = None) -> dict[int, tuple[Freshness, ...]]:
+        """Like ``of``, for many guests. It reads the published values only once."""
+        store, now = self._store, time.time() if now is None else now
+        all_jobs, copies = self._jobs.of(jobs(store)), self.copies()
+        found: dict[int, tuple[Freshness, ...]] = dict.fromkeys(vmids, ())
+        if not (replicated := [vmid for vmid in vmids if vmid in all_jobs or vmid in copies]):
+            return found
+        by_node, online = self._errors.of(self._published(ERRORS_KEY)), store.membership.online
+        has_refusals = bool(store.published(announcement.REFUSALS_KEY))
+        for vmid in replicated:
+            guest_jobs, (node, disks, type) = all_jobs.get(vmid, []), self._source(vmid)
+            # The guest's node runs a job, and the target removes it.
+            errors = {
+                job.id: by_node.get(job.target if job.removing else node, {}).get(job.id, "")
+                for job in guest_jobs
+            }
+            guest = Guest(
+                vmid, node, disks.needs, disks.excluded, guest_jobs, copies.get(vmid, {}),
+                read_mark(store, vmid), errors, online,
+                announcement.refusals(store, vmid) if has_refusals else {}, primary.stored(store, vmid),
+                reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {}, type,
+            )  # fmt: skip
+            found[vmid] = judge(guest, now)
+        return found
+
+    def _source(self, vmid: int) -> tuple[str, _Disks, GuestType]:
+        """Returns the node that has a guest's disks, these disks, and the guest's type."""
         store = self._store
-        guest_jobs = self._jobs.of(jobs(store)).get(vmid, [])
-        copies = self.copies().get(vmid, {})
-        if not guest_jobs and not copies:
-            return ()
         path = self._paths.of(store.version).get(str(vmid))
-        node, disks, type = "", _Disks(None, ()), GuestType.of_path(path or "")
-        if path is not None and (file := store.read(path)) is not None:
-            storages, record = store.read("storage.cfg"), failover.unfinished(store, vmid)
-            shared = self._shared.of(storages.text if storages else "")
-            token = contents.token_of(store, type, vmid)
-            disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid)), token))
-            node = record.source if record is not None else path.split("/")[1]
-        by_node = self._errors.of(self._published(ERRORS_KEY))
-        # The guest's node runs a job, and the target removes it.
-        errors = {
-            job.id: by_node.get(job.target if job.removing else node, {}).get(job.id, "")
-            for job in guest_jobs
-        }
-        guest = Guest(
-            vmid, node, disks.needs, disks.excluded, guest_jobs, copies, read_mark(store, vmid), errors,
-            store.membership.online, announcement.refusals(store, vmid), primary.stored(store, vmid),
-            reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {}, type,
-        )  # fmt: skip
-        return judge(guest, time.time() if now is None else now)
+        type = GuestType.of_path(path or "")
+        if path is None or (file := store.read(path)) is None:
+            return "", _Disks(None, ()), type
+        storages, record = store.read("storage.cfg"), failover.unfinished(store, vmid)
+        shared = self._shared.of(storages.text if storages else "")
+        token = contents.token_of(store, type, vmid)
+        disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid)), token))
+        return record.source if record is not None else path.split("/")[1], disks, type
 
     def copies(self) -> Mapping[int, Mapping[str, Sequence[Announced]]]:
         """Returns the restore points that the nodes announce, by guest and node."""

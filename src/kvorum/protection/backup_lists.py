@@ -1,0 +1,224 @@
+"""Defines what nodes publish about the backups on their storages, and joins it for the cluster. Does no I/O.
+
+    stock = Stock.of(decode(published(store)), storages, nodes)
+    for place, entry in stock.backups(vmid, token):
+        print(place.storage, entry.time)
+
+A list has one entry for each guest, however many backups the guest has. Other versions of Kvorum read the
+lists, so fields may only be appended, with defaults.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import NamedTuple, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from kvorum.storage import StorageEntry, Volume
+from kvorum.storage.identities import ORIGINAL
+from kvorum.store import VALUE_BYTES, Store
+
+KEYS = ("backup-lists", *(f"backup-lists-{number}" for number in range(2, 9)))
+"""A node uses as many of these keys as its lists need. One value has room for about 2,000 guests."""
+_LAST_TIME = 1 << 36
+"""Anybody who writes to a storage can give a file any time. Later ones are beyond the calendar."""
+
+Published: TypeAlias = tuple[tuple[str, bytes], ...]
+"""All published values, each with its node."""
+
+
+class Entry(msgspec.Struct, frozen=True, array_like=True):
+    """The backups of one guest on one storage. Times are in Unix seconds."""
+
+    vmid: int
+    owner: int
+    """The checksum of the guest's identity. An earlier guest with the same id has another one."""
+    time: int
+    """The start of the newest backup."""
+    tested: int = 0
+    """The end of the last restore test of any of these backups, or 0."""
+    passed: bool = False
+    tested_backup: int = 0
+    """The start of the backup that was tested last."""
+
+
+class BackupList(msgspec.Struct, frozen=True):
+    """The backups on one storage."""
+
+    storage: str
+    at: float
+    """When the listing began, in Unix seconds."""
+    entries: tuple[Entry, ...] | None
+    """``None`` if the storage could not be listed."""
+
+
+class _Value(msgspec.Struct, frozen=True):
+    """Has the guests whose id leaves the remainder ``part`` when it is divided by ``parts``."""
+
+    part: int
+    parts: int
+    lists: tuple[BackupList, ...]
+
+
+def owner_of(token: str | None) -> int:
+    """Returns ``Entry.owner`` for a guest's identity."""
+    return zlib.crc32((token or ORIGINAL).encode(errors="replace"))
+
+
+def entries_of(volumes: Iterable[Volume]) -> tuple[Entry, ...]:
+    """Returns an entry for each guest that has backups among ``volumes``. A renamed backup has no guest."""
+    found: dict[tuple[int, int], Entry] = {}
+    for volume in volumes:
+        if volume.vmid is None or not (0 < volume.vmid < 1 << 32 and 0 < volume.ctime < _LAST_TIME):
+            continue
+        key, test = (volume.vmid, owner_of(volume.identity)), volume.verification
+        entry = found.get(key) or Entry(*key, volume.ctime)
+        entry = replace(entry, time=max(entry.time, volume.ctime))
+        if test is not None and entry.tested < test.time < _LAST_TIME:
+            entry = replace(entry, tested=test.time, passed=test.state == "ok", tested_backup=volume.ctime)
+        found[key] = entry
+    return tuple(found[key] for key in sorted(found))
+
+
+def encode(lists: Sequence[BackupList]) -> list[bytes]:
+    """Returns the values for the first of ``KEYS``. A list for which they have no room counts as failed."""
+    for parts in range(1, len(KEYS) + 1):
+        values = [_encode_part(lists, part, parts) for part in range(parts)]
+        if max(map(len, values)) <= VALUE_BYTES:
+            return values
+    longest = max(lists, key=lambda each: len(each.entries or ()))
+    return encode([replace(each, entries=None) if each is longest else each for each in lists])
+
+
+def _encode_part(lists: Sequence[BackupList], part: int, parts: int) -> bytes:
+    own = tuple(
+        replace(each, entries=each.entries and tuple(e for e in each.entries if e.vmid % parts == part))
+        for each in lists
+    )
+    return zlib.compress(msgspec.msgpack.encode(_Value(part, parts, own)))
+
+
+def published(store: Store) -> Published:
+    """Returns what the nodes publish now."""
+    return tuple(entry for key in KEYS for entry in sorted(store.published(key).items()))
+
+
+def decode(values: Published) -> dict[str, dict[str, BackupList]]:
+    """Returns the lists by node and storage. A list is left out while one of its parts is missing."""
+    pieces: dict[tuple[str, str, int], list[BackupList]] = {}
+    first: dict[str, int] = {}
+    for node, data in values:
+        try:
+            value = msgspec.msgpack.decode(zlib.decompress(data), type=_Value)
+        except (msgspec.MsgspecError, zlib.error):
+            continue  # a later version may use another format
+        if value.part == 0:
+            first[node] = value.parts
+        for each in value.lists:
+            pieces.setdefault((node, each.storage, value.parts), []).append(each)
+    lists: dict[str, dict[str, BackupList]] = {}
+    for (node, storage, parts), found in pieces.items():
+        if first.get(node) == parts == len(found):
+            has_failed = any(each.entries is None for each in found)
+            entries = None if has_failed else tuple(e for each in found for e in each.entries or ())
+            lists.setdefault(node, {})[storage] = BackupList(storage, min(each.at for each in found), entries)
+    return lists
+
+
+class Place(NamedTuple):
+    """A shared storage, or the local storage of one node."""
+
+    storage: str
+    node: str = ""
+    """Empty for a shared storage."""
+
+
+class Silence(StrEnum):
+    """Why the backups in a place are not known."""
+
+    OFFLINE = "offline"
+    """The storage's node is offline."""
+    UNREACHABLE = "unreachable"
+    UNUSABLE = "unusable"
+    """The storage is disabled, takes no backups, or does not exist."""
+    TOO_OLD = "too-old"
+    """The storage's node has a version of Kvorum that publishes no lists."""
+    UNLISTED = "unlisted"
+    """The storage is being listed."""
+
+
+class Nodes(NamedTuple):
+    """What the cluster knows about its nodes."""
+
+    names: Sequence[str]
+    online: Collection[str]
+    too_old: Collection[str]
+    answering: Collection[tuple[str, str]]
+    """The storages that have answered their latest probe, each with the node that asked."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stock:
+    """The backups that exist in the cluster, and the places of which that is not known."""
+
+    listed_at: Mapping[Place, float]
+    silent: Mapping[Place, Silence]
+    shared: frozenset[str]
+    by_guest: Mapping[tuple[int, int], Sequence[tuple[Place, Entry]]]
+
+    @classmethod
+    def of(
+        cls, lists: Mapping[str, Mapping[str, BackupList]], storages: Sequence[StorageEntry], nodes: Nodes
+    ) -> Stock:
+        """Joins the nodes' lists. A list counts only while its node is online and reaches the storage."""
+        listed_at, silent = dict[Place, float](), dict[Place, Silence]()
+        by_guest: dict[tuple[int, int], list[tuple[Place, Entry]]] = {}
+        for storage in (each for each in storages if "backup" in each.content):
+            for place, holders in _places(storage, nodes.names):
+                found = Silence.UNUSABLE if storage.disabled else _newest(place, holders, lists, nodes)
+                if isinstance(found, Silence):
+                    silent[place] = found
+                    continue
+                listed_at[place] = found.at
+                for entry in found.entries or ():
+                    by_guest.setdefault((entry.vmid, entry.owner), []).append((place, entry))
+        return cls(listed_at, silent, frozenset(each.id for each in storages if each.shared), by_guest)
+
+    def backups(self, vmid: int, token: str) -> Sequence[tuple[Place, Entry]]:
+        """Returns the backups of the guest with the identity ``token``."""
+        return self.by_guest.get((vmid, owner_of(token)), ())
+
+    def place(self, storage: str, node: str) -> Place:
+        """Returns the place that a storage's name means on a node."""
+        return Place(storage, "" if storage in self.shared else node)
+
+
+def _places(storage: StorageEntry, nodes: Sequence[str]) -> Iterator[tuple[Place, list[str]]]:
+    holders = [node for node in nodes if not storage.nodes or node in storage.nodes]
+    if storage.shared:
+        yield Place(storage.id), holders
+    else:
+        yield from ((Place(storage.id, node), [node]) for node in holders)
+
+
+def _newest(
+    place: Place, holders: Sequence[str], lists: Mapping[str, Mapping[str, BackupList]], nodes: Nodes
+) -> BackupList | Silence:
+    if not (online := [node for node in holders if node in nodes.online]):
+        return Silence.OFFLINE if place.node else Silence.UNREACHABLE
+    if not (reaching := [node for node in online if (place.storage, node) in nodes.answering]):
+        return Silence.UNREACHABLE
+    found = (each for node in reaching if (each := lists.get(node, {}).get(place.storage)))
+    if (newest := max(found, key=lambda each: each.at, default=None)) is None:
+        return Silence.TOO_OLD if all(node in nodes.too_old for node in reaching) else Silence.UNLISTED
+    return Silence.UNREACHABLE if newest.entries is None else newest
+
+
+def lister_of(storage: str, candidates: Iterable[str]) -> str:
+    """Returns the node that lists a shared storage, or "". Each storage prefers other nodes."""
+    return min(candidates, key=lambda node: (zlib.crc32(f"{storage}/{node}".encode()), node), default="")

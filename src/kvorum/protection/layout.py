@@ -1,0 +1,59 @@
+"""Finds where a guest keeps its data, and which of it no backup or replica has. Does no I/O."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kvorum.core.guest_types import GuestType
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.container.config import ContainerConfig
+
+
+class Layout(NamedTuple):
+    """What a verdict needs of a guest's configuration. A name is a key, such as ``mp0 (/mnt/media)``."""
+
+    type: GuestType = GuestType.VM
+    name: str = ""
+    is_template: bool = False
+    storages: frozenset[str] = frozenset()
+    """The storages of the guest's disks."""
+    not_backed_up: tuple[str, ...] = ()
+    paths: tuple[str, ...] = ()
+    """The folders and devices of the node. No copy has them."""
+    bound: tuple[str, ...] = ()
+    """Those of the ``paths`` that keep the guest on its node."""
+
+
+def layout_of(config: GuestConfig) -> Layout:
+    """Returns the layout of a VM or a container."""
+    layout = Layout(config.type, config.name, config.template)
+    return _of_container(layout, config) if isinstance(config, ContainerConfig) else _of_vm(layout, config)
+
+
+def _of_vm(layout: Layout, config: GuestConfig) -> Layout:
+    disks = {
+        key: disk
+        for key, disk in config.disks.items()
+        if not (disk.is_cdrom or is_cloudinit(disk) or disk.file == "none")
+    }
+    paths = {key: f"{key} ({disk.file})" for key, disk in disks.items() if disk.volume is None}
+    left_out = (key for key, disk in disks.items() if key in paths or not disk.flag("backup", True))
+    return layout._replace(
+        storages=frozenset(disk.volume.storage for disk in disks.values() if disk.volume is not None),
+        not_backed_up=tuple(paths.get(key, key) for key in left_out),
+        paths=tuple(paths.values()),
+        bound=tuple(name for key, name in paths.items() if not disks[key].flag("shared")),
+    )
+
+
+def _of_container(layout: Layout, config: ContainerConfig) -> Layout:
+    mounts = config.mounts.values()
+    names = {m.key: f"{m.key} ({m.disk.file if m.volume is None else m.path})" for m in mounts}
+    raw = [f"lxc.mount.entry ({path})" for path in config.raw_binds]
+    return layout._replace(
+        storages=frozenset(m.volume.storage for m in mounts if m.volume is not None),
+        not_backed_up=(*(names[m.key] for m in mounts if not m.backup), *raw),
+        paths=(*(names[m.key] for m in mounts if m.volume is None), *raw),
+        bound=tuple(names[m.key] for m in mounts if m.volume is None and not m.shared),
+    )

@@ -1,0 +1,56 @@
+"""Turns the verdicts about backups into entries of the list of problems."""
+
+from __future__ import annotations
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests import owners
+from kvorum.protection.verdict import Code
+from kvorum.protection.verdict_reader import Verdicts
+from kvorum.store import Store
+
+CHECK = "backups"
+
+
+async def find_problems(store: Store, verdicts: Verdicts) -> list[Problem]:
+    """Returns a problem for each guest of this node whose backup job does not protect it."""
+    describe = {Code.BACKUP_FAILED: _failed, Code.BACKUP_OVERDUE: _overdue, Code.BACKUP_MISSING: _missing}
+    local = [vmid for vmid, node in owners(store.guests()).items() if node == store.node]
+    return [
+        describe[verdict.backup[0].code](vmid, verdict.type.noun)
+        for vmid, verdict in verdicts.of_backups(local).items()
+        if verdict.facts.jobs and verdict.backup[0].code in describe
+    ]
+
+
+def _failed(vmid: int, noun: str) -> Problem:
+    return Problem(
+        code="backup-failed",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"The last backup of {noun} {vmid} failed.",
+        remedy=f"Read the log of the backup's task, and check the job's storage. Then back the {noun} up "
+        "again.",
+        values={"vmid": vmid},
+    )
+
+
+def _overdue(vmid: int, noun: str) -> Problem:
+    return Problem(
+        code="backup-overdue",
+        severity=Severity.WARNING,
+        object=Object.guest(vmid),
+        message=f"{noun} {vmid} has no recent backup, although it has a backup job.",
+        remedy=f"Back the {noun} up now, and check that its node is on at the job's time.",
+        values={"vmid": vmid},
+    )
+
+
+def _missing(vmid: int, noun: str) -> Problem:
+    return Problem(
+        code="backup-missing",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"No backup of {noun} {vmid} is left, although it has a backup job.",
+        remedy=f"Back the {noun} up now, and find out what has removed its backups.",
+        values={"vmid": vmid},
+    )

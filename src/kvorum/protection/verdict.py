@@ -1,0 +1,372 @@
+"""Judges how well a guest is protected, from the backups, replicas and HA that exist now. Does no I/O.
+
+    verdict = judge(facts, stock, time.time())
+    for finding in (*verdict.backup, *verdict.replica, *verdict.ha):
+        print(finding.level, finding.code)
+
+The page, the command line, the list of problems and the metrics all show this verdict. The record of past
+backups (``BackupState``) can only make a verdict worse: a backup counts if a storage lists it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import NamedTuple
+
+import msgspec
+
+from kvorum.backup.jobs.overdue import BackupState, overdue_at
+from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.guest_types import GuestType
+from kvorum.ha.node_loss import Consequence
+from kvorum.protection.backup_lists import Entry, Place, Silence, Stock
+from kvorum.protection.layout import Layout
+from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
+from kvorum.replication.sync.reports import SyncState
+
+_SAME_BACKUP_S = 2
+"""A backup's name has whole seconds, so its time may lie a little before its recorded start."""
+
+
+class Level(StrEnum):
+    """How much a finding needs the administrator, the least first."""
+
+    FINE = "fine"
+    NOTE = "note"
+    """Worth knowing, but no reason to act."""
+    UNKNOWN = "unknown"
+    GAP = "gap"
+    """Something is not set up, or leaves data out."""
+    BROKEN = "broken"
+    """Something is set up, but does not protect the guest now."""
+
+
+_RANKS = {level: rank for rank, level in enumerate(Level)}
+
+
+class Code(StrEnum):
+    """What a finding says. Clients rely on these values. docs/protection.md explains each."""
+
+    BACKUP_OK = "backup-ok"
+    BACKUP_NONE = "backup-none"
+    BACKUP_PENDING = "backup-pending"
+    BACKUP_NO_JOB = "backup-no-job"
+    BACKUP_MISSING = "backup-missing"
+    BACKUP_OVERDUE = "backup-overdue"
+    BACKUP_FAILED = "backup-failed"
+    BACKUP_UNKNOWN = "backup-unknown"
+    BACKUP_BESIDE_DISK = "backup-beside-disk"
+    BACKUP_ON_NODE = "backup-on-node"
+    BACKUP_LEAVES_OUT = "backup-leaves-out"
+    TEST_PASSED = "test-passed"
+    TEST_FAILED = "test-failed"
+    TEST_NONE = "test-none"
+    REPLICA_OK = "replica-ok"
+    REPLICA_COMPLETE = "replica-complete"
+    REPLICA_IN_SYNC = "replica-in-sync"
+    REPLICA_CATCHING_UP = "replica-catching-up"
+    REPLICA_ALONE = "replica-alone"
+    REPLICA_NONE = "replica-none"
+    REPLICA_NEEDLESS = "replica-needless"
+    REPLICA_MISSING = "replica-missing"
+    REPLICA_OFFLINE = "replica-offline"
+    REPLICA_UNUSABLE = "replica-unusable"
+    REPLICA_FAILING = "replica-failing"
+    REPLICA_OVERDUE = "replica-overdue"
+    REPLICA_ABANDONED = "replica-abandoned"
+    REPLICA_LEAVES_OUT = "replica-leaves-out"
+    HA_STARTS = "ha-starts"
+    HA_MOVES = "ha-moves"
+    HA_NONE = "ha-none"
+    HA_STAYS_OFF = "ha-stays-off"
+    HA_STAYS = "ha-stays"
+    HA_BOUND = "ha-bound"
+    HA_NODE_OFFLINE = "ha-node-offline"
+    HA_UNKNOWN = "ha-unknown"
+
+
+class Finding(msgspec.Struct, frozen=True):
+    """One statement about a guest's protection."""
+
+    code: Code
+    level: Level
+    time: int | None = None
+    """The time of the backup, the restore point, the test or the failure, in Unix seconds."""
+    storage: str | None = None
+    node: str | None = None
+    cause: str | None = None
+    """A code that says why."""
+    names: tuple[str, ...] | None = None
+    """Disks or mount points, such as ``mp0 (/mnt/media)``."""
+    percent: int | None = None
+    reason: str | None = None
+    """Why a synchronous replica is not in sync, in the words of the guest's node."""
+
+
+class Job(NamedTuple):
+    """An enabled backup job that selects the guest."""
+
+    event: CalendarEvent
+    storage: str = ""
+    """Empty if the job leaves the storage to the node's defaults, or writes to a folder."""
+    runs_here: bool = True
+    """Whether the job runs on the guest's node."""
+    has_folder: bool = False
+
+
+class Ha(NamedTuple):
+    """What HA would do if the guest's node failed now."""
+
+    is_managed: bool
+    fate: Consequence | None = None
+    """``None`` if the voters are not known."""
+    is_off: bool = False
+    """Whether the guest is off, and meant to be."""
+    is_current: bool = True
+    """Whether this node has quorum. Without quorum, its view of HA may be outdated."""
+
+    @property
+    def is_restartable(self) -> bool | None:
+        """Whether HA could start the guest on another node. ``None`` if that is unknown, or not wanted."""
+        if self.fate is None or self.is_off:
+            return None
+        return bool(self.is_current and self.fate.target and not self.fate.cause)
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What the cluster knows about one guest."""
+
+    vmid: int
+    node: str
+    layout: Layout
+    token: str = ""
+    """The guest's identity."""
+    jobs: Sequence[Job] = ()
+    record: BackupState = field(default_factory=BackupState)
+    replicas: Sequence[Freshness] = ()
+    ha: Ha | None = None
+    """``None`` if HA's state can't be read."""
+    is_online: bool = True
+    """Whether the guest's node is online."""
+    has_peers: bool = True
+    """Whether the cluster has other nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The protection of one guest. In each part, the first finding says the most important thing."""
+
+    facts: Facts
+    backup: tuple[Finding, ...]
+    replica: tuple[Finding, ...]
+    """Empty on a single node and for a template, like ``ha``."""
+    ha: tuple[Finding, ...]
+    test: Finding | None
+    """The last restore test of a backup that still exists. ``None`` if no backup is known."""
+    newest_backup: int | None
+    """The start of the newest backup that a storage lists, in Unix seconds."""
+
+    @property
+    def type(self) -> GuestType:
+        """Whether the guest is a VM or a container."""
+        return self.facts.layout.type
+
+    @property
+    def backup_level(self) -> Level:
+        """The worst level of the backup's findings and of the restore test."""
+        return worst((*self.backup, *filter(None, [self.test])))
+
+    @property
+    def level(self) -> Level:
+        """The worst level of all findings."""
+        return max(self.backup_level, worst((*self.replica, *self.ha)), key=_RANKS.__getitem__)
+
+
+def worst(findings: Iterable[Finding]) -> Level:
+    """Returns the worst level of some findings. A note counts as fine."""
+    levels = (each.level for each in findings if each.level is not Level.NOTE)
+    return max(levels, key=_RANKS.__getitem__, default=Level.FINE)
+
+
+def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
+    """Returns a guest's verdict."""
+    backups = sorted(stock.backups(facts.vmid, facts.token), key=lambda each: -each[1].time)
+    moves = facts.has_peers and not facts.layout.is_template
+    return Verdict(
+        facts,
+        (_backup_state(facts, stock, backups, now), *_backup_gaps(facts, stock, backups, now)),
+        tuple(_replicas(facts, stock)) if moves else (),
+        tuple(_ha(facts)) if moves else (),
+        _test([entry for _, entry in backups]),
+        backups[0][1].time if backups else None,
+    )
+
+
+# Backups
+
+_Backups = Sequence[tuple[Place, Entry]]
+"""A guest's newest backup in each place, the newest first."""
+
+
+def _backup_state(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Finding:
+    record, newest = facts.record, backups[0][1].time if backups else 0
+
+    def about_newest(code: Code, level: Level) -> Finding:
+        place = backups[0][0] if backups else Place("")
+        return Finding(code, level, newest or None, place.storage or None, place.node or None)
+
+    def is_overdue(time: float) -> bool:
+        return time < now and any(now > overdue_at(job.event, time) for job in facts.jobs)
+
+    if record.last_failure:
+        return Finding(Code.BACKUP_FAILED, Level.BROKEN, int(record.last_failure))
+    # A job needs time for its first run. Until the record says when it began, it has just been added.
+    since, doubt = record.covered_since or now, _doubt(facts, stock, newest)
+    has_job = any(job.runs_here for job in facts.jobs)
+    if has_job and record.last_success and not newest and not doubt:
+        return Finding(Code.BACKUP_MISSING, Level.BROKEN)
+    if is_overdue(max(since, record.last_success if doubt else min(newest, record.last_success or newest))):
+        return about_newest(Code.BACKUP_OVERDUE, Level.BROKEN)
+    if doubt:
+        return doubt
+    if not has_job:
+        return about_newest(Code.BACKUP_NO_JOB if newest else Code.BACKUP_NONE, Level.GAP)
+    if not newest or is_overdue(newest):
+        return about_newest(Code.BACKUP_PENDING, Level.GAP)
+    return about_newest(Code.BACKUP_OK, Level.FINE)
+
+
+def _doubt(facts: Facts, stock: Stock, newest: int) -> Finding | None:
+    """Returns a finding if a place that should have the guest's backups can't be looked at."""
+
+    def unknown(place: Place, cause: str) -> Finding:
+        return Finding(Code.BACKUP_UNKNOWN, Level.UNKNOWN, None, place.storage, place.node or None, cause)
+
+    record, jobs = facts.record, [job for job in facts.jobs if job.runs_here]
+    if not newest and not record.last_success:
+        return None
+    for place in (stock.place(job.storage, facts.node) for job in jobs if job.storage):
+        if place not in stock.listed_at:
+            return unknown(place, stock.silent.get(place, Silence.UNUSABLE))
+    if newest >= record.last_success - _SAME_BACKUP_S:
+        return None
+    if record.storage:
+        place = stock.place(record.storage, record.node)
+        if place in stock.silent:
+            return unknown(place, stock.silent[place])
+        is_outdated = stock.listed_at.get(place, record.ended) < record.ended
+        return unknown(place, Silence.UNLISTED) if is_outdated else None
+    if record.ended or any(job.has_folder for job in jobs):
+        return Finding(Code.BACKUP_UNKNOWN, Level.UNKNOWN, cause="folder")
+    # Kvorum 0.3 does not record where a backup went.
+    places = sorted(stock.silent, key=lambda place: (place.node != facts.node, place))
+    return unknown(places[0], stock.silent[places[0]]) if places else None
+
+
+def _backup_gaps(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Iterator[Finding]:
+    if backups:
+        disks = {stock.place(storage, facts.node) for storage in facts.layout.storages}
+        # An old backup elsewhere is no reason to keep quiet about the recent ones.
+        places = [
+            place
+            for place, entry in backups
+            if entry is backups[0][1]
+            or not facts.jobs
+            or any(now <= overdue_at(job.event, entry.time) for job in facts.jobs)
+        ]
+        if all(place in disks for place in places):
+            yield Finding(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage)
+        elif any(disk.node for disk in disks) and all(p in disks or p.node == facts.node for p in places):
+            yield Finding(Code.BACKUP_ON_NODE, Level.NOTE, node=facts.node)
+    if facts.layout.not_backed_up:
+        yield Finding(Code.BACKUP_LEAVES_OUT, Level.GAP, names=facts.layout.not_backed_up)
+
+
+def _test(entries: Sequence[Entry]) -> Finding | None:
+    if (last := max(entries, key=lambda entry: entry.tested, default=None)) is None:
+        return None
+    if not last.tested:
+        return Finding(Code.TEST_NONE, Level.NOTE)
+    if last.passed:
+        return Finding(Code.TEST_PASSED, Level.FINE, last.tested)
+    is_newest = last.tested_backup == entries[0].time
+    return Finding(Code.TEST_FAILED, Level.BROKEN if is_newest else Level.GAP, last.tested)
+
+
+# Replicas
+
+
+def _replicas(facts: Facts, stock: Stock) -> Iterator[Finding]:
+    replicas = [each for each in facts.replicas if each.neglect is not Neglect.NO_JOB]
+    leftovers = [each for each in facts.replicas if each.neglect is Neglect.NO_JOB and each.usable]
+    if not replicas and not leftovers:
+        is_local = not stock.shared.issuperset(facts.layout.storages)
+        yield Finding(Code.REPLICA_NONE if is_local else Code.REPLICA_NEEDLESS, Level.NOTE)
+        return
+    yield from sorted(map(_replica, replicas or leftovers), key=lambda each: -_RANKS[each.level])
+    if names := (*facts.replicas[0].excluded, *facts.layout.paths):
+        yield Finding(Code.REPLICA_LEAVES_OUT, Level.GAP, names=names)
+
+
+def _replica(replica: Freshness) -> Finding:
+    node, sync, neglect = replica.node, replica.sync, replica.neglect
+    time = _as_of(replica) if replica.usable else None
+    if neglect in (Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED):
+        return Finding(Code.REPLICA_ABANDONED, Level.GAP, time, node=node, cause=neglect)
+    if replica.unusable is Unusable.TARGET_OFF:
+        return Finding(Code.REPLICA_OFFLINE, Level.BROKEN, node=node)
+    if sync is not None and sync.state is SyncState.CATCHING_UP:
+        return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=sync.percent)
+    if sync is not None and sync.state is SyncState.ALONE:
+        return Finding(Code.REPLICA_ALONE, Level.BROKEN, sync.since or None, node=node, reason=sync.reason)
+    if neglect is Neglect.FAILING:
+        return Finding(Code.REPLICA_FAILING, Level.BROKEN, time, node=node)
+    if replica.unusable in (Unusable.NO_POINT, Unusable.OTHER_TARGET):
+        return Finding(Code.REPLICA_MISSING, Level.GAP, node=node)
+    if not replica.usable:
+        return Finding(Code.REPLICA_UNUSABLE, Level.BROKEN, node=node, cause=replica.unusable)
+    if replica.session:
+        return Finding(Code.REPLICA_IN_SYNC, Level.FINE, node=node)
+    if neglect in NO_RUNS:
+        return Finding(Code.REPLICA_OVERDUE, Level.BROKEN, time, node=node)
+    if replica.is_marked:
+        return Finding(Code.REPLICA_COMPLETE, Level.FINE, time, node=node)
+    # A synchronous job promises that nothing is lost.
+    return Finding(Code.REPLICA_OK, Level.FINE if sync is None else Level.GAP, time, node=node)
+
+
+def _as_of(replica: Freshness) -> int:
+    return int(max(replica.at, replica.unchanged_until))
+
+
+# HA
+
+
+def _ha(facts: Facts) -> Iterator[Finding]:
+    yield _fate(facts)
+    if facts.layout.bound:
+        yield Finding(Code.HA_BOUND, Level.GAP, names=facts.layout.bound)
+
+
+def _fate(facts: Facts) -> Finding:
+    ha = facts.ha
+    if not facts.is_online:
+        return Finding(Code.HA_NODE_OFFLINE, Level.BROKEN, node=facts.node)
+    if ha is not None and not ha.is_managed:
+        is_ignored = ha.fate is not None and ha.fate.cause == "ignored"
+        return Finding(Code.HA_NONE, Level.GAP, cause="ignored" if is_ignored else None)
+    if ha is None or ha.fate is None or not ha.is_current:
+        return Finding(Code.HA_UNKNOWN, Level.UNKNOWN)
+    target, cause = ha.fate.target, ha.fate.cause
+    if ha.is_off and (cause or not target):
+        return Finding(Code.HA_STAYS, Level.BROKEN if cause == "error" else Level.GAP, cause=cause or None)
+    if cause or not target:
+        return Finding(Code.HA_STAYS_OFF, Level.BROKEN, cause=cause or None)
+    usable = (each for each in facts.replicas if each.node == target and each.usable)
+    replica = max(usable, key=lambda each: each.at, default=None)
+    time = None if replica is None or replica.loses_nothing else _as_of(replica)
+    level = Level.GAP if time and replica is not None and replica.neglect else Level.FINE
+    return Finding(Code.HA_MOVES if ha.is_off else Code.HA_STARTS, level, time, node=target)

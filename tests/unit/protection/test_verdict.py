@@ -1,0 +1,222 @@
+"""Tests the verdict about a guest's protection, and the lists of backups that it rests on."""
+
+from __future__ import annotations
+
+import datetime
+import random
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvorum.backup.jobs.overdue import BackupState
+from kvorum.cli.output.protection import SENTENCES
+from kvorum.core.calendar_event import CalendarEvent
+from kvorum.guests.configs import parse_config
+from kvorum.ha.node_loss import Consequence
+from kvorum.protection import backup_lists
+from kvorum.protection.backup_lists import BackupList, Entry, Nodes, Stock, owner_of
+from kvorum.protection.layout import Layout, layout_of
+from kvorum.protection.verdict import Code, Facts, Ha, Job, Level, Verdict, judge
+from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
+from kvorum.replication.sync.reports import Report, SyncState
+from kvorum.storage import StorageConfig, Verification, Volume
+from kvorum.store import VALUE_BYTES
+
+DAY = 86400
+NOW = int(datetime.datetime(2026, 3, 14, 9).timestamp())
+LAST = NOW - 7 * 3600
+NODES = ("n1", "n2", "n3")
+STORAGES = "".join(
+    f"dir: {name}\n\tpath /{name}\n\tcontent images,backup\n\tshared {int(name == 'nas')}\n\n"
+    for name in ("local", "usb", "nas")
+)
+NIGHTLY = Job(CalendarEvent.parse("02:00"), "nas")
+RECORD = BackupState(NOW - 30 * DAY, LAST, 0, LAST + 60, "nas", "n1")
+REPLICA = Freshness("100-0", 100, "n2", NOW - 60)
+WEB = Facts(
+    100, "n1", Layout(storages=frozenset({"local"})), "1-a", [NIGHTLY], RECORD, [REPLICA],
+    Ha(True, Consequence(100, "n2")),
+)  # fmt: skip
+BACKUP = Entry(100, owner_of("1-a"), LAST)
+
+
+def stock(
+    backups: dict[str, list[Entry] | None] | None = None,
+    *,
+    at: float = NOW,
+    offline: str = "",
+    old: str = "",
+    dead: str = "",
+    config: str = STORAGES,
+) -> Stock:
+    """``backups`` has the entries by ``NODE/STORAGE``. n2 lists the shared storage."""
+    places = {f"{node}/{storage}": [] for node in NODES for storage in ("local", "usb")} | {"n2/nas": []}
+    lists: dict[str, dict[str, BackupList]] = {}
+    for place, entries in (places | ({"n2/nas": [BACKUP]} if backups is None else backups)).items():
+        node, storage = place.split("/")
+        if node != old:
+            found = BackupList(storage, at, None if entries is None else tuple(entries))
+            lists.setdefault(node, {})[storage] = found
+    answering = {(each, node) for each in ("local", "usb", "nas") if each != dead for node in NODES}
+    nodes = Nodes(NODES, set(NODES) - {offline}, {old}, answering)
+    return Stock.of(lists, StorageConfig.parse(config).entries, nodes)
+
+
+def verdict(found: Stock | None = None, **changes: Any) -> Verdict:
+    return judge(replace(WEB, **changes), found or stock(), NOW)
+
+
+def older(days: int, **fields: Any) -> Entry:
+    return Entry(100, BACKUP.owner, LAST - days * DAY, **fields)
+
+
+def test_a_guest_with_all_three_is_fine() -> None:
+    found = verdict()
+    codes = [each.code for each in (*found.backup, found.test, *found.replica, *found.ha) if each]
+    assert codes == ["backup-ok", "test-none", "replica-ok", "ha-starts"] and found.level is Level.FINE
+    assert (found.backup[0].time, found.backup[0].storage, found.ha[0].time) == (LAST, "nas", NOW - 60)
+
+
+LOCAL = {"jobs": [NIGHTLY._replace(storage="usb")], "record": BackupState(1, LAST, 0, LAST, "usb", "n3")}
+BACKUPS = {
+    "deleted": (stock({}), {}, "backup-missing"),
+    "of an earlier guest": (stock(), {"token": "2-b", "record": BackupState(NOW)}, "backup-pending"),
+    "the newest is deleted": (stock({"n2/nas": [older(3)]}), {}, "backup-overdue"),
+    "dated in the future": (stock({"n2/nas": [older(-99)]}), {"record": BackupState(1, 2)}, "backup-overdue"),
+    "never made": (stock({}), {"record": BackupState(NOW - 3 * DAY)}, "backup-overdue"),
+    "a new job": (stock({"n2/nas": [older(9)]}), {"record": BackupState()}, "backup-pending"),
+    "failing": (stock(), {"record": BackupState(1, LAST, NOW)}, "backup-failed"),
+    "no job": (stock(), {"jobs": []}, "backup-no-job"),
+    "another node's job": (stock(), {"jobs": [NIGHTLY._replace(runs_here=False)]}, "backup-no-job"),
+    "nothing": (stock({}), {"jobs": []}, "backup-none"),
+    "not recorded": (stock(), {"record": BackupState()}, "backup-ok"),
+    "another storage is dead": (stock(dead="usb"), {}, "backup-ok"),
+    "dead": (stock(dead="nas"), {}, "backup-unknown unreachable"),
+    "dead, with a spare": (stock({"n3/usb": [BACKUP]}, dead="nas"), {}, "backup-unknown unreachable"),
+    "dead for days": (stock(dead="nas"), {"record": BackupState(1, LAST - 3 * DAY)}, "backup-overdue"),
+    "not listable": (stock({"n2/nas": None}), {}, "backup-unknown unreachable"),
+    "its lister is lost": (stock(offline="n2"), {}, "backup-unknown unlisted"),
+    "disabled": (stock(config=f"{STORAGES.rstrip()}\n\tdisable\n"), {}, "backup-unknown unusable"),
+    "just made": (stock({}, at=LAST), {}, "backup-unknown unlisted"),
+    "on a former node": (stock({"n3/usb": [BACKUP]}), LOCAL, "backup-ok"),
+    "on a lost node": (stock({"n3/usb": [BACKUP]}, offline="n3"), LOCAL, "backup-unknown offline"),
+    "on 0.3": (stock({}, old="n3"), {"record": BackupState(1, LAST)}, "backup-unknown too-old"),
+    "in a folder": (stock({}), {"record": BackupState(1, LAST, 0, LAST)}, "backup-unknown folder"),
+}
+
+
+@pytest.mark.parametrize("case", BACKUPS)
+def test_only_a_recent_backup_that_a_storage_lists_is_fine(case: str) -> None:
+    found, changes, expected = BACKUPS[case]
+    first = verdict(found, **changes).backup[0]
+    assert f"{first.code} {first.cause or ''}".strip() == expected
+    assert (first.level is Level.FINE) == (expected == "backup-ok")
+
+
+@pytest.mark.parametrize(
+    ("backups", "expected"),
+    [
+        ({"n1/local": [BACKUP]}, ["backup-beside-disk"]),
+        ({"n1/local": [BACKUP], "n2/nas": [older(9)]}, ["backup-beside-disk"]),
+        ({"n1/local": [BACKUP], "n2/nas": [BACKUP]}, []),
+        ({"n1/usb": [BACKUP]}, ["backup-on-node"]),
+        ({"n2/local": [BACKUP]}, []),
+    ],
+)
+def test_a_backup_that_is_lost_with_the_disk_is_named(backups: Any, expected: list[str]) -> None:
+    assert [each.code for each in verdict(stock(backups)).backup[1:]] == expected
+
+
+@pytest.mark.parametrize(
+    ("passed", "days", "level"), [(True, 1, Level.FINE), (False, 0, Level.BROKEN), (False, 1, Level.GAP)]
+)
+def test_the_last_restore_test_counts(passed: bool, days: int, level: Level) -> None:
+    def backup(age: int, test: Verification | None) -> Volume:
+        return Volume(
+            volid="", content="backup", format="", size=1, vmid=100, ctime=LAST - age * DAY, identity="1-a",
+            verification=test,
+        )  # fmt: skip
+
+    last = Verification(state="ok" if passed else "failed", time=NOW, text="")
+    before = Verification(state="failed" if passed else "ok", time=LAST, text="")
+    entries = backup_lists.entries_of([backup(0, None), backup(days, last), backup(5, before)])
+    found = verdict(stock({"n2/nas": list(entries)}))
+    assert found.test is not None and (found.test.time, found.test.level, found.level) == (NOW, level, level)
+
+
+def test_what_no_copy_has_is_named_for_both_types() -> None:
+    vm = "scsi0: local:100/vm-100-disk-0.raw\nscsi1: nas:100/vm-100-disk-1.raw,backup=0\nscsi2: /dev/sdb\n"
+    layout = layout_of(parse_config(100, f"{vm}ide2: local:iso/a.iso,media=cdrom\n"))
+    assert (layout.not_backed_up, layout.storages) == (("scsi1", "scsi2 (/dev/sdb)"), {"local", "nas"})
+    container = (
+        "rootfs: local:100/vm-100-disk-0.raw\nmp0: /media,mp=/a\nmp1: local:100/vm-100-disk-1.raw,mp=/cache\n"
+        "mp2: /all,mp=/b,shared=1\nlxc.mount.entry: /tank c none bind\nlxc.mount.entry: /dev/x d none bind\n"
+    )
+    found = verdict(layout=layout_of(parse_config(100, container)))
+    paths = ("mp0 (/media)", "mp2 (/all)", "lxc.mount.entry (/tank)")
+    assert found.backup[1].names == (paths[0], "mp1 (/cache)", *paths[1:])
+    assert (found.replica[1].names, found.ha[1].names, found.level) == (paths, paths[:1], Level.GAP)
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"is_marked": True}, "replica-complete fine"),
+        ({"session": "a", "sync": Report(SyncState.IN_SYNC)}, "replica-in-sync fine"),
+        ({"sync": Report(SyncState.CATCHING_UP)}, "replica-catching-up gap"),
+        ({"sync": Report(SyncState.STOPPED)}, "replica-ok gap"),
+        ({"sync": Report(SyncState.ALONE)}, "replica-alone broken"),
+        ({"neglect": Neglect.FAILING}, "replica-failing broken"),
+        ({"neglect": Neglect.OVERDUE}, "replica-overdue broken"),
+        ({"neglect": Neglect.DISABLED}, "replica-abandoned gap"),
+        ({"neglect": Neglect.NO_JOB}, "replica-abandoned gap"),
+        ({"unusable": Unusable.NO_POINT}, "replica-missing gap"),
+        ({"unusable": Unusable.TARGET_OFF, "neglect": Neglect.FAILING}, "replica-offline broken"),
+        ({"unusable": Unusable.LACKS_DISK}, "replica-unusable broken"),
+    ],
+)
+def test_a_replica_is_fine_only_if_it_is_usable_and_kept_fresh(fields: dict[str, Any], expected: str) -> None:
+    (found,) = verdict(replicas=[replace(REPLICA, **fields)]).replica
+    assert f"{found.code} {found.level}" == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"ha": Ha(False, Consequence(100, "", "unmanaged"))}, "ha-none gap"),
+        ({"ha": Ha(True, Consequence(100, "", "replica"))}, "ha-stays-off broken"),
+        ({"ha": Ha(True, Consequence(100, "n2", "memory"))}, "ha-stays-off broken"),
+        ({"ha": Ha(True, Consequence(100, "n2"), is_off=True)}, "ha-moves fine"),
+        ({"ha": Ha(True, Consequence(100, "", "replica"), is_off=True)}, "ha-stays gap"),
+        ({"ha": Ha(True, Consequence(100, "n2"), is_current=False)}, "ha-unknown unknown"),
+        ({"ha": None}, "ha-unknown unknown"),
+        ({"is_online": False}, "ha-node-offline broken"),
+        ({"replicas": [replace(REPLICA, neglect=Neglect.DISABLED)]}, "ha-starts gap"),
+    ],
+)
+def test_ha_is_fine_only_if_it_could_act_now(changes: dict[str, Any], expected: str) -> None:
+    (found,) = verdict(**changes).ha
+    assert f"{found.code} {found.level}" == expected
+
+
+def test_a_single_node_and_a_template_need_only_a_backup() -> None:
+    for found in (verdict(has_peers=False, ha=None), verdict(layout=Layout(is_template=True), ha=None)):
+        assert (found.replica, found.ha, found.level) == ((), (), Level.FINE)
+
+
+def test_long_lists_are_split_and_count_only_as_a_whole() -> None:
+    chance = random.Random(1)
+    entries = tuple(Entry(n, chance.getrandbits(32), NOW - chance.randrange(DAY)) for n in range(100, 6100))
+    values = [("n1", each) for each in backup_lists.encode([BackupList("nas", 1, entries)])]
+    assert len(values) > 1 and all(len(data) <= VALUE_BYTES for _, data in values)
+    assert set(backup_lists.decode(tuple(values))["n1"]["nas"].entries or ()) == set(entries)
+    assert backup_lists.decode(tuple(values[:-1])) == backup_lists.decode((("n1", b"later"),)) == {}
+    (short,) = backup_lists.encode([BackupList("nas", 2, ())])
+    assert backup_lists.decode((("n1", short), *values[1:]))["n1"]["nas"].entries == (), "old parts linger"
+
+
+def test_the_command_and_the_manual_explain_every_code() -> None:
+    manual = (Path(__file__).parents[3] / "docs/protection.md").read_text()
+    assert set(SENTENCES) == set(Code) == {code for code in Code if f"`{code}`" in manual}
