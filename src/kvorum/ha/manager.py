@@ -325,7 +325,7 @@ def _fence(round: Round) -> None:
             )
         for sid in lost:
             if sid in unprotected:
-                state = "mounted" if round.resources[sid].is_mounted else "running"
+                state = "mounted" if round.is_mounted(sid) else "running"
                 round.wait(
                     sid,
                     Cause.UNPROTECTED,

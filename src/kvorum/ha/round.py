@@ -179,7 +179,11 @@ class Round:
         status = self.statuses[sid]
         observed = self.facts.nodes.get(status.node)
         is_waived = observed is not None and observed.has_waiver
-        return status.seen and not is_waived and not self.resources[sid].is_mounted
+        return status.seen and not is_waived and not self.is_mounted(sid)
+
+    def is_mounted(self, sid: str) -> bool:
+        """Returns ``Resource.is_mounted``. While HA is disarmed, a status can outlive its resource."""
+        return sid in self.resources and self.resources[sid].is_mounted
 
     def is_rejoining(self, node: str) -> bool:
         """Returns whether a node has just rejoined the cluster, and may get resources in the next round."""

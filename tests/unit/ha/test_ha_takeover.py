@@ -17,7 +17,7 @@ from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts, replica_used
 from kvorum.ha.daemons.takeover import operations
 from kvorum.ha.manager import decide
-from kvorum.ha.model import ManagerStatus, Node, NodeState, Request, Resource, State, Status
+from kvorum.ha.model import Disarm, ManagerStatus, Node, NodeState, Request, Resource, State, Status
 from kvorum.ha.round import Facts, Lock, Takeover
 from kvorum.ha.sentences import sentence
 from kvorum.replication.copies import failover
@@ -68,6 +68,13 @@ def test_a_mounted_container_is_taken_over_only_from_a_node_that_is_off(is_off: 
     decisions = decide(record, Facts(nodes, {"ct:200": container}))
     assert [each.lock for each in decisions.takeovers] == [Lock.REMOVE] * is_off
     assert is_off or "may still be mounted there" in decisions.waiting["ct:200"].sentence
+
+
+def test_a_resource_that_was_removed_while_ha_is_disarmed_does_not_break_its_nodes_fencing() -> None:
+    statuses = {"ct:200": Status(State.FENCE, "n1", seen=True)}
+    record = ManagerStatus(statuses, {"n1": NodeState.FENCE}, disarm=Disarm(freeze=True))
+    nodes = {"n1": Node("n1", member=False, silent=True, fenced=True), "n2": Node("n2")}
+    assert not decide(record, Facts(nodes, {})).takeovers
 
 
 async def test_an_old_replica_on_the_guests_own_node_does_not_count() -> None:
