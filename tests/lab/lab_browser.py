@@ -14,6 +14,7 @@ from pathlib import Path
 import chromium
 from chromium import DEADLINE_MS
 from lab_cluster import address
+from page_steps import open_every_task_log
 from playwright.sync_api import Error, Page, expect, sync_playwright
 
 from kvorum.lab import Lab
@@ -71,6 +72,7 @@ def browsing(lab: Lab) -> Iterator[Callable[[str], Page]]:
             relay = relays.enter_context(contextlib.closing(Relay(lab, node)))
             context = browser.new_context(ignore_https_errors=True, locale="en-US")
             context.set_default_timeout(DEADLINE_MS)
+            open_every_task_log(context)
             page = context.new_page()
             page.on("pageerror", lambda error: page_errors.append(str(error)))
             page.on(

@@ -28,7 +28,7 @@ FAIL_BY_DESIGN = frozenset(
     }
 )
 """Paths that return an error by design when the cluster is healthy, or when HA is off."""
-NEED_RUNNING_GUEST = ("/agent/", "/screenshot")
+NEED_RUNNING_GUEST = ("/agent/", "/screenshot", "/preview")
 """Parts of the paths that need a running guest. test_guest_agent.py and test_consoles.py cover them."""
 ELSEWHERE = ("/lxc/", "/aplinfo")
 """Parts of the paths that need a container or another server. The tests of containers cover them."""

@@ -11,6 +11,7 @@ import pytest
 from chromium import DEADLINE_MS
 from lab_browser import Relay
 from lab_cluster import NODES, SHARED, Cluster, GuestFactory
+from page_steps import open_every_task_log
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
 UPDATE_MS = 2000
@@ -40,6 +41,7 @@ def browser() -> Iterator[Browser]:
 def admin(browser: Browser, pages: dict[str, str], session_cluster: Cluster) -> Iterator[BrowserContext]:
     """A browser in which root has logged in once, at the first node."""
     context = browser.new_context(ignore_https_errors=True, locale="en-US")
+    open_every_task_log(context)
     context.set_default_timeout(DEADLINE_MS)
     page = context.new_page()
     page.goto(pages["n1"])

@@ -14,6 +14,7 @@ import pytest
 from chromium import DEADLINE_MS
 from lab_browser import Relay, trust_environment
 from lab_cluster import Cluster, address
+from page_steps import open_every_task_log
 from playwright.sync_api import Error, Page, Playwright, expect, sync_playwright
 
 from kvorum.lab import Lab
@@ -70,6 +71,7 @@ def open_page(
 
     def open_node_page(node: str) -> Page:
         context = browser.new_context(locale="en-US")
+        open_every_task_log(context)
         context.set_default_timeout(DEADLINE_MS)
         page = context.new_page()
         page.on("pageerror", lambda error: page_errors.append(str(error)))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from playwright.sync_api import Page, Route, expect
+from playwright.sync_api import BrowserContext, Locator, Page, Route, expect
 
 # The page's own listener is older than this one, so it runs first.
 _GO_TO = """hash => new Promise(done => {
@@ -18,6 +18,15 @@ _GO_TO = """hash => new Promise(done => {
     if (location.href === before) done();
     else addEventListener("hashchange", () => done(), { once: true });
 })"""
+_OPEN_LOGS = """{
+    const opened = new Set();
+    new MutationObserver(() => {
+        const button = document.querySelector(".kv-notice button");
+        if (!button || opened.has(button.dataset.upid)) return;
+        opened.add(button.dataset.upid);
+        button.click();
+    }).observe(document, { childList: true, subtree: true });
+}"""
 
 
 def go_to(page: Page, hash: str) -> None:
@@ -39,6 +48,22 @@ def open_section(page: Page, section: str, tab: str | None = None) -> None:
     expect(page.locator(".kv-sections a[aria-current=page]")).to_have_text(section)
     if tab is not None:
         click_tab(page, tab)
+
+
+def task_notice(page: Page) -> Locator:
+    """Returns the notice about the task that the user has started last."""
+    return page.locator(".kv-notice")
+
+
+def task_log(page: Page) -> Locator:
+    """Opens the log of the task that the user has just started, and returns it. The task must not fail."""
+    task_notice(page).get_by_role("button").click()
+    return page.get_by_role("log")
+
+
+def open_every_task_log(context: BrowserContext) -> None:
+    """Clicks the button of each task's notice, for long tests that read the logs of all their tasks."""
+    context.add_init_script(_OPEN_LOGS)
 
 
 class Interception:

@@ -189,6 +189,7 @@ def application(world: World) -> web.Application:
         (f"{guest}/vncwebsocket", fake_vms.console),
         (f"{api}/nodes/{{node}}/vncwebsocket", fake_vms.console),
         (f"/api2/png/kvorum{guest.removeprefix(api)}/screenshot", fake_vms.screenshot),
+        (f"/api2/png/kvorum{guest.removeprefix(api)}/preview", fake_vms.screenshot),
         (f"{api}/cluster/nextid", fake_vms.next_id),
         (f"{api}/storage", fake_storage.entries),
         (f"{api}/kvorum/storage-kinds", fake_storage.kinds),

@@ -37,8 +37,9 @@ def guest_row(vmid: int, guest: Json) -> Json:
         "maxcpu": 2,
         "cpu": 0.034 * running,
     }
-    row |= {key: guest[key] for key in ("tags", "pool") if guest.get(key)}
+    row |= {key: guest[key] for key in ("tags", "pool", "lock") if guest.get(key)}
     row |= {"maxmem": 2 * GIB, "mem": int(1.3 * GIB) * running, "maxdisk": 8 * GIB, "disk": 0}
+    row |= guest.get("figures", {})
     return row | {"uptime": int(time.time() - guest["since"]) if running else 0}
 
 

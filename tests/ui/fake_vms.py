@@ -12,6 +12,8 @@ from fake_cluster import guest_row
 from fake_guests import TICKET, GuestDetails
 from fake_world import WORLD, Json, Refused, data, refuse
 
+from kvorum.guests.vm.console.preview import shrink
+
 
 def guest_of(request: web.Request) -> tuple[int, Json]:
     vmid = int(request.match_info["vmid"])
@@ -31,6 +33,7 @@ async def guest_status(request: web.Request) -> web.Response:
     row = guest_row(vmid, guest) | {"cpus": 2, "qmpstatus": guest["status"], "ha": managed}
     row |= dict.fromkeys(("id", "type", "node", "maxcpu", "pool"))
     row |= dict.fromkeys(("diskread", "diskwrite", "netin", "netout"), 0)
+    row["kvorum-backup-progress"] = guest.get("backed_up")
     return data(
         row | ({"pid": 4242, "running-machine": "pc-q35-10.0", "running-qemu": "10.0.3"} if running else {})
     )
@@ -233,7 +236,9 @@ async def console(request: web.Request) -> web.StreamResponse:
 
 
 async def screenshot(request: web.Request) -> web.Response:
-    return web.Response(body=b"\x89PNG\r\n\x1a\n", content_type="image/png")
+    return web.Response(
+        body=shrink(b"P6\n8 5\n255\n" + bytes(fake_guests.COLOUR) * 40), content_type="image/png"
+    )
 
 
 async def migrate_check(request: web.Request) -> web.Response:
@@ -282,7 +287,9 @@ async def migrate(request: web.Request) -> web.Response:
     steps = [f"starting migration of VM {vmid} to node '{target}' (10.0.0.2)"]
     steps += [f"migration active, transferred {part} % of 2.0 GiB" for part in (12, 37, 64, 91)]
     steps += ["migration completed, measured downtime 12 ms"]
-    return data(world.begin(guest["node"], "qmigrate", vmid, steps, lambda: guest.update(node=target)))
+    upid = world.begin(guest["node"], "qmigrate", vmid, steps, lambda: guest.update(node=target))
+    world.tasks[-1].downtime_ms = 1234 if guest["status"] == "running" else None
+    return data(upid)
 
 
 async def cloud_init(request: web.Request) -> web.Response:

@@ -71,12 +71,15 @@ class Task:
     status: str | None = None
     progress: float | None = None
     doing: str = ""
+    downtime_ms: int | None = None
 
     def row(self) -> Json:
         row: Json = {"upid": self.upid, "node": self.node, "type": self.type, "id": self.id}
         row |= {"user": "root@pam", "starttime": self.starttime, "pid": 1, "pstart": 1}
         if self.endtime is not None:
             row |= {"endtime": self.endtime, "status": self.status}
+        if self.status == "OK" and self.downtime_ms is not None:
+            row["downtime_ms"] = self.downtime_ms
         return row
 
     def end(self, status: str) -> None:

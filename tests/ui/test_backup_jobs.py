@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
-from page_steps import open_section
+from page_steps import open_section, task_log
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -31,7 +31,7 @@ def test_a_job_runs_now_on_each_node_that_is_online(page: Page, server: Any) -> 
     }
     open_tab(page, server)
     page.get_by_role("button", name="Run now").click()
-    expect(page.get_by_role("log")).to_contain_text("Backup job finished successfully")
+    expect(task_log(page)).to_contain_text("Backup job finished successfully")
     started = [(path, form) for method, path, form in server.world.requests if path.endswith("/vzdump")]
     options = {"all": "1", "storage": "nas", "mode": "snapshot", "restore-test": "1"}
     assert sorted(started) == [("/nodes/pve/vzdump", options), ("/nodes/pve2/vzdump", options)]

@@ -8,7 +8,7 @@ import re
 from typing import Any
 
 import pytest
-from page_steps import Interception, go_to
+from page_steps import Interception, go_to, task_notice
 from playwright.sync_api import Locator, Page, expect
 
 from kvorum.cluster.admission import HostFacts, guests_cause, join_refusals
@@ -78,7 +78,7 @@ class TestCreate:
         dialog.get_by_label("Address of link 1").select_option("10.2.0.9")
         dialog.get_by_label("Priority of link 1").fill("20")
         submit(dialog, "Create")
-        expect(standalone.get_by_role("log")).to_contain_text("TASK OK")
+        expect(task_notice(standalone)).to_contain_text("OK")
         form = {"clustername": "home", "link0": "10.0.0.9", "link1": "10.2.0.9,priority=20"}
         assert changes(server) == [("POST", "/cluster/config", form)]
         expect(standalone.get_by_role("region", name="Cluster Information")).to_contain_text("home")
@@ -87,7 +87,7 @@ class TestCreate:
         dialog = press(standalone, "Create Cluster")
         dialog.get_by_label("Cluster Name").fill("home")
         submit(dialog, "Create")
-        expect(standalone.get_by_role("log")).to_contain_text("TASK OK")
+        expect(task_notice(standalone)).to_contain_text("OK")
         assert changes(server) == [("POST", "/cluster/config", {"clustername": "home", "link0": "10.0.0.9"})]
 
     def test_an_error_is_in_sight_in_a_dialog_that_scrolls(self, standalone: Page) -> None:
@@ -344,7 +344,7 @@ class TestNodes:
             "You can lose pve or pve3. If pve2 fails, nothing can be changed any more."
         )
         submit(dialog, "Set votes")
-        expect(tab.get_by_role("log")).to_contain_text("TASK OK")
+        expect(task_notice(tab)).to_contain_text("OK")
         assert changes(server) == [("POST", "/kvorum/cluster/votes", {"node": "pve2", "votes": "3"})]
         expect(tab.get_by_role("region", name="Quorum")).to_contain_text("it has 3 of 5 votes")
 
@@ -376,7 +376,7 @@ class TestNodes:
         expect(dialog.get_by_role("alert")).to_contain_text("migrate or remove them first")
         server.world.guests.clear()
         submit(dialog, "Leave")
-        expect(tab.get_by_role("log")).to_contain_text("TASK OK")
+        expect(task_notice(tab)).to_contain_text("OK")
         assert [path for _, path, _ in changes(server)] == ["/kvorum/cluster/leave"] * 2
 
     def test_without_quorum_the_page_warns_and_needs_confirmation(self, tab: Page, server: Any) -> None:
@@ -484,7 +484,7 @@ class TestTreeMenu:
         dialog = page.get_by_role("dialog")
         expect(dialog).to_contain_text("Reset 100 web?")
         submit(dialog, "Reset")
-        expect(page.get_by_role("log")).to_contain_text("TASK OK")
+        expect(task_notice(page)).to_contain_text("OK")
         assert changes(server) == [("POST", "/nodes/pve/qemu/100/status/reset", {})]
 
     def test_the_menu_opens_by_keyboard_and_shows_refusals(self, page: Page) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from fake_problems import problem
 from guest_steps import last_request, press, visit
-from page_steps import Interception, go_to, open_section
+from page_steps import Interception, go_to, open_section, task_notice
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -30,7 +30,7 @@ def test_problems_are_counted_on_every_view_and_mended_by_their_buttons(page: Pa
     assert last_request(server) == ("PUT", "/storage/local", {"disable": "1"})
     panel.get_by_role("button", name="Create bridge").click()
     press(page, "Create bridge")
-    expect(page.get_by_role("log")).to_contain_text("TASK OK")
+    expect(task_notice(page)).to_contain_text("OK")
     panel.get_by_role("listitem").filter(has_text="no recent backup").get_by_role("link").click()
     expect(page.get_by_role("button", name="Back up now")).to_be_visible()
     expect(page.get_by_role("link", name="3 problems need you")).to_have_text("3")

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from chromium import DEADLINE_MS
+from page_steps import task_log
 from playwright.sync_api import Locator, Page, Request, expect
 
 HIDE = """() => {
@@ -214,7 +215,7 @@ def test_a_tasks_log_is_streamed_only_while_it_is_shown(page: Page, server: Any,
     tree_row(page, "web").get_by_text("web").click()
     page.get_by_role("toolbar").get_by_role("button", name="Migrate…").click()
     page.get_by_role("dialog").get_by_role("button", name="Migrate", exact=True).click()
-    expect(page.get_by_role("log")).to_contain_text("12 %")
+    expect(task_log(page)).to_contain_text("12 %")
     until(lambda: world.streams == 2)
     task = world.tasks[-1]
     task.progress, task.doing = 0.42, "copying memory"

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 import pytest
-from page_steps import Interception, go_to, open_section
+from page_steps import Interception, go_to, open_section, task_log, task_notice
 from playwright.sync_api import Page, expect
 
 LOGIN = re.compile("Log in")
@@ -235,6 +235,42 @@ class TestGuest:
         expect(config).to_contain_text("virtio=BC:24:11:5A:10:4F,bridge=vmbr0")
         expect(page.get_by_role("region", name="Notes")).to_contain_text("family's photos")
 
+    def test_its_picture_is_renewed_only_while_it_is_visible_and_opens_the_console(self, page: Page) -> None:
+        choose_guest(page, "web")
+        picture = page.get_by_role("link", name="Open the console of 100 web")
+        expect(picture.locator("img")).to_be_visible()
+        hide = """hidden => {
+            Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+            document.dispatchEvent(new Event("visibilitychange"));
+        }"""
+        page.evaluate(hide, True)
+        before = picture.locator("img").get_attribute("src")
+        page.wait_for_timeout(5500)  # longer than the interval: nothing must happen
+        assert picture.locator("img").get_attribute("src") == before
+        page.evaluate(hide, False)
+        expect(picture.locator("img")).not_to_have_attribute("src", before or "")
+        picture.click()
+        expect(page.get_by_role("region", name="Display of 100 web")).to_be_visible()
+
+    def test_full_memory_is_an_alarm_only_if_the_guest_reports_it(self, page: Page, server: Any) -> None:
+        guest = server.world.guests[100]
+        guest["figures"] = {"mem": 2 << 30, "memhost": 2 << 30}
+        choose_guest(page, "web")
+        bar = page.get_by_role("region", name="Status").locator(".kv-usage", has_text="2 GiB of 2 GiB")
+        expect(bar).to_have_attribute("data-level", "fine")
+        guest["figures"] = {"mem": 2 << 30, "memhost": 3 << 30}
+        expect(bar).to_have_attribute("data-level", "full")
+
+    def test_during_a_backup_the_head_has_the_state_and_the_progress(self, page: Page, server: Any) -> None:
+        choose_guest(page, "web")
+        guest, state = server.world.guests[100], page.locator(".kv-head .kv-state")
+        guest.update(lock="backup", backed_up=0.4)
+        expect(state).to_have_text("running, backup 40 %")
+        guest["backed_up"] = 0.999
+        expect(state).to_have_text("running, backup 99 %")
+        del guest["lock"], guest["backed_up"]
+        expect(state).to_have_text("running")
+
     def test_it_shows_its_addresses_and_its_protection(self, page: Page, server: Any) -> None:
         server.world.notifications.last = [{"vmid": 100, "overdue": 0, "failed": 1_773_435_604}]
         server.world.replication.append({"id": "100-0", "target": "pve3", "last_sync": 1_773_435_604})
@@ -248,18 +284,31 @@ class TestGuest:
         choose_guest(page, "database")
         expect(status).to_contain_text("the guest agent does not answer")
 
-    def test_the_log_of_a_success_folds_at_the_next_click(self, page: Page) -> None:
+    def test_a_success_is_a_notice_that_covers_nothing_and_goes_at_the_next_click(self, page: Page) -> None:
         choose_guest(page, "mail")
+        room = page.get_by_role("main").bounding_box()
         press(page, "Start")
-        drawer = page.get_by_role("region", name="Tasks", exact=True)
-        expect(drawer.locator("tr[aria-selected=true] .kv-result")).to_have_text("OK")
+        expect(task_notice(page)).to_contain_text("Start VM 102 (mail) OK")
+        assert page.get_by_role("main").bounding_box() == room
         choose_guest(page, "web")
-        expect(drawer).to_have_attribute("data-open", "false")
+        expect(task_notice(page)).to_have_count(0)
 
-    def test_start_runs_a_task_whose_log_is_shown(self, page: Page, server: Any) -> None:
+    def test_a_failure_opens_its_log_even_after_a_later_task(self, page: Page, server: Any) -> None:
+        server.world.hold_at = 0
         choose_guest(page, "mail")
         press(page, "Start")
-        log = page.get_by_role("log")
+        expect(task_notice(page)).to_contain_text("Start VM 102 (mail) running")
+        choose_guest(page, "web")
+        press(page, "Reboot")
+        page.get_by_role("dialog").get_by_role("button", name="Reboot", exact=True).click()
+        expect(task_notice(page)).to_contain_text("Reboot VM 100")
+        server.world.tasks[-2].end("no memory left")
+        expect(page.get_by_role("log")).to_contain_text("TASK ERROR: no memory left")
+
+    def test_start_runs_a_task_whose_log_is_one_click_away(self, page: Page, server: Any) -> None:
+        choose_guest(page, "mail")
+        press(page, "Start")
+        log = task_log(page)
         expect(log).to_contain_text("start VM 102")
         expect(log).to_contain_text("TASK OK")
         expect(page.locator(".kv-head .kv-state")).to_have_text("running")
@@ -280,7 +329,7 @@ class TestGuest:
         assert changes(server) == []
         press(page, action)
         dialog.get_by_role("button", name=action, exact=True).click()
-        expect(page.get_by_role("log")).to_contain_text("TASK OK")
+        expect(task_notice(page)).to_contain_text("OK")
         expect(page.locator(".kv-head .kv-state")).to_have_text(state)
         form = {"overrule-shutdown": "1"} if action == "Stop" else {}
         assert changes(server) == [("POST", f"/nodes/pve/qemu/100/status/{action.lower()}", form)]
@@ -301,7 +350,7 @@ class TestMigrate:
         expect(dialog.get_by_role("radio", name="Online", exact=True)).to_be_checked()
         dialog.get_by_label("pve3", exact=True).check()
         dialog.get_by_role("button", name="Migrate", exact=True).click()
-        expect(page.get_by_role("log")).to_contain_text("measured downtime 12 ms")
+        expect(task_notice(page)).to_contain_text("OK, downtime 1.2 s")
         expect(page.locator(".kv-head")).to_contain_text("on pve3")
         form = {"target": "pve3", "online": "1"}
         assert changes(server) == [("POST", "/nodes/pve/qemu/100/migrate", form)]
@@ -316,7 +365,7 @@ class TestMigrate:
         dialog = page.get_by_role("dialog")
         expect(dialog.get_by_label("pve3", exact=True)).to_be_disabled()
         dialog.get_by_role("button", name="Migrate", exact=True).click()
-        expect(page.get_by_role("log")).to_contain_text("TASK OK")
+        expect(task_notice(page)).to_contain_text("OK")
         assert changes(server) == [("POST", "/nodes/pve2/qemu/102/migrate", {"target": "pve"})]
 
     def test_the_chosen_target_stays_while_the_use_of_memory_changes(self, page: Page, server: Any) -> None:
@@ -336,7 +385,8 @@ class TestTasks:
         press(page, "Migrate…")
         page.get_by_role("dialog").get_by_role("button", name="Migrate", exact=True).click()
         drawer = page.get_by_role("region", name="Tasks", exact=True)
-        expect(drawer.get_by_role("progressbar")).to_be_visible()
+        expect(task_notice(page).get_by_role("progressbar")).to_be_visible()
+        expect(task_log(page)).to_contain_text("37 %")
         drawer.get_by_role("button", name="Stop task").click()
         expect(page.get_by_role("log")).to_contain_text("TASK ERROR: received interrupt")
         (_, path, _), stop = changes(server)

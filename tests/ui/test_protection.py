@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from guest_steps import details, last_request, press, visit
-from page_steps import open_section
+from page_steps import open_section, task_notice
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -152,5 +152,5 @@ def test_the_cluster_is_shut_down_after_a_confirmation(page: Page, server: Any) 
     expect(page.get_by_role("dialog")).to_contain_text("100 web, 101 database, 110 build")
     expect(page.get_by_role("dialog")).to_contain_text("does not reach these offline nodes: pve3")
     press(page, "Shut down cluster")
-    expect(page.get_by_role("log")).to_contain_text("TASK OK")
+    expect(task_notice(page)).to_contain_text("OK")
     assert last_request(server) == ("POST", "/kvorum/cluster/shutdown", {})

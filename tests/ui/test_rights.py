@@ -80,7 +80,7 @@ def test_a_user_with_few_rights_reboots_their_guest(vm_user: Page, server: Any) 
     visit(vm_user, "guest/100")
     vm_user.get_by_role("toolbar").get_by_role("button", name="Reboot").click()
     vm_user.get_by_role("dialog").get_by_role("button", name="Reboot").click()
-    vm_user.wait_for_function("document.querySelector('.kv-log') !== null")
+    vm_user.wait_for_function("document.querySelector('.kv-notice') !== null")
     assert server.world.tasks[-1].type == "qmreboot"
 
 

@@ -15,7 +15,7 @@ import served_node
 import slapd
 from chromium import DEADLINE_MS
 from guest_steps import choose, press
-from page_steps import click_tab, open_section
+from page_steps import click_tab, open_section, task_notice
 from playwright.sync_api import Browser, Locator, Page, expect
 from sample_appliance import write_ova
 from served_node import Served
@@ -335,7 +335,7 @@ def test_an_ova_becomes_a_guest_and_the_activity_shows_it(root: Page, api: Api, 
     expect(root.get_by_role("dialog")).to_contain_text("The CD is not imported.")
     finish(root, "Import")
     expect(root.locator("#main h1")).to_contain_text("web")
-    expect(root.get_by_role("log")).to_contain_text("TASK OK")
+    expect(task_notice(root)).to_contain_text("OK")
     config = api("GET", f"/nodes/{api('GET', '/nodes')[0]['node']}/qemu/100/config")
     assert config["cores"] == 2
     assert config[config["boot"].removeprefix("order=")].startswith("local:100/")

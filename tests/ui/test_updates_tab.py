@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from page_steps import go_to
+from page_steps import go_to, task_log
 from playwright.sync_api import Page, expect
 
 
@@ -18,7 +18,7 @@ def test_updates_are_refreshed_listed_and_installed_and_a_reboot_is_asked_for(pa
     expect(dialog).to_contain_text("libssl3t64 (3.5.4-1) trixie")
     page.keyboard.press("Escape")
     panel.get_by_role("button", name="Refresh").click()
-    expect(page.get_by_role("log")).to_contain_text("Updates available: 2")
+    expect(task_log(page)).to_contain_text("Updates available: 2")
     panel.get_by_role("button", name="Install").click()
     expect(dialog).to_contain_text("will be removed: libold1. The node will need a reboot")
     dialog.get_by_role("button", name="Install").click()

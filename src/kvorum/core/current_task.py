@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 
 class ProgressLog(Protocol):
@@ -13,6 +13,17 @@ class ProgressLog(Protocol):
 
     def line(self, text: str) -> None: ...
     def progress(self, fraction: float, text: str = "") -> None: ...
+
+
+@runtime_checkable
+class _OneGuestsLog(Protocol):
+    def downtime(self, milliseconds: int) -> None: ...
+
+
+def report_downtime(log: ProgressLog, milliseconds: int) -> None:
+    """Make a migration's downtime part of its task's result. A log for many guests does not keep it."""
+    if isinstance(log, _OneGuestsLog):
+        log.downtime(milliseconds)
 
 
 _logs: ContextVar[list[ProgressLog]] = ContextVar("logs")

@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from kvorum.core.current_task import report_downtime
 from kvorum.ha.agent import Job
 from kvorum.ha.reports import FailedJob
 from kvorum.interface import TaskLog
@@ -83,6 +84,11 @@ class SharedLog:
         """See ``TaskLog``."""
         for log in self._logs():
             log.progress(fraction, text)
+
+    def downtime(self, milliseconds: int) -> None:
+        """See ``report_downtime``."""
+        for log in self._logs():
+            report_downtime(log, milliseconds)
 
     def _logs(self) -> list[TaskLog]:
         return [self._log, *(follower.log for follower in self._followers.of(self._sid))]

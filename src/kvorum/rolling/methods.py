@@ -110,6 +110,8 @@ class NodeRow(TypedDict):
 
     node: str
     updates: int
+    updates_unknown: NotRequired[bool]
+    """Whether ``updates`` is 0 only because the node or its package lists can't tell."""
     reboot: Literal["yes", "likely", "unlikely", "no"]
     quorate: bool
     """Whether the other nodes keep quorum while this one is away."""
@@ -296,6 +298,9 @@ def _node_row(plan: Plan, node: NodePlan) -> NodeRow:
     row = NodeRow(
         node=node.node, updates=node.packages.updates, reboot="unlikely", quorate=node.quorate, guests=[]
     )
+    is_silent = node.skipped is not None and node.skipped.code == "offline"
+    if not node.packages.updates and (is_silent or node.packages.lists or node.packages.refusal):
+        row["updates_unknown"] = True
     if node.skipped or plan.options.reboot is Reboot.NEVER:
         row["reboot"] = "no"
     elif plan.options.reboot is Reboot.ALWAYS or node.packages.reboot_needed:

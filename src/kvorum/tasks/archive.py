@@ -4,8 +4,8 @@ The file ``active`` lists the running tasks. The file ``index`` has a line for e
 is renamed to ``index.1`` when it is full. Each task also has a log file. The logs are spread over the
 subdirectories ``0`` to ``F``, by the last hexadecimal digit of the task's start time.
 
-The format of ``index`` has no room for the code of a task's error. So the file ``causes`` has a line of JSON
-for each task with such a code, and is rotated together with ``index``.
+The format of ``index`` has no room for the code of a task's error, or for a migration's downtime. So the
+file ``causes`` has a line of JSON for each task with one of them, and is rotated together with ``index``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.core.error_codes import Cause, read_cause
+from kvorum.core.error_codes import read_cause
 from kvorum.core.ids import Upid
 from kvorum.core.whole_lines import append, open_log
 from kvorum.tasks.record import TaskRecord
@@ -63,9 +63,12 @@ class Archive:
         If a power failure has left the file's last line incomplete, the task still gets a line of its own.
         """
         index, causes = self.directory / "index", self.directory / "causes"
-        if record.cause is not None:
+        more: dict[str, object] = {**(record.cause or {})}
+        if record.downtime_ms is not None:
+            more["downtime_ms"] = record.downtime_ms
+        if more:
             with contextlib.suppress(OSError):  # the task's status matters more
-                _append_line(causes, json.dumps({"upid": str(record.upid), **record.cause}))
+                _append_line(causes, json.dumps({"upid": str(record.upid), **more}))
         if _append_line(index, record.line()) > INDEX_BYTES:
             index.replace(self.directory / "index.1")
             causes.touch()
@@ -77,11 +80,11 @@ class Archive:
         A power failure can leave a line without its end time or status. Such lines are skipped.
         """
         for suffix in ("", ".1"):
-            causes = _causes(self.directory / f"causes{suffix}")
+            details = _details(self.directory / f"causes{suffix}")
             for record in reversed(list(_records(self.directory / f"index{suffix}"))):
                 if record.endtime is not None and record.status:
-                    cause = None if record.succeeded else causes.get(str(record.upid))
-                    yield record if cause is None else replace(record, cause=cause)
+                    data = details.get(str(record.upid))
+                    yield record if data is None else _with_details(record, data)
 
     def find(self, upid: Upid) -> TaskRecord | None:
         """Returns the record of an ended task, or ``None``."""
@@ -142,12 +145,20 @@ def _records(file: Path) -> Iterator[TaskRecord]:
     return filter(None, map(TaskRecord.parse, _lines(file)))
 
 
-def _causes(file: Path) -> dict[str, Cause]:
-    """Returns the causes in a file by UPID. Skips damaged lines."""
-    causes = {}
+def _details(file: Path) -> dict[str, dict[str, object]]:
+    """Returns the lines of a file ``causes`` by UPID. Skips damaged lines."""
+    details = {}
     for line in _lines(file):
         with contextlib.suppress(ValueError, RecursionError):
-            data = json.loads(line)
-            if cause := read_cause(data):
-                causes[str(data.get("upid"))] = cause
-    return causes
+            if isinstance(data := json.loads(line), dict):
+                details[str(data.get("upid"))] = data
+    return details
+
+
+def _with_details(record: TaskRecord, data: dict[str, object]) -> TaskRecord:
+    downtime_ms = data.get("downtime_ms")
+    return replace(
+        record,
+        cause=None if record.succeeded else read_cause(data),
+        downtime_ms=downtime_ms if isinstance(downtime_ms, int) else None,
+    )

@@ -56,6 +56,7 @@ class TaskLogFile:
         self._unsaved: deque[str] = deque(maxlen=MAX_UNSAVED)
         self.size_bytes = 0
         self.warnings = 0
+        self.downtime_ms: int | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -95,6 +96,10 @@ class TaskLogFile:
     def progress(self, fraction: float, text: str = "") -> None:
         """Report the progress from 0 to 1."""
         self._on_progress(min(max(fraction, 0.0), 1.0), text)
+
+    def downtime(self, milliseconds: int) -> None:
+        """See ``report_downtime``."""
+        self.downtime_ms = milliseconds
 
     def end(self, line: str) -> None:
         """Write the last line, even if the log is full."""

@@ -128,6 +128,7 @@ class TaskStatus(TypedDict):
     exitstatus: NotRequired[str]
     failure: NotRequired[str]
     cause: NotRequired[Cause]
+    downtime_ms: NotRequired[int]
     endtime: NotRequired[int]
     progress: NotRequired[float]
     doing: NotRequired[str]
@@ -215,6 +216,7 @@ async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
     For a failed task, ``failure`` is ``try-again`` (the cause passes by itself), ``not-here`` (another node
     may succeed, or the cause is unknown) or ``never`` (the guest or the request must change). The node knows
     this for its last 50 ended tasks, until pvedaemon restarts. ``cause`` has the error's code, if it has one.
+    After the migration of a running guest, ``downtime_ms`` says how long the guest did not run.
     """
     _require(ctx, p, "Sys.Audit")
     runner = ctx.service(TaskRunner)

@@ -33,6 +33,8 @@ class TaskRecord:
     """The kind of failure, if the task has raised an error. It is kept in memory only."""
     cause: Cause | None = field(default=None, compare=False)
     """The code and values of the task's error, if that error has a code."""
+    downtime_ms: int | None = field(default=None, compare=False)
+    """How long the guest did not run, if the task was a migration of a running guest."""
 
     @property
     def succeeded(self) -> bool:
@@ -86,6 +88,7 @@ class TaskRow(TypedDict):
     endtime: NotRequired[int]
     status: NotRequired[str]
     cause: NotRequired[Cause]
+    downtime_ms: NotRequired[int]
 
 
 def row(record: TaskRecord) -> TaskRow:
@@ -109,13 +112,16 @@ def row(record: TaskRecord) -> TaskRow:
         task_row["status"] = record.status
     if record.cause is not None:
         task_row["cause"] = record.cause
+    if record.downtime_ms is not None:
+        task_row["downtime_ms"] = record.downtime_ms
     return task_row
 
 
 def record_of(task_row: TaskRow) -> TaskRecord:
     """Convert a row of the API's task lists back to a record."""
     upid, status = Upid.parse(task_row["upid"]), task_row.get("status", "")
-    return TaskRecord(upid, task_row.get("endtime"), status, cause=task_row.get("cause"))
+    cause, downtime_ms = task_row.get("cause"), task_row.get("downtime_ms")
+    return TaskRecord(upid, task_row.get("endtime"), status, cause=cause, downtime_ms=downtime_ms)
 
 
 @dataclass(frozen=True, slots=True)

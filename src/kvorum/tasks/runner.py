@@ -300,7 +300,8 @@ class TaskRunner:
                 log.exception("task %s failed", upid)
                 status, failure = describe_unexpected(error), Failure.NOT_HERE
             ended = self._running[upid].record.ended(int(time.time()), status)
-            record = replace(ended, failure=failure, cause=cause)
+            downtime_ms = file.downtime_ms if ended.succeeded else None
+            record = replace(ended, failure=failure, cause=cause, downtime_ms=downtime_ms)
             file.end(f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}")
         self._end(record)
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import signal
 import struct
+import zlib
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -16,7 +18,7 @@ from websocket_ends import Ends
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.console import SerialPorts, display, rfb
+from kvorum.guests.vm.console import SerialPorts, display, preview, rfb
 from kvorum.guests.vm.machine import commandline
 from kvorum.store import Rename
 
@@ -172,6 +174,36 @@ async def test_a_screenshot_is_a_png_that_only_root_can_read(node: Node) -> None
     assert path.read_bytes()[:8] == b"\x89PNG\r\n\x1a\n" and path.stat().st_mode & 0o777 == 0o600
     await node.manager.stop(100)
     assert [p.name for p in node.paths.guests_run.iterdir()] == ["100.log"]
+
+
+async def test_a_preview_is_shared_while_it_is_fresh_and_goes_with_the_guest(node: Node) -> None:
+    await start(node)
+    guest, path = node.manager.require_running(100), node.paths.guests_run / "100.preview.png"
+    await asyncio.gather(*(preview.write_preview(guest, path) for _ in range(3)))
+    assert is_firmware_size(struct.unpack(">II", path.read_bytes()[16:24]))
+    assert path.stat().st_mode & 0o777 == 0o600
+    path.write_bytes(b"fresh")
+    await preview.write_preview(guest, path)
+    assert path.read_bytes() == b"fresh"
+    os.utime(path, (0, 0))
+    await preview.write_preview(guest, path)
+    assert path.read_bytes()[:4] == b"\x89PNG"
+    assert await guest.monitor.execute("query-fdsets") == []
+    await node.manager.stop(100)
+    assert [p.name for p in node.paths.guests_run.iterdir()] == ["100.log"]
+
+
+def test_a_large_display_is_shrunk_by_whole_steps() -> None:
+    width, height = 1921, 7
+    pixels = bytes(value for y in range(height) for x in range(width) for value in (x % 256, y, 9))
+    ppm = b"P6\n1921 7\n255\n" + pixels
+    png = preview.shrink(ppm)
+    assert struct.unpack(">II", png[16:24]) == (641, 3)
+    lines = [[0, *(value for x in range(0, width, 3) for value in (x % 256, y, 9))] for y in (0, 3, 6)]
+    assert zlib.decompress(png[41:-16]) == b"".join(map(bytes, lines))
+    for damaged in (ppm[:-1], b"", b"P6\n0 0\n255\n"):
+        with pytest.raises(ValueError, match="incomplete"):
+            preview.shrink(damaged)
 
 
 async def test_a_guest_without_display_has_no_picture(node: Node) -> None:

@@ -36,7 +36,7 @@ OUT_OF_REACH = re.compile(
     # A container's snapshot needs a real volume. test_containers_move.py reads one.
     r"|.*/lxc/{vmid}/snapshot/.*"
     # These need a guest with an agent, or answer with something other than JSON.
-    r"|.*/agent/.*|.*/(vncwebsocket|spicesocket|screenshot|rrd)|/kvorum/metrics"
+    r"|.*/agent/.*|.*/(vncwebsocket|spicesocket|screenshot|preview|rrd)|/kvorum/metrics"
 )
 """Matches the GETs that the test does not call. Every other GET must answer at least once."""
 QUERY = {

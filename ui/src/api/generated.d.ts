@@ -1070,6 +1070,7 @@ export interface Answers {
       endtime?: number;
       status?: string;
       cause?: { code: string; values: { [key: string]: string | number } };
+      downtime_ms?: number;
     }>;
   };
   "GET /kvorum": { data: Array<{ name: string; subdir: string }> };
@@ -1367,6 +1368,7 @@ export interface Answers {
       nodes: Array<{
         node: string;
         updates: number;
+        updates_unknown?: 0 | 1;
         reboot: "yes" | "likely" | "unlikely" | "no";
         quorate: 0 | 1;
         skipped?: { code: string; message: string; values: { [key: string]: string } };
@@ -1561,6 +1563,7 @@ export interface Answers {
   "POST /kvorum/nodes/{}/qemu/{}/import": { data: string };
   "POST /kvorum/nodes/{}/qemu/{}/import-disk": { data: string };
   "POST /kvorum/nodes/{}/qemu/{}/import-ovf": { data: string };
+  "GET /kvorum/nodes/{}/qemu/{}/preview": { data: { filename: string } };
   "POST /kvorum/nodes/{}/qemu/{}/restore": { data: string };
   "GET /kvorum/nodes/{}/qemu/{}/screenshot": { data: { filename: string } };
   "GET /kvorum/nodes/{}/qemu/{}/showcmd": { data: Array<string | Array<string>> };
@@ -2022,6 +2025,7 @@ export interface Answers {
       tags?: string;
       "kvorum-trouble"?: string;
       "kvorum-limits"?: string;
+      "kvorum-backup-progress"?: number;
       ha?: { managed: 0 | 1; state?: string };
     };
   };
@@ -2261,6 +2265,7 @@ export interface Answers {
       "running-qemu"?: string;
       "kvorum-trouble"?: string;
       "kvorum-limits"?: string;
+      "kvorum-backup-progress"?: number;
       ha?: { managed: 0 | 1; state?: string };
     };
   };
@@ -2523,6 +2528,7 @@ export interface Answers {
       endtime?: number;
       status?: string;
       cause?: { code: string; values: { [key: string]: string | number } };
+      downtime_ms?: number;
     }>;
     total?: number;
   };
@@ -2544,6 +2550,7 @@ export interface Answers {
       exitstatus?: string;
       failure?: string;
       cause?: { code: string; values: { [key: string]: string | number } };
+      downtime_ms?: number;
       endtime?: number;
       progress?: number;
       doing?: string;
@@ -2859,6 +2866,7 @@ export interface Events {
     endtime?: number;
     status?: string;
     cause?: { code: string; values: { [key: string]: string | number } };
+    downtime_ms?: number;
   };
   log: { n: number; t: string };
   progress: { progress: number; doing: string };

@@ -23,6 +23,7 @@ const UNAVAILABLE_POLL_MS = 30_000;
 const NODE_STATUS_MS = 10_000;
 /** The polling interval for links, clocks and the QDevice, which have no events. */
 export const POLL_MS = 10_000;
+const BACKUP_POLL_MS = 2_000;
 export const REALMS_KEY = "realms";
 /**
  * How often a failed request about a guest is retried.
@@ -117,8 +118,15 @@ export const useLinks = () =>
 
 export const useNodeStatus = (node: string) => useLive(["node", node], `${nodePath(node)}/status`);
 
-export const useGuestStatus = (guest: GuestPlace, enabled: boolean) =>
-  useGuest<GuestStatus>("guest", guest, (path) => call("GET", `${path}/status/current`), enabled);
+/** Returns a guest's status. A backup's progress has no events, so it is polled. */
+export const useGuestStatus = (guest: GuestPlace & { lock?: string | undefined }, enabled: boolean) =>
+  useGuest<GuestStatus>(
+    "guest",
+    guest,
+    (path) => call("GET", `${path}/status/current`),
+    enabled,
+    guest.lock === "backup" ? BACKUP_POLL_MS : undefined,
+  );
 
 export const useGuestConfig = (guest: GuestPlace, enabled = true) =>
   useGuest("config", guest, readConfig, enabled);
@@ -278,13 +286,14 @@ export function useGuest<T>(
   guest: GuestPlace,
   request: (path: GuestPath) => Promise<T>,
   enabled = true,
+  polledMs?: number,
 ): Live<T> {
   const interval = useFeed(pollMs);
   const { node, vmid } = guest;
   return useQuery({
     queryKey: [key, vmid, node],
     queryFn: () => request(guestPath(guest)),
-    refetchInterval: interval,
+    refetchInterval: polledMs ?? interval,
     enabled,
     placeholderData: (previous, query) => (query?.queryKey[1] === vmid ? previous : undefined),
     retryDelay: GUEST_RETRY_MS,

@@ -16,6 +16,8 @@ export interface TaskReport {
   exit: string | undefined;
   /** The code of a failed task's error. */
   cause?: Cause | undefined;
+  /** How long a migrated guest did not run. The event `end` lacks it, and the task's status has it. */
+  downtimeMs?: number | undefined;
 }
 
 export const EMPTY_REPORT: TaskReport = { lines: [], progress: undefined, doing: undefined, exit: undefined };
@@ -28,7 +30,7 @@ export function withLines(report: TaskReport, lines: LogLine[]): TaskReport {
 
 /** Returns `report` updated from the task's status. */
 export function withStatus(report: TaskReport, status: TaskStatus): TaskReport {
-  if (status.status === "stopped") return withExit(report, status);
+  if (status.status === "stopped") return { ...withExit(report, status), downtimeMs: status.downtime_ms };
   return { ...report, progress: status.progress ?? report.progress, doing: status.doing ?? report.doing };
 }
 

@@ -8,6 +8,7 @@ import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { guestPath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
+import { Picture } from "../console/Picture";
 import { ReadFailure } from "../errors/Failure";
 import { Failures } from "../ha/Failures";
 import { stateLabel } from "../ha/model";
@@ -17,13 +18,13 @@ import { useText, WordsFor } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
-import { ByteUsage, CpuUsage, Facts, Panel } from "../shell/parts";
+import { ByteUsage, CpuUsage, Facts, Panel, type Fact } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
 import { hrefOf, tabFor, type Tab } from "../shell/route";
 import { TaskList } from "../tasks/TaskList";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { GuestIcon, guestState, StateText } from "../tree/icons";
-import { isNamed, isOffline, isVm, stateOf, type Cluster, type Guest } from "../tree/model";
+import { isNamed, isOffline, isVm, reportsMemory, stateOf, type Cluster, type Guest } from "../tree/model";
 import { ActionButtons } from "./ActionButtons";
 import { reachedBy } from "./bulk";
 import { BulkDialog } from "./BulkButtons";
@@ -85,6 +86,7 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
   // An answer from before the failure of a node says nothing about the present.
   const liveStatus = !reachable || status.isPlaceholderData || status.isError ? undefined : status.data;
   const guest = withLiveState(listedGuest, liveStatus);
+  const backedUp = liveStatus?.["kvorum-backup-progress"];
   const nodeNames = (offline: boolean) =>
     cluster.nodes.filter(({ state }) => (state === "offline") === offline).map(({ name }) => name);
   const scope = { nodes: nodeNames(false), offline: nodeNames(true), vmid: guest.vmid };
@@ -116,7 +118,7 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
           <GuestIcon guest={guest} /> {isNamed(guest) && <span className="kv-vmid">{guest.vmid}</span>}{" "}
           {guest.name}
         </h1>
-        <StateText state={guest.state} text={guestState(guest, t)} />
+        <StateText state={guest.state} text={guestState(guest, t, backedUp)} />
         <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>
         {address && <span className="kv-mono">{address}</span>}
         <ActionButtons guest={guest} cluster={cluster} />
@@ -160,35 +162,29 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
   const tasks = history?.slice(0, RECENT_TASKS);
   const t = useText();
   const Devices = isVm(guest) ? DeviceFacts : ContainerFacts;
-  const notes = config.data?.description;
   return (
     <div className="kv-stack">
       <ProblemsOf object={{ type: "guest", id: String(guest.vmid) }} cluster={cluster} />
-      <div className="kv-columns">
-        <Panel title={t.guest.status}>
-          <StatusFacts guest={guest} cluster={cluster} status={status} config={config.data} />
-        </Panel>
-        <div className="kv-stack">
-          <Protection guest={guest} cluster={cluster} />
-          <Panel title={t.guest.configuration}>
-            {config.data && <Devices config={config.data} />}
-            {isOffline(cluster, guest.node) ? (
-              <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
-            ) : (
-              config.error && <p className="kv-quiet">{config.error.message}</p>
-            )}
-          </Panel>
-          {notes !== undefined && notes !== "" && (
-            <Panel title={t.guest.notes}>
-              <p className="kv-notes">{notes}</p>
-            </Panel>
-          )}
-        </div>
+      <div className="kv-glance">
+        {config.data && <Picture guest={guest} config={config.data} />}
+        <Status guest={guest} status={status} config={config.data} />
+        <Protection guest={guest} cluster={cluster} />
       </div>
       {guest.state !== "template" && !isOffline(cluster, guest.node) && (
         <Graphs kind="guest" path={guestPath(guest)} />
       )}
       <Failures vmid={guest.vmid} />
+      <div className="kv-columns">
+        <Details guest={guest} cluster={cluster} status={status} notes={config.data?.description} />
+        <Panel title={t.guest.configuration}>
+          {config.data && <Devices config={config.data} />}
+          {isOffline(cluster, guest.node) ? (
+            <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
+          ) : (
+            config.error && <p className="kv-quiet">{config.error.message}</p>
+          )}
+        </Panel>
+      </div>
       <Panel title={t.guest.tasks}>
         {tasks && tasks.length > 0 && (
           <div className="kv-scroll">
@@ -239,15 +235,65 @@ function useAddressFact(guest: Guest, config: GuestConfig | undefined): ReactNod
   );
 }
 
-function StatusFacts({
+/** What a guest is doing now. The head has its state and its node. */
+function Status({
+  guest,
+  status,
+  config,
+}: Pick<SummaryProps, "guest" | "status"> & { config: GuestConfig | undefined }) {
+  const t = useText();
+  const addresses = useAddressFact(guest, config);
+  const running = guest.state === "running";
+  const haState = status?.ha?.managed ? (status.ha.state ?? "-") : guest.resource.hastate;
+  const figures = { ...status, ...guest.resource };
+  const isKnown = guest.state !== "unknown";
+  return (
+    <Panel title={t.guest.status}>
+      <Facts
+        facts={[
+          ["QEMU", running && status?.qmpstatus !== "running" ? status?.qmpstatus : undefined],
+          [
+            t.fact.cpu,
+            isKnown ? (
+              <CpuUsage share={running ? figures.cpu : 0} cpus={status?.cpus ?? guest.resource.maxcpu} />
+            ) : undefined,
+          ],
+          [
+            t.fact.memory,
+            isKnown ? (
+              <ByteUsage
+                name={t.fact.memory}
+                used={running ? (figures.mem ?? 0) : 0}
+                total={figures.maxmem}
+                warns={reportsMemory(guest)}
+              />
+            ) : undefined,
+          ],
+          [
+            t.fact.disk,
+            running && !isVm(guest) && status?.disk ? (
+              <ByteUsage name={t.fact.disk} used={status.disk} total={status.maxdisk} />
+            ) : undefined,
+          ],
+          [t.fact.uptime, running && figures.uptime !== undefined ? duration(figures.uptime) : undefined],
+          [t.guest.addresses, addresses],
+          [t.fact.ha, haState && stateLabel(haState, t)],
+        ]}
+      />
+      {!isKnown && <p className="kv-quiet">{t.guest.noFigures}</p>}
+    </Panel>
+  );
+}
+
+/** What rarely changes: a guest's notes, tags and pool, and the process that runs it. */
+function Details({
   guest,
   cluster,
   status,
-  config,
-}: Pick<SummaryProps, "guest" | "cluster" | "status"> & { config: GuestConfig | undefined }) {
+  notes = "",
+}: Pick<SummaryProps, "guest" | "cluster" | "status"> & { notes: string | number | undefined }) {
   const t = useText();
   const may = useRights();
-  const addresses = useAddressFact(guest, config);
   const editable = (action: "tags" | "pool", value: ReactNode) =>
     cluster.quorate && reachedBy(action, [guest], may).length > 0 ? (
       <Editable action={action} guest={guest} cluster={cluster}>
@@ -256,53 +302,27 @@ function StatusFacts({
     ) : (
       value
     );
-  const running = guest.state === "running";
-  const isKnown = guest.state !== "unknown";
-  const haState = status?.ha?.managed ? (status.ha.state ?? "-") : guest.resource.hastate;
-  const figures = { ...status, ...guest.resource };
-  const differingQmpStatus =
-    running && status?.qmpstatus !== undefined && status.qmpstatus !== guest.state
-      ? status.qmpstatus
-      : undefined;
+  const facts: Fact[] = [
+    [t.fact.tags, editable("tags", guest.resource.tags ? <Tags guest={guest} /> : undefined)],
+    [t.pools.pool, editable("pool", guest.resource.pool)],
+    [t.fact.machine, [status?.["running-machine"], status?.["running-qemu"]].filter(Boolean).join(", QEMU ")],
+    [t.fact.process, status?.pid],
+  ];
+  const hasFacts = facts.some(([, value]) => value);
+  if (notes === "" && !hasFacts) return null;
   return (
-    <Facts
-      facts={[
-        [
-          t.fact.state,
-          [t.state[guest.state], differingQmpStatus && `(${differingQmpStatus})`].filter(Boolean).join(" "),
-        ],
-        [t.guest.addresses, addresses],
-        [t.fact.node, <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>],
-        [t.fact.ha, haState && stateLabel(haState, t)],
-        [t.fact.lock, guest.lock],
-        [
-          t.fact.cpu,
-          isKnown ? (
-            <CpuUsage share={running ? figures.cpu : 0} cpus={status?.cpus ?? guest.resource.maxcpu} />
-          ) : undefined,
-        ],
-        [
-          t.fact.memory,
-          isKnown ? (
-            <ByteUsage name={t.fact.memory} used={running ? (figures.mem ?? 0) : 0} total={figures.maxmem} />
-          ) : undefined,
-        ],
-        [
-          t.fact.disk,
-          running && !isVm(guest) && status?.disk ? (
-            <ByteUsage name={t.fact.disk} used={status.disk} total={status.maxdisk} />
-          ) : undefined,
-        ],
-        [t.fact.uptime, running && figures.uptime !== undefined ? duration(figures.uptime) : undefined],
-        [
-          t.fact.machine,
-          [status?.["running-machine"], status?.["running-qemu"]].filter(Boolean).join(", QEMU "),
-        ],
-        [t.fact.process, status?.pid],
-        [t.fact.tags, editable("tags", guest.resource.tags ? <Tags guest={guest} /> : undefined)],
-        [t.pools.pool, editable("pool", guest.resource.pool)],
-      ]}
-    />
+    <div className="kv-stack">
+      {notes !== "" && (
+        <Panel title={t.guest.notes}>
+          <p className="kv-notes">{notes}</p>
+        </Panel>
+      )}
+      {hasFacts && (
+        <Panel title={t.guest.details}>
+          <Facts facts={facts} />
+        </Panel>
+      )}
+    </div>
   );
 }
 

@@ -10,7 +10,7 @@ import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { GuestIcon, StateText } from "../tree/icons";
-import { labelOf, type Cluster, type Guest } from "../tree/model";
+import { labelOf, reportsMemory, type Cluster, type Guest } from "../tree/model";
 import { BulkButtons } from "./BulkButtons";
 import { Safeguards, useSafeguards } from "./Safeguards";
 import { Tags } from "./Tags";
@@ -160,7 +160,7 @@ function Load({ guest }: { guest: Guest }) {
     <>
       <td className="kv-wide kv-load">{running && <CpuUsage share={cpu} cpus={maxcpu} />}</td>
       <td className="kv-wide kv-load">
-        {running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}
+        {running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} warns={reportsMemory(guest)} />}
       </td>
       <td className="kv-wide">{running && uptime !== undefined && duration(uptime)}</td>
     </>

@@ -241,6 +241,7 @@ export const de: Dictionary = {
     available: "verfügbar",
     unknown: "unbekannt",
     hibernated: "im Ruhezustand",
+    inBackup: (state) => `${state}, Sicherung`,
     locked: (lock) => `gesperrt (${lock})`,
   },
   tree: {
@@ -350,6 +351,8 @@ export const de: Dictionary = {
     actions: "Aktionen",
     status: "Status",
     configuration: "Konfiguration",
+    details: "Details",
+    noFigures: "Der Knoten meldet derzeit keine Werte.",
     allSettings: "Konfigurationsdatei",
     addresses: "IP-Adressen",
     noAgent: "ohne Gast-Agent unbekannt",
@@ -469,6 +472,8 @@ export const de: Dictionary = {
     open: "Taskliste öffnen",
     fold: "Taskliste schließen",
     back: "Zurück zur Liste",
+    showLog: "Protokoll",
+    downtime: (time) => `Unterbrechung ${time}`,
     emptyLog: "Das Protokoll ist noch leer.",
     states: {
       running: "läuft",

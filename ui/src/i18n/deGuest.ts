@@ -25,6 +25,8 @@ export const deGuest: Shape<typeof enGuest> = {
     fullScreen: "Vollbild",
     keyboard: "Tastatur",
     keys: "Tasten",
+    openFor: (name) => `Konsole von ${name} öffnen`,
+    noPicture: "Kein Bild",
     screenshot: "Screenshot",
     spiceHint: "Eine Datei für virt-viewer. Sie ist 40 Sekunden gültig.",
   },

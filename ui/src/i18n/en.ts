@@ -235,6 +235,7 @@ export const en = {
     available: "available",
     unknown: "unknown",
     hibernated: "hibernated",
+    inBackup: (state: string) => `${state}, backup`,
     locked: (lock: string) => `locked (${lock})`,
   },
   tree: {
@@ -340,6 +341,8 @@ export const en = {
     actions: "Actions",
     status: "Status",
     configuration: "Configuration",
+    details: "Details",
+    noFigures: "The node reports no figures at the moment.",
     allSettings: "Configuration file",
     addresses: "IP addresses",
     noAgent: "unknown without the guest agent",
@@ -457,6 +460,8 @@ export const en = {
     open: "Open the task list",
     fold: "Close the task list",
     back: "Back to the list",
+    showLog: "Show log",
+    downtime: (time: string) => `downtime ${time}`,
     emptyLog: "The log is still empty.",
     states: { running: "running", ok: "OK", warnings: "warnings", failed: "failed", unknown: "unknown" },
     types: {

@@ -23,6 +23,8 @@ export const enGuest = {
     fullScreen: "Full screen",
     keyboard: "Keyboard",
     keys: "Keys",
+    openFor: (name: string) => `Open the console of ${name}`,
+    noPicture: "No picture",
     screenshot: "Screenshot",
     spiceHint: "A file for virt-viewer. It is valid for 40 seconds.",
   },

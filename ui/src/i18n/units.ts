@@ -58,3 +58,9 @@ export function dateAndTime(seconds: number, language: Language): string {
 function twoDigits(number: number): string {
   return String(number).padStart(2, "0");
 }
+
+/** Returns a short time span, such as "12 ms" or "2.4 s". */
+export function shortTime(milliseconds: number, language: string): string {
+  if (milliseconds < 1000) return `${milliseconds} ms`;
+  return `${(milliseconds / 1000).toLocaleString(language, { maximumFractionDigits: 1 })} s`;
+}

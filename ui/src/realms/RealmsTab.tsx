@@ -44,7 +44,7 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
   const { t, language } = useLanguage();
   const jobs = useSyncJobs();
   const hasRight = useRights();
-  const { follow } = useTaskFocus();
+  const { follow, show } = useTaskFocus();
   const { failure, attempt } = useAttempt();
   const [dialog, setDialog] = useState<{ job?: SyncJob }>();
   const missingRight = ["Realm.AllocateUser", "User.Modify"].find(
@@ -94,7 +94,7 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
                 name={job.id}
                 actions={[
                   { name: t.ha.edit, refused, run: () => setDialog({ job }) },
-                  action(t.realms.dryRun, async () => follow(await syncNow(job, true))),
+                  action(t.realms.dryRun, async () => show(await syncNow(job, true))),
                   action(t.realms.run, async () => follow(await syncNow(job, false))),
                   action(job.enabled ? t.realms.disable : t.realms.enable, () => switchSyncJob(job)),
                   action(t.account.remove, () => removeSyncJob(job.id)),

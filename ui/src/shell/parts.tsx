@@ -36,12 +36,20 @@ export function Facts({ facts, isWide = false }: { facts: Fact[]; isWide?: boole
   );
 }
 
-/** Shows a fraction (0 to 1) as a bar with a label. The bar turns amber at 80 % and red at 95 %. */
-export function Usage({ share, text, name }: { share: number; text: string; name: string }) {
+interface UsageProps {
+  share: number;
+  text: string;
+  name: string;
+  /** Whether the bar turns amber at 80 % and red at 95 %. */
+  warns?: boolean;
+}
+
+/** Shows a fraction (0 to 1) as a bar with a label. */
+export function Usage({ share, text, name, warns = true }: UsageProps) {
   const clamped = Math.min(1, Math.max(0, share));
   const level = clamped >= 0.95 ? "full" : clamped >= 0.8 ? "tight" : "fine";
   return (
-    <span className="kv-usage" data-level={level}>
+    <span className="kv-usage" data-level={warns ? level : "fine"}>
       <span
         className="kv-meter"
         role="meter"
@@ -70,15 +78,17 @@ export function ByteUsage({
   name,
   used,
   total,
+  warns,
 }: {
   name: string;
   used: number | undefined;
   total: number | undefined;
+  warns?: boolean;
 }) {
   const { t, language } = useLanguage();
   if (used === undefined || !total) return null;
   const text = t.fact.ofBytes(bytes(used, language), bytes(total, language));
-  return <Usage name={name} share={used / total} text={text} />;
+  return <Usage name={name} share={used / total} text={text} warns={warns} />;
 }
 
 interface ActProps {

@@ -6,7 +6,8 @@ import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/excl
 import { Spinner } from "@patternfly/react-core";
 import type { TaskRow } from "../api/types";
 import { useSentence } from "../errors/sentences";
-import { useText } from "../i18n/text";
+import { useLanguage } from "../i18n/text";
+import { shortTime } from "../i18n/units";
 import { taskState, type TaskState } from "./model";
 
 const ICONS: Record<TaskState, React.ReactNode> = {
@@ -21,13 +22,16 @@ export function StateMark({
   task,
   showLabel = false,
 }: {
-  task: Pick<TaskRow, "endtime" | "status" | "cause">;
+  task: Pick<TaskRow, "endtime" | "status" | "cause" | "downtime_ms">;
   showLabel?: boolean;
 }) {
-  const t = useText();
+  const { t, language } = useLanguage();
   const state = taskState(task);
   const status = useSentence(task.cause) ?? task.status;
-  const label = state === "failed" || state === "warnings" ? status : t.tasks.states[state];
+  const result = state === "failed" || state === "warnings" ? status : t.tasks.states[state];
+  const { downtime_ms: downtime } = task;
+  const label =
+    downtime === undefined ? result : `${result ?? ""}, ${t.tasks.downtime(shortTime(downtime, language))}`;
   return (
     <span className="kv-mark" data-state={state} title={label}>
       {ICONS[state]} <span className={showLabel ? undefined : "kv-sr"}>{label}</span>

@@ -1,4 +1,4 @@
-/** The drawer at the bottom: the running and ended tasks, or one task's log. */
+/** The drawer at the bottom: a notice about the user's last task, the list of tasks, or one task's log. */
 
 import { useEffect } from "react";
 import { Button } from "@patternfly/react-core";
@@ -7,35 +7,43 @@ import AngleUpIcon from "@patternfly/react-icons/dist/esm/icons/angle-up-icon";
 import { useTasks } from "../api/live";
 import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
-import { isConsole, readUpid, sortTasks, taskState } from "./model";
+import { isConsole, needsAttention, readUpid, sortTasks, taskState } from "./model";
 import { TaskList } from "./TaskList";
 import { TaskLog } from "./TaskLog";
+import { TaskNotice } from "./TaskNotice";
 import { StateMark } from "./StateMark";
 import { useTaskTitle } from "./useTaskTitle";
 
 export function TaskDrawer() {
   const t = useText();
   const titleOf = useTaskTitle();
-  const { upid, open, isBrief, setOpen } = useTaskFocus();
+  const { upid, size, followed, ended, setSize } = useTaskFocus();
+  const open = size === "brief" || size === "full";
   const tasks = sortTasks((useTasks().data ?? []).filter((task) => !isConsole(task)));
   const runningCount = tasks.filter((task) => taskState(task) === "running").length;
   const latest = tasks[0];
   const focusedTask =
     upid === undefined ? undefined : (tasks.find((task) => task.upid === upid) ?? readUpid(upid));
-  const hasSucceeded = isBrief && focusedTask !== undefined && taskState(focusedTask) === "ok";
-  // The log of a success gives way as soon as the user turns to something else. The log of a failure stays.
+  const noticedTask = size === "notice" ? focusedTask : undefined;
+  const endedTask = tasks.find((task) => followed.includes(task.upid) && taskState(task) !== "running");
+  useEffect(() => {
+    if (endedTask) ended(endedTask.upid, needsAttention(endedTask));
+  }, [endedTask, ended]);
+  const hasSucceeded =
+    (size === "notice" || size === "brief") && focusedTask !== undefined && taskState(focusedTask) === "ok";
+  // A success gives way as soon as the user turns to something else. The log of a failure stays.
   useEffect(() => {
     if (!hasSucceeded) return;
     const fold = ({ target }: MouseEvent) => {
       if (target instanceof Element && target.closest(".kv-main, .kv-side, .kv-masthead, .kv-bottom"))
-        setOpen(false);
+        setSize("closed");
     };
     window.addEventListener("click", fold, { capture: true });
     return () => window.removeEventListener("click", fold, { capture: true });
-  }, [hasSucceeded, setOpen]);
+  }, [hasSucceeded, setSize]);
   return (
-    <section className="kv-tasks" data-open={open} data-brief={isBrief} aria-label={t.tasks.title}>
-      <header onClick={() => setOpen(!open)}>
+    <section className="kv-tasks" data-open={open} data-brief={size === "brief"} aria-label={t.tasks.title}>
+      <header onClick={() => setSize(open ? "closed" : "full")}>
         <Button
           variant="plain"
           size="sm"
@@ -45,7 +53,8 @@ export function TaskDrawer() {
         />
         <h2>{t.tasks.title}</h2>
         {runningCount > 0 && <span className="kv-running">{t.tasks.running(runningCount)}</span>}
-        {!open && latest && (
+        {noticedTask && <TaskNotice key={noticedTask.upid} task={noticedTask} />}
+        {!open && !noticedTask && latest && (
           <span className="kv-latest">
             <StateMark task={latest} /> {titleOf(latest)}
           </span>

@@ -6,14 +6,14 @@ import TimesIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { stopTask } from "../api/actions";
 import { useRights } from "../api/rights";
 import { useSession } from "../api/session";
-import { useTaskReport } from "../api/taskStream";
 import type { TaskRow } from "../api/types";
 import { TaskFailure } from "../errors/Failure";
 import { useSentence } from "../errors/sentences";
 import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
-import { lineTone, outcomeIn, progressOf } from "./model";
+import { lineTone } from "./model";
 import { StateMark } from "./StateMark";
+import { useTaskProgress } from "./useTaskProgress";
 import { useTaskTitle } from "./useTaskTitle";
 
 const NEAR_END_PX = 40;
@@ -25,17 +25,14 @@ export function TaskLog({ task }: { task: TaskRow }) {
   const session = useSession();
   const isOwnTask = session.state === "in" && session.user === task.user;
   const mayStop = useRights()(`/nodes/${task.node}`, "Sys.Modify") || isOwnTask;
-  const report = useTaskReport(task.node, task.upid);
+  const { report, percent: progress, result: outcome } = useTaskProgress(task);
   const { lines, error: failure } = report;
-  const outcome = report.exit ?? outcomeIn(lines) ?? (task.endtime === undefined ? undefined : task.status);
   const running = outcome === undefined;
   const [notice, setNotice] = useState<string>();
   const logBox = useFollowEnd(lines.length);
-  const percent = report.progress === undefined ? progressOf(lines) : Math.round(report.progress * 100);
-  const progress = running ? percent : undefined;
   const cause = report.cause ?? task.cause;
-  const status = useSentence(cause) === undefined ? outcome : t.tasks.states.failed;
-  const result = running ? {} : { endtime: task.endtime ?? 0, status };
+  const isExplained = useSentence(cause) !== undefined;
+  const result = running ? {} : isExplained ? { ...outcome, status: t.tasks.states.failed } : outcome;
 
   const stop = async () => {
     try {

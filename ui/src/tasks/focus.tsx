@@ -1,44 +1,55 @@
-/** The task that the drawer shows. Code that starts a task passes its UPID to `follow`. */
+/** The task that the drawer is about. Code that starts a task passes its UPID to `follow`. */
 
 import { createContext, useContext, useMemo, useState, type ReactNode } from "react";
 
+/** What the drawer shows: only its bar, a notice in its bar, a low log that folds by itself, or everything. */
+type Size = "closed" | "notice" | "brief" | "full";
+
 interface TaskFocus {
   upid: string | undefined;
-  open: boolean;
-  /** Whether an action has opened the drawer, and not the user. Such a drawer is low, and folds by itself. */
-  isBrief: boolean;
-  /** Shows the log of a task that the user has just started. */
+  size: Size;
+  /** The tasks that the user has started, and that are not known to have ended. */
+  followed: readonly string[];
+  /** Shows a notice about a task that the user has just started. If the task fails, its log opens. */
   follow: (upid: string) => void;
-  /** Shows the log of a task that the user has chosen from a list. */
+  /** Takes note that a followed task has ended. */
+  ended: (upid: string, hasFailed: boolean) => void;
+  /** Shows the log of a task: one that the user has chosen from a list, or one whose log is its result. */
   show: (upid: string) => void;
   /** Closes the log and shows the task list again. */
   closeLog: () => void;
-  setOpen: (open: boolean) => void;
+  setSize: (size: Size) => void;
 }
 
 const Focus = createContext<TaskFocus | null>(null);
 
 export function TaskFocusProvider({ children }: { children: ReactNode }) {
   const [upid, setUpid] = useState<string>();
-  const [size, setSize] = useState<"closed" | "brief" | "full">("closed");
-  const focus = useMemo<TaskFocus>(
-    () => ({
+  const [size, setSize] = useState<Size>("closed");
+  const [followed, setFollowed] = useState<readonly string[]>([]);
+  const focus = useMemo<TaskFocus>(() => {
+    const turnTo = (next: string, nextSize: Size) => {
+      setUpid(next);
+      setSize((before) => (before === "full" ? before : nextSize));
+    };
+    return {
       upid,
-      open: size !== "closed",
-      isBrief: size === "brief",
+      size,
+      followed,
       follow: (next) => {
-        setUpid(next);
-        setSize((before) => (before === "full" ? before : "brief"));
+        turnTo(next, "notice");
+        setFollowed((before) => [...before, next]);
       },
-      show: (next) => {
-        setUpid(next);
-        setSize("full");
+      ended: (task, hasFailed) => {
+        if (!followed.includes(task)) return;
+        setFollowed((before) => before.filter((other) => other !== task));
+        if (hasFailed) turnTo(task, "brief");
       },
+      show: (next) => turnTo(next, "full"),
       closeLog: () => setUpid(undefined),
-      setOpen: (open) => setSize(open ? "full" : "closed"),
-    }),
-    [upid, size],
-  );
+      setSize,
+    };
+  }, [upid, size, followed]);
   return <Focus value={focus}>{children}</Focus>;
 }
 

@@ -19,6 +19,10 @@ export function endState(exit: string | undefined): TaskState {
   return exit.startsWith("WARNINGS") ? "warnings" : "failed";
 }
 
+/** Returns whether a task has failed, or has ended without a known result. */
+export const needsAttention = (task: Pick<TaskRow, "endtime" | "status">): boolean =>
+  ["failed", "unknown"].includes(taskState(task));
+
 /** Sorts running tasks first, then the newest. */
 export function sortTasks(tasks: TaskRow[]): TaskRow[] {
   const rank = (task: TaskRow) => (taskState(task) === "running" ? 0 : 1);

@@ -47,9 +47,16 @@ export function StorageIcon({ storage }: { storage: Storage }) {
   );
 }
 
-/** Returns a guest's state in words. For a locked guest, it names the lock instead. */
-export function guestState(guest: Guest, t: Dictionary): string {
+/**
+ * Returns a guest's state in words. For a locked guest, it names the lock instead, except during a backup.
+ * `backedUp` is the backup's progress from 0 to 1.
+ */
+export function guestState(guest: Guest, t: Dictionary, backedUp?: number): string {
   if (isHibernated(guest)) return t.state.hibernated;
+  if (guest.lock === "backup") {
+    const text = t.state.inBackup(t.state[guest.state]);
+    return backedUp === undefined ? text : `${text} ${Math.floor(backedUp * 100)} %`;
+  }
   return guest.lock ? t.state.locked(guest.lock) : t.state[guest.state];
 }
 

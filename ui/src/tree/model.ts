@@ -38,6 +38,13 @@ export function isHibernated(guest: Pick<Guest, "lock" | "state">): boolean {
   return guest.lock === "suspended" && guest.state === "stopped";
 }
 
+/**
+ * Returns whether a guest's `mem` is what the guest uses. Without a report from a VM, it is the memory of
+ * QEMU's process, which grows to the VM's size and stays there.
+ */
+export const reportsMemory = ({ type, resource }: Pick<Guest, "type" | "resource">): boolean =>
+  type === "lxc" || (resource.memhost !== undefined && resource.mem !== resource.memhost);
+
 export interface Node {
   name: string;
   state: NodeState;

@@ -7,6 +7,7 @@ import contextlib
 import logging
 import time
 import uuid
+from functools import partial
 
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
 from kvorum.backup.vzdump import containers
@@ -133,7 +134,7 @@ class GuestBackups:
                     )
                     log.line(f"resuming {config.type.noun} again{pause}")
                 await hook.run("post-restart", *hook_args)
-                progress = ProgressLines(log)
+                progress = ProgressLines(log, partial(self._manager.gate.set_progress, vmid, Kind.BACKUP))
                 packed = await self._pack(point, target, progress)
             progress.end(packed)
             if options.notes_template:

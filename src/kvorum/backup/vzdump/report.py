@@ -55,6 +55,8 @@ class ProgressLines:
     """Logs the progress of a guest's backup at intervals."""
 
     log: InfoLog
+    on_copied: Callable[[float], None]
+    """A function that gets the share of the guest's data that is copied."""
     clock: Callable[[], float] = time.monotonic
     _started_at: float = 0.0
     _logged_at: float = 0.0
@@ -78,7 +80,9 @@ class ProgressLines:
             else:
                 self._on_step(progress.text, progress.fraction)
             return
-        self.log.progress(progress.done / (progress.total or 1))
+        share = progress.done / (progress.total or 1)
+        self.log.progress(share)
+        self.on_copied(share)
         if self.clock() - self._logged_at >= LOG_EVERY_S:
             self._log_progress(progress)
 

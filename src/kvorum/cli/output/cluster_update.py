@@ -52,6 +52,8 @@ def _node(number: int, node: Mapping[str, Any]) -> Iterator[str]:
         yield f"Skipped: {node['skipped']['message']}"
         return
     updates = f"{node['updates']} update{'s' * (node['updates'] != 1)}"
+    if node.get("updates_unknown"):
+        updates = "updates unknown"
     quorum = "quorum holds" if node["quorate"] else "quorum is lost"
     yield f"{number}. {node['node']}: {updates}, {_REBOOTS[node['reboot']]}; {quorum} without it"
     for guest in node["guests"]:

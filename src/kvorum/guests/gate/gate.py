@@ -70,6 +70,7 @@ class _Job:
     operation: Operation
     give_way: GiveWay | None
     ended: asyncio.Event = field(default_factory=asyncio.Event)
+    progress: float | None = None
 
 
 class Gate:
@@ -102,8 +103,12 @@ class Gate:
         return self._uses[vmid]
 
     def describe(self, vmid: int) -> dict[str, object]:
-        """Returns the participants' fields for a guest's status in the API."""
-        return {key: value for one in self._participants() for key, value in one.describe(vmid).items()}
+        """Returns the participants' fields for a guest's status in the API, and its backup's progress."""
+        fields = {key: value for one in self._participants() for key, value in one.describe(vmid).items()}
+        for job in self._jobs.get(vmid, ()):
+            if job.operation.kind is Kind.BACKUP and job.progress is not None:
+                fields["kvorum-backup-progress"] = round(job.progress, 4)
+        return fields
 
     def other_copies(self, vmid: int) -> list[str]:
         """Returns the participants' clauses that tell how a guest could start without its local disks."""
@@ -261,6 +266,12 @@ class Gate:
             if not jobs:
                 del self._jobs[operation.vmid]
             job.ended.set()
+
+    def set_progress(self, vmid: int, kind: Kind, fraction: float) -> None:
+        """Note how far a guest's long job of this kind has come, from 0 to 1."""
+        for job in self._jobs.get(vmid, ()):
+            if job.operation.kind is kind:
+                job.progress = min(fraction, 1.0)
 
     def _check_all(self, operation: Operation) -> None:
         self.ask_participants(operation)

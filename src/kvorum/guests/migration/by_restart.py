@@ -7,8 +7,12 @@ dirty bitmaps tell the last changes.
 from __future__ import annotations
 
 import contextlib
+import time
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 
+from kvorum.core.current_task import report_downtime
 from kvorum.guests.container.runner import volumes_of
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.options import MigrationOptions
@@ -33,9 +37,16 @@ async def migrate(services: Services, restarts: Restarts, options: MigrationOpti
             runs = manager.running(vmid) is not None  # somebody may have stopped it meanwhile
             if runs and options.origin is not Origin.HA:
                 start = await stack.enter_async_context(restarts.afterwards(vmid, log))
+            stopped_at = time.monotonic()
             async with volumes_of(manager).lingering(vmid):
                 if runs:
                     log.line(f"shutting CT {vmid} down")
                     await run_to_completion(manager.shutdown(shutdown, log.line))  # it can't be taken back
                 replica = await copies.renew(vmid, target, log) if replica else None
-        await migration.run_after_shutdown(replica, start)
+        await migration.run_after_shutdown(replica, start and partial(_start_timed, start, stopped_at, log))
+
+
+async def _start_timed(start: Callable[[], Awaitable[None]], stopped_at: float, log: TaskLog) -> None:
+    """Start the container, and report the time since its shutdown began."""
+    await start()
+    report_downtime(log, round((time.monotonic() - stopped_at) * 1000))

@@ -23,6 +23,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
+from kvorum.core.current_task import report_downtime
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.core.guest_types import GuestType
@@ -647,6 +648,7 @@ class Migration:
         downtime = ""
         if self._memory is not None:
             downtime = f", downtime {self._memory.downtime_ms} ms"
+            report_downtime(self._log, self._memory.downtime_ms)
             self._log.line(self._memory.downtime_breakdown(self._ended_at))
         self._log.line(f"migration finished successfully (duration {seconds:.1f} s){downtime}")
 

@@ -103,6 +103,7 @@ ContainerStatusRow = Annotated[
             "tags": str | None,
             "kvorum-trouble": str | None,
             "kvorum-limits": str | None,
+            "kvorum-backup-progress": float | None,
             "ha": HaState | None,
         }
     ),

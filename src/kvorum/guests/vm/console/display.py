@@ -10,6 +10,7 @@ import asyncio
 import itertools
 import os
 from pathlib import Path
+from typing import Literal
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import GuestError, QmpRefused
@@ -58,17 +59,21 @@ async def write_screenshot(guest: RunningGuest, path: Path) -> None:
     descriptor = os.open(temp, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         try:
-            added = await guest.monitor.send_fd(descriptor, "add-fd", {})
+            await dump_screen(guest, descriptor, "png")
         finally:
             os.close(descriptor)
-        number = int(added["fdset-id"])
-        try:
-            await guest.monitor.execute("screendump", {"filename": f"/dev/fdset/{number}", "format": "png"})
-        except QmpRefused as error:
-            raise GuestError(f"VM {guest.vmid} has no display for a screenshot ({error})") from error
-        finally:
-            await guest.monitor.execute("remove-fd", {"fdset-id": number})
         temp.replace(path)
     except BaseException:
         temp.unlink(missing_ok=True)
         raise
+
+
+async def dump_screen(guest: RunningGuest, descriptor: int, format: Literal["png", "ppm"]) -> None:
+    """Let QEMU write its display to a file that is open for writing. Raises ``GuestError``."""
+    number = int((await guest.monitor.send_fd(descriptor, "add-fd", {}))["fdset-id"])
+    try:
+        await guest.monitor.execute("screendump", {"filename": f"/dev/fdset/{number}", "format": format})
+    except QmpRefused as error:
+        raise GuestError(f"VM {guest.vmid} has no display for a screenshot ({error})") from error
+    finally:
+        await guest.monitor.execute("remove-fd", {"fdset-id": number})

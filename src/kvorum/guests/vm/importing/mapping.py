@@ -48,8 +48,9 @@ def card_settings(
     return settings
 
 
-def state_disks(machine: vmx.Machine, storage: str) -> dict[str, str]:
+def state_disks(machine: vmx.Machine, storage: str, format: str | None = None) -> dict[str, str]:
     """Returns the settings that create the volumes of the firmware and the TPM."""
     efi = f"{storage}:1,efitype=4m,pre-enrolled-keys={int(machine.secure_boot)}"
+    efi += f",format={format}" if format else ""
     tpm = f"{storage}:1,version=v2.0"
     return ({"efidisk0": efi} if machine.uefi else {}) | ({"tpmstate0": tpm} if machine.has_tpm else {})

@@ -75,6 +75,10 @@ class GuestSocketParameters(ConsoleSocketParameters, VmPath):
     """The parameters of the websocket for a guest's console."""
 
 
+class PreviewParameters(VmPath):
+    time: int | None = Field(None, description="Has no effect. A new value makes a browser load the picture.")
+
+
 class Picture(TypedDict):
     """The API's answer to a screenshot request: the path of the image file on the guest's node.
 
@@ -152,6 +156,22 @@ async def screenshot(ctx: Context, p: VmPath) -> Download[Picture]:
     guest = manager.require_qemu(p.vmid)
     file = manager.starter.files.path(p.vmid, "png")
     await display.write_screenshot(guest, file)
+    return Download(file, "image/png", f"vm-{p.vmid}.png", Picture(filename=str(file)))
+
+
+@method("GET", f"/kvorum{_BASE}/preview", permission=_CONSOLE, where=Where.NODE, protected=True)
+async def preview(ctx: Context, p: PreviewParameters) -> Download[Picture]:
+    """Get a small picture of a running VM's display, as a PNG image.
+
+    The picture is at most 800 pixels wide and high, and at most two seconds old. It disturbs the VM less than
+    a screenshot does.
+    """
+    from kvorum.guests.vm.console.preview import write_preview
+
+    manager = ctx.service(GuestManager)
+    guest = manager.require_qemu(p.vmid)
+    file = manager.starter.files.path(p.vmid, "preview.png")
+    await write_preview(guest, file)
     return Download(file, "image/png", f"vm-{p.vmid}.png", Picture(filename=str(file)))
 
 

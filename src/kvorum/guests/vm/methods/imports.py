@@ -77,6 +77,10 @@ class ImportBase(WithSettings):
         description="Other storages for datastores or single disks, such as datastore2=slow,scsi0:1=fast.",
     )  # fmt: skip
     format: Literal["raw", "qcow2", "vmdk"] | None = Field(None, description="The format of the new disks.")
+    format_map: str | None = Field(
+        None, alias="format-map",
+        description="Other formats for the disks and the EFI disk on some storages, such as local=qcow2.",
+    )  # fmt: skip
     bridge: str | None = Field(
         None, description="The bridge of the network cards: NAME, NAME:VLAN, or none. The default is vmbr0."
     )
@@ -211,7 +215,7 @@ async def import_vm(ctx: Context, p: ImportParameters) -> Work:
     async def show(log: TaskLog) -> None:
         for text in (*(finding.text for finding in new.findings), *warnings):
             log.warn(text)
-        drives = {t.key: _drive(t, source, p.format) for t in targets}
+        drives = {t.key: _drive(t, source, _formats(p).get(t.storage, p.format)) for t in targets}
         for key, value in sorted((settings | drives).items()):
             log.line(f"{key}: {MASK if key == 'cipassword' else value}")
         for key, card in new.cards.items():
@@ -346,6 +350,15 @@ def _check_free(ctx: Context, p: ImportBase) -> None:
     ctx.service(PartialCopies).check_free(p.manifest)
 
 
+def _formats(p: ImportBase) -> dict[str, str]:
+    """Returns the formats of ``format-map`` by storage. Raises ``ParameterError``."""
+    mapped = (item.rpartition("=")[2].strip() for item in (p.storage_map or "").split(","))
+    formats = mapping.parse_map("format-map", p.format_map, {p.storage, *mapped})
+    if wrong := sorted(set(formats.values()) - {"raw", "qcow2", "vmdk"}):
+        raise ParameterError({"format-map": f"'{wrong[0][:80]}' is no format; use raw, qcow2 or vmdk"})
+    return formats
+
+
 def _targets(ctx: Context, p: ImportBase, source: sources.Source, new: plan.Plan) -> tuple[Target, ...]:
     known = {name for slot, disk in new.disks.values() for name in (slot, source.place_of(disk))}
     chosen, targets = mapping.parse_map("storage-map", p.storage_map, known), []
@@ -353,7 +366,9 @@ def _targets(ctx: Context, p: ImportBase, source: sources.Source, new: plan.Plan
     for key, (slot, disk) in new.disks.items():
         storage = chosen.get(slot, chosen.get(source.place_of(disk), p.storage))
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
-        format = Allocation.of(ctx.service(Storages).get(storage)).check_new(p.format)
+        format = Allocation.of(ctx.service(Storages).get(storage)).check_new(
+            _formats(p).get(storage, p.format)
+        )
         rate = rate_kib_s(ctx, "restore", p.bwlimit, [storage, *from_storage])
         targets.append(Target(key, slot, disk, storage, format, rate))
     return tuple(targets)
@@ -382,7 +397,7 @@ def _settings(
     bridges = mapping.parse_map("bridge-map", p.bridge_map, {card.network for card in new.cards.values()})
     values = {key: value for key, value in new.settings.items() if not (p.unique and key == "smbios1")}
     values |= mapping.card_settings(new.cards, bridges, p.bridge or "vmbr0", keep_macs=not p.unique)
-    values |= mapping.state_disks(vm.machine, p.storage)
+    values |= mapping.state_disks(vm.machine, p.storage, _formats(p).get(p.storage))
     checked = CreateParameters.model_validate({"node": p.node, "vmid": p.vmid, **values})
     return {**settings_of(checked, CREATE_OWN), **given}
 

@@ -197,6 +197,7 @@ StatusRow = Annotated[
             "running-qemu": str | None,
             "kvorum-trouble": str | None,
             "kvorum-limits": str | None,
+            "kvorum-backup-progress": float | None,
             "ha": HaState | None,
         }
     ),
