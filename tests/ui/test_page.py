@@ -142,6 +142,15 @@ class TestTree:
         expect(page).to_have_title("239 many · home · Kvorum")
         expect(page.locator(".kv-tabs [role=tab][aria-controls]")).to_have_count(0)
 
+    def test_a_long_tree_is_drawn_to_its_end(self, page: Page, server: Any) -> None:
+        web = server.world.guests[100]
+        server.world.guests |= {vmid: web | {"name": "many"} for vmid in range(200, 500)}
+        page.reload()
+        expect(page.get_by_role("region", name="Totals")).to_contain_text("305")
+        page.locator("#tree-datacenter").press("End")
+        expect(page.locator("#tree li:focus")).to_contain_text("archive")
+        expect(page.locator("#tree li")).to_have_count(309)
+
     def test_escape_in_its_menu_returns_the_focus(self, page: Page) -> None:
         row = page.get_by_role("treeitem").filter(has_text="web")
         row.click(button="right")

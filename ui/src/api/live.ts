@@ -9,6 +9,7 @@ import type { Answer, Known } from "./answers";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
+import { HeldFigures } from "./figures";
 import { guestPath, nodePath, type GuestPath, type GuestPlace } from "./paths";
 import type { ServerEvent } from "./sse";
 import { listen, useFeed } from "./stream";
@@ -24,6 +25,8 @@ const NODE_STATUS_MS = 10_000;
 /** The polling interval for links, clocks and the QDevice, which have no events. */
 export const POLL_MS = 10_000;
 const BACKUP_POLL_MS = 2_000;
+/** How long new statistics wait before they are drawn. */
+const FIGURES_MS = 1000;
 export const REALMS_KEY = "realms";
 /**
  * How often a failed request about a guest is retried.
@@ -245,12 +248,21 @@ function useEventList<Row>(
 /** One list for each request in flight. It collects the events that arrive until the request is answered. */
 const changeQueues = new Set<Change[]>();
 
+const heldFigures = new HeldFigures();
+let figuresTimer: ReturnType<typeof setTimeout> | undefined;
+
+function showFigures(): void {
+  figuresTimer = undefined;
+  update<Resource>("resources", (rows) => heldFigures.release(rows));
+}
+
 function applyEvents(events: ServerEvent[]): void {
   const changes = events.flatMap(({ name, data }) => readChange(name, data) ?? []);
   if (changes.length === 0) return;
   for (const queuedChanges of changeQueues) queuedChanges.push(...changes);
   const oldRows = liveData.getQueryData<Resource[]>(["resources"]) ?? [];
-  update<Resource>("resources", (rows) => applyResources(rows, changes));
+  update<Resource>("resources", (rows) => applyResources(rows, heldFigures.sift(rows, changes)));
+  if (!heldFigures.isEmpty) figuresTimer ??= setTimeout(showFigures, FIGURES_MS);
   update<TaskRow>("tasks", (rows) => applyTasks(rows, changes));
   update<ClusterStatusRow>("status", (rows) => applyMembership(rows, changes));
   for (const queryKey of staleKeys(oldRows, changes, reportedStatus))

@@ -4,6 +4,23 @@ import type { Language } from "./text";
 
 const BINARY_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
+/** `toLocaleString` would build a new format for each number, which takes much longer than its use. */
+const numberFormats = new Map<string, Intl.NumberFormat>();
+
+function formatNumber(
+  value: number,
+  language: Language,
+  minimumFractionDigits: number,
+  maximumFractionDigits: number,
+): string {
+  const key = `${language} ${minimumFractionDigits} ${maximumFractionDigits}`;
+  const format =
+    numberFormats.get(key) ??
+    new Intl.NumberFormat(language, { minimumFractionDigits, maximumFractionDigits });
+  numberFormats.set(key, format);
+  return format.format(value);
+}
+
 /** Formats a number of bytes with about three significant digits: 1610612736 becomes "1.5 GiB". */
 export function bytes(count: number, language: Language): string {
   let value = count;
@@ -13,7 +30,7 @@ export function bytes(count: number, language: Language): string {
     unit += 1;
   }
   const digits = unit === 0 || value >= 100 ? 0 : value >= 10 ? 1 : 2;
-  return `${value.toLocaleString(language, { maximumFractionDigits: digits })} ${BINARY_UNITS[unit] ?? ""}`;
+  return `${formatNumber(value, language, 0, digits)} ${BINARY_UNITS[unit] ?? ""}`;
 }
 
 /**
@@ -21,7 +38,7 @@ export function bytes(count: number, language: Language): string {
  * With two, 1.5 becomes "1.50" in English and "1,50" in German.
  */
 export function decimal(value: number, digits: number, language: Language): string {
-  return value.toLocaleString(language, { minimumFractionDigits: digits, maximumFractionDigits: digits });
+  return formatNumber(value, language, digits, digits);
 }
 
 /**
@@ -29,7 +46,7 @@ export function decimal(value: number, digits: number, language: Language): stri
  * becomes "12 %".
  */
 export function percent(fraction: number, language: Language): string {
-  return `${(fraction * 100).toLocaleString(language, { maximumFractionDigits: fraction < 0.1 ? 1 : 0 })} %`;
+  return `${formatNumber(fraction * 100, language, 0, fraction < 0.1 ? 1 : 0)} %`;
 }
 
 /** Formats a number of seconds in its two largest units: "3d 4h", "4h 05m", "5m 06s" or "6s". */

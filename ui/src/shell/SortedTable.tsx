@@ -1,6 +1,6 @@
 /** A table that the user can sort by a click on a header, and filter. It draws long lists in portions. */
 
-import { useState, type ReactNode } from "react";
+import { useDeferredValue, useState, type ReactNode } from "react";
 import { Button } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { filterRows, sortRows, type Value } from "./listing";
@@ -9,6 +9,8 @@ import { headerOf, Table, type Column, type Header } from "./Table";
 /** A table with fewer rows needs no filter. */
 const FILTER_FROM = 8;
 const PORTION = 100;
+/** These rows fill a screen. They are painted before the rest of the first portion is drawn. */
+const FIRST_SCREEN = 25;
 
 type SortedColumn<Row> = readonly [column: Column, value?: (row: Row) => Value];
 
@@ -31,6 +33,7 @@ export function SortedTable<Row>({ rows, columns, keywords, selection, children,
   const [filter, setFilter] = useState("");
   const [order, setOrder] = useState<{ index: number; descending: boolean }>();
   const [limit, setLimit] = useState(PORTION);
+  const drawn = useDeferredValue(limit, FIRST_SCREEN);
   const matching = filterRows(rows, filter, (row) => [
     keywords?.(row),
     ...columns.map(([, value]) => value?.(row)),
@@ -74,7 +77,7 @@ export function SortedTable<Row>({ rows, columns, keywords, selection, children,
         </div>
       )}
       <Table columns={selected ? [selected.header, ...headers] : headers} {...rest}>
-        {children(sorted.slice(0, limit))}
+        {children(sorted.slice(0, drawn))}
       </Table>
       {sorted.length > limit && (
         <Button variant="link" onClick={() => setLimit(limit + PORTION)}>

@@ -78,11 +78,13 @@ export function fetchWhenIdle(): () => void {
  * If loading fails, the page tries again the next time the user opens the part.
  */
 function registerLazy<P>(load: Load<P>): () => ComponentType<P> {
-  loaders.push(load);
-  const createLazy = () =>
+  // A lazy component suspends once even if its code is there, and React then shows the placeholder for 300 ms.
+  const loadAndKeep = async () => (Part = await load());
+  loaders.push(loadAndKeep);
+  const createLazy = (): ComponentType<P> =>
     lazy(async () => {
       try {
-        return { default: await load() };
+        return { default: await loadAndKeep() };
       } catch {
         Part = createLazy();
         throw new NotLoaded();

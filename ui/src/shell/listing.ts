@@ -27,7 +27,7 @@ export function filterRows<Row>(
   });
 }
 
-const collator = new Intl.Collator("en", { numeric: true });
+export const collator = new Intl.Collator("en", { numeric: true });
 
 /** Sorts "n2" before "n10". Rows without a value come last in both directions, and equal rows keep their order. */
 export function sortRows<Row>(rows: readonly Row[], { value, descending }: Order<Row>): Row[] {

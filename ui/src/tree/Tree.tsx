@@ -1,6 +1,7 @@
 /** The tree on the left. It is a single tab stop, and the arrow keys move within it (ARIA tree pattern). */
 
 import { memo, useCallback, useEffect, useMemo, useRef, useState } from "react";
+import { flushSync } from "react-dom";
 import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
 import { Tags } from "../guest/Tags";
@@ -38,6 +39,8 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const hasGroups =
     grouping !== "node" || cluster.guests.some(({ resource }) => resource.pool ?? resource.tags);
   const rows = useMemo(() => visibleRows(cluster, folded, grouping), [cluster, folded, grouping]);
+  const blocks = useMemo(() => blocksOf(rows), [rows]);
+  const drawnCount = useGrowingCount(rows.length);
   const selectedKey = keyOf(route, cluster);
   const [focusedKey, setFocusedKey] = useState<string>();
   const [menu, setMenu] = useState<MenuAnchor>();
@@ -81,7 +84,7 @@ export function Tree({ cluster, route, onChosen }: Props) {
     if ("fold" in step) toggle(step.fold, true);
     else if ("unfold" in step) toggle(step.unfold, false);
     else {
-      setFocusedKey(step.focus);
+      flushSync(() => setFocusedKey(step.focus)); // The row may not be drawn yet.
       const element = list.current?.querySelector<HTMLElement>(`#${CSS.escape(`tree-${step.focus}`)}`);
       element?.focus();
     }
@@ -98,26 +101,24 @@ export function Tree({ cluster, route, onChosen }: Props) {
         </div>
       )}
       <div className="kv-tree" role="tree" aria-label={t.tree.label} ref={list} onKeyDown={onKeyDown}>
-        {blocksOf(rows).map((block) => (
-          <ul
-            key={block[0]?.key}
-            role="none"
-            style={{ containIntrinsicHeight: `auto ${String(block.length * ROW_PX)}px` }}
-          >
-            {block.map((row) => (
-              <TreeRow
-                key={row.key}
-                row={row}
-                name={row.kind === "datacenter" ? (cluster.name ?? t.datacenter) : ""}
-                selected={row.key === selectedKey}
-                tabStop={row.key === tabStop}
-                onToggle={toggle}
-                onMenu={setMenu}
-                onChoose={choose}
-              />
-            ))}
-          </ul>
-        ))}
+        {blocks.map(({ start, rows: block }) => {
+          const [selected, focused] = [selectedKey, tabStop].map(
+            (wanted) => block.find(({ key }) => key === wanted)?.key,
+          );
+          return (
+            <Block
+              key={block[0]?.key}
+              rows={block}
+              isDrawn={start < drawnCount || (selected ?? focused) !== undefined}
+              name={cluster.name ?? t.datacenter}
+              selectedKey={selected}
+              tabStop={focused}
+              onToggle={toggle}
+              onMenu={setMenu}
+              onChoose={choose}
+            />
+          );
+        })}
       </div>
       {menu && menuRow?.kind === "guest" && (
         <GuestMenu guest={menuRow.guest} anchor={menu} cluster={cluster} onClose={closeMenu} />
@@ -129,39 +130,84 @@ export function Tree({ cluster, route, onChosen }: Props) {
   );
 }
 
-/** Estimates the height of a block that was never shown. Rows are higher on a phone. */
-const ROW_PX = 32;
-
 /**
  * Splits the rows before each node or group. The browser skips a block that is out of sight as a whole.
  * Without blocks, it would test each of thousands of rows for every frame.
  */
-function blocksOf(rows: readonly Row[]): Row[][] {
-  const blocks: Row[][] = [];
-  for (const row of rows) {
-    if (isBranch(row) || blocks.length === 0) blocks.push([]);
-    blocks.at(-1)?.push(row);
-  }
+function blocksOf(rows: readonly Row[]): { start: number; rows: Row[] }[] {
+  const blocks: { start: number; rows: Row[] }[] = [];
+  rows.forEach((row, start) => {
+    if (isBranch(row) || blocks.length === 0) blocks.push({ start, rows: [] });
+    blocks.at(-1)?.rows.push(row);
+  });
   return blocks;
 }
 
-interface RowProps {
-  row: Row;
+const ROWS_AT_ONCE = 100;
+const PAUSE_MS = 40;
+
+/** Returns how many rows to draw. The number grows in steps, so that thousands of rows don't delay the first view. */
+function useGrowingCount(total: number): number {
+  const [count, setCount] = useState(ROWS_AT_ONCE);
+  useEffect(() => {
+    if (count >= total) return;
+    const timer = setTimeout(() => setCount(count + ROWS_AT_ONCE), PAUSE_MS);
+    return () => clearTimeout(timer);
+  }, [count, total]);
+  return count;
+}
+
+interface CommonProps {
+  /** The cluster's name. */
   name: string;
-  selected: boolean;
-  tabStop: boolean;
   onToggle: (key: string, fold: boolean) => void;
   onMenu: (anchor: MenuAnchor) => void;
   onChoose: (key: string) => void;
 }
 
-/** New statistics arrive all the time, and must not redraw thousands of rows. */
-function isUnchanged({ row: before, ...old }: RowProps, { row, ...props }: RowProps): boolean {
-  return (
-    looksSame(before, row) &&
-    Object.entries(props).every(([key, value]) => old[key as keyof typeof old] === value)
-  );
+interface BlockProps extends CommonProps {
+  rows: readonly Row[];
+  isDrawn: boolean;
+  /** Undefined if the row is in another block, like `tabStop`. */
+  selectedKey: string | undefined;
+  tabStop: string | undefined;
 }
+
+interface RowProps extends CommonProps {
+  row: Row;
+  selected: boolean;
+  tabStop: boolean;
+}
+
+const areEqual = <Props extends object>(old: Props, props: Props): boolean =>
+  (Object.keys(props) as (keyof Props)[]).every((key) => old[key] === props[key]);
+
+/** New statistics arrive all the time, and must not redraw thousands of rows. */
+const isSameRow = ({ row: before, ...old }: RowProps, { row, ...props }: RowProps): boolean =>
+  looksSame(before, row) && areEqual(old, props);
+
+const isSameBlock = ({ rows: before, ...old }: BlockProps, { rows, ...props }: BlockProps): boolean =>
+  areEqual(old, props) &&
+  before.length === rows.length &&
+  rows.every((row, index) => before[index] !== undefined && looksSame(before[index], row));
+
+const Block = memo(function Block({ rows, isDrawn, selectedKey, tabStop, ...common }: BlockProps) {
+  const height = `calc(${rows.length} * var(--kv-row))`;
+  return (
+    <ul role="none" style={isDrawn ? { containIntrinsicHeight: `auto ${height}` } : { height }}>
+      {isDrawn &&
+        rows.map((row) => (
+          <TreeRow
+            key={row.key}
+            row={row}
+            selected={row.key === selectedKey}
+            tabStop={row.key === tabStop}
+            {...common}
+          />
+        ))}
+    </ul>
+  );
+}, isSameBlock);
 
 const TreeRow = memo(function TreeRow({
   row,
@@ -215,7 +261,7 @@ const TreeRow = memo(function TreeRow({
       )}
     </li>
   );
-}, isUnchanged);
+}, isSameRow);
 
 function RowLabel({ row, name }: { row: Row; name: string }) {
   const t = useText();

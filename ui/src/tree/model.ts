@@ -3,6 +3,7 @@
 import type { GuestType } from "../api/paths";
 import type { ClusterStatusRow, Resource } from "../api/types";
 import { splitTags } from "../guest/tagList";
+import { collator } from "../shell/listing";
 
 export type GuestState = "running" | "stopped" | "paused" | "suspended" | "template" | "unknown";
 export type NodeState = "online" | "offline" | "unknown";
@@ -119,7 +120,7 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
   return {
     name: clusterRow?.name,
     quorate: clusterRow ? Boolean(clusterRow.quorate) : true,
-    nodes: [...nodes.values()].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true })),
+    nodes: [...nodes.values()].sort((a, b) => collator.compare(a.name, b.name)),
     guests,
   };
 }
@@ -214,9 +215,9 @@ export function visibleRows(cluster: Cluster, folded: ReadonlySet<string>, by: G
   return rows;
 }
 
-/** Returns whether two rows are drawn alike. Only a guest's row is compared in detail, because few others exist. */
+/** Returns whether two rows are drawn alike. */
 export function looksSame(a: Row, b: Row): boolean {
-  if (a.kind !== "guest" || b.kind !== "guest") return a === b;
+  if (a.kind !== "guest" || b.kind !== "guest") return lookOf(a) === lookOf(b);
   const [x, y] = [a.guest, b.guest];
   return (
     x.vmid === y.vmid &&
@@ -228,6 +229,17 @@ export function looksSame(a: Row, b: Row): boolean {
   );
 }
 
+/** Returns what is drawn of a row that is not a guest's. */
+function lookOf(row: Row): string {
+  const details =
+    row.kind === "node"
+      ? [row.node.state, row.node.guests.length]
+      : row.kind === "storage"
+        ? [row.storage.node, row.storage.available]
+        : [row.kind === "group" && row.count];
+  return [row.key, isBranch(row) && row.expanded, ...details].join();
+}
+
 /**
  * Returns each pool or tag with its guests, and last the group "" with all other guests.
  * A guest's first row has the guest's usual key.
@@ -236,8 +248,9 @@ function groupedRows(guests: readonly Guest[], folded: ReadonlySet<string>, by: 
   const groups = new Map<string, Guest[]>();
   for (const guest of guests) {
     const names = splitTags(by === "tag" ? guest.resource.tags : guest.resource.pool);
-    for (const name of names.length > 0 ? names : [""])
-      groups.set(name, [...(groups.get(name) ?? []), guest]);
+    for (const name of names.length > 0 ? names : [""]) {
+      if (!groups.get(name)?.push(guest)) groups.set(name, [guest]);
+    }
   }
   const rows: Row[] = [];
   const listed = new Set<number>();
