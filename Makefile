@@ -22,7 +22,7 @@ SOURCES := $(shell find src -name '*.py' -o -name '*.json' -o -path 'src/*.bash'
 PACKAGING := $(shell find packaging -type f -not -path '*/__pycache__/*')
 MANUAL := README.md CONTRIBUTING.md $(shell find docs -name '*.md')
 UI := $(if $(wildcard ui/package.json),$(shell find ui -type f -not -path 'ui/node_modules/*'),)
-PAGE := $(if $(wildcard ui/package.json),src/kvorum/server/page/index.html,)
+PAGE := $(if $(wildcard ui/package.json),src/kvorum/server/page/index.html src/kvorum/server/manual/index.html,)
 TESTS := $(wildcard tests/unit tests/sim tests/lab tests/ui)
 # These call the product inside lab machines, some only in `make soak`. mypy finds their outdated calls sooner.
 MACHINE_SCRIPTS := $(addprefix tests/lab/,held_guests.py lvm_walk.py nas_failover.py storage_walk.py)
@@ -136,7 +136,7 @@ soak-ha: build/venv
 	KVORUM_SOAK=1 KVORUM_WALK_SEED=$(FIRST) KVORUM_WALK_SEEDS=$(WALKS) $(BIN)/pytest $(CROSSING_WALK)
 
 clean:
-	rm -rf build dist src/kvorum/server/page ui/node_modules .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	rm -rf build dist src/kvorum/server/page src/kvorum/server/manual ui/node_modules .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
 
 requirements:
 	packaging/refresh-requirements
@@ -163,3 +163,6 @@ ui/node_modules/.stamp: ui/package.json ui/package-lock.json | build/venv
 src/kvorum/server/page/index.html: $(UI) ui/node_modules/.stamp
 	cd ui && PATH="$(CURDIR)/$(BIN):$$PATH" npm run build
 	@touch $@
+
+src/kvorum/server/manual/index.html: $(MANUAL) $(wildcard docs/images/* packaging/manual/*) packaging/build_manual.py src/kvorum/moving/before_move.py | build/venv
+	$(BIN)/python packaging/build_manual.py

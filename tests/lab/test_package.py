@@ -86,6 +86,7 @@ def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
     html = (page / "index.html").read_text()
     assert all((page / asset).is_file() for asset in re.findall(r'(?:src|href)="\./?([^"]+)"', html))
     assert "<script" in html
+    assert all((page.parent / "manual" / name).is_file() for name in ("de/ha.html", "images/vms.png"))
     assert "alert: Kvorum" in (content / "usr/share/kvorum/prometheus-alerts.yml").read_text()
     assert (content / "usr/share/kvorum/before_move.py").read_text().startswith("#!/usr/bin/env python3")
     completions = content / "usr/share/bash-completion/completions"

@@ -82,7 +82,7 @@ def test_a_guest_is_added_to_ha_changed_and_removed(root: Page, api: Api) -> Non
     assert api("GET", "/cluster/ha/resources/vm:102")["state"] == "started"
     row = managed.get_by_role("row", name="102 mail")
     row.get_by_role("button", name="Edit HA of 102 mail").click()
-    dialog.get_by_label("Requested state").select_option("stopped")
+    dialog.get_by_label("State that HA keeps").select_option("stopped")
     dialog.get_by_label("Comment").fill("until spring")
     with root.expect_request(lambda request: request.method == "PUT") as sent:
         finish(root, "Save")

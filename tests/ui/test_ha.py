@@ -121,7 +121,7 @@ def test_a_guests_own_menu_manages_it(page: Page, server: Any) -> None:
     status = page.get_by_role("region", name="Status")
     expect(status).to_contain_text("HA state")
     dialog = manage(page, 100)
-    dialog.get_by_label("Requested state").select_option("ignored")
+    dialog.get_by_label("State that HA keeps").select_option("ignored")
     press(dialog, "Save")
     expect(status).to_contain_text("ignored")
     dialog = manage(page, 100)

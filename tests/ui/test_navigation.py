@@ -6,6 +6,7 @@ import re
 import time
 from typing import Any
 
+from fake_containers import add_container
 from fake_rights import VM_USER
 from guest_steps import choose, press, visit
 from page_steps import open_section
@@ -60,6 +61,21 @@ def test_a_single_node_shows_of_a_cluster_only_what_is_configured(page: Page, se
     world.ha.resources = {"vm:100": {"state": "started"}}
     page.reload()
     expect(tabs).to_have_text(["Summary", "Backup", "Replication", "HA"])
+
+
+def test_help_follows_the_view_and_the_type_of_guest(page: Page, server: Any) -> None:
+    add_container(server.world)
+    link = page.get_by_role("link", name="Help")
+    expect(link).to_have_attribute("href", "manual/page.html")
+    for route, href in (("100/backup", "back-up-a-vm"), ("130/backup", "back-up-a-container")):
+        visit(page, route)
+        expect(link).to_have_attribute("href", f"manual/backup.html#{href}")
+
+
+def test_the_search_opens_the_second_factors(page: Page) -> None:
+    page.get_by_role("combobox", name="Search").fill("2fa")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog")).to_contain_text("Add an authenticator app")
 
 
 def test_the_lists_lead_to_their_objects(page: Page, server: Any) -> None:

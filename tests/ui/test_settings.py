@@ -15,7 +15,7 @@ import served_node
 import slapd
 from chromium import DEADLINE_MS
 from guest_steps import choose, press
-from page_steps import click_tab, open_section, task_notice
+from page_steps import click_tab, go_to, open_section, task_notice
 from playwright.sync_api import Browser, Locator, Page, expect
 from sample_appliance import write_ova
 from served_node import Served
@@ -360,6 +360,28 @@ def test_the_system_log_is_filtered_and_goes_back_in_time(root: Page) -> None:
     with root.expect_request("**/journal?lastentries=500&until=*"):
         root.get_by_label("Until").fill("2026-03-13T21:00")
     open_section(root, "Overview")
+
+
+def test_help_opens_the_views_page_of_the_manual_in_the_users_language_and_theme(
+    browser: Browser, node: Served, browser_errors: Any
+) -> None:
+    phone = {"width": 390, "height": 800}
+    page = log_in(browser, node, "root@pam", node.password, locale="de-DE", viewport=phone)
+    page.evaluate("localStorage.setItem('kvorum.theme', 'dark')")
+    for view, heading in (("cluster", "Cluster"), ("guests", "Tables")):
+        go_to(page, f"#/datacenter/{view}")
+        with page.context.expect_page() as opened:
+            page.get_by_role("link", name="Hilfe").click()
+        manual = opened.value
+        browser_errors.listen(manual)
+        manual.wait_for_load_state()
+        expect(manual.get_by_role("heading", name=heading, exact=True)).to_be_in_viewport()
+        expect(manual.get_by_role("link", name="Handbuch")).to_be_attached()
+        expect(manual.locator("body")).to_have_css("background-color", "rgb(27, 29, 33)")
+        assert manual.evaluate("document.documentElement.scrollWidth") <= phone["width"]
+    assert manual.evaluate("document.images.length && [...document.images].every(it => it.naturalWidth > 0)")
+    assert browser_errors.all == []
+    page.close()
 
 
 def test_the_manager_of_one_group_adds_a_member_in_german_on_a_phone(

@@ -1,13 +1,14 @@
-"""Serves the files of the web page.
+"""Serves the files of the web page, and the manual under /manual/.
 
 If a path matches no file, the answer is ``index.html``, because the path may be one of the page's routes.
-Under /assets/, a missing file gets a 404 instead.
+Under /assets/ and /manual/, a missing file gets a 404 instead.
 
-If a file has a content hash in its name, browsers may cache it forever.
+If a file of the page has a content hash in its name, browsers may cache it forever.
 """
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from urllib.parse import unquote
@@ -42,17 +43,19 @@ _NOT_BUILT = "The page is not built yet. The API answers at /api2/json. In the r
 
 
 class BuiltPage:
-    """Serves the built web page from a directory."""
+    """Serves the built web page from a directory, and the manual from the folder ``manual`` beside it."""
 
     def __init__(self, directory: Path = DIRECTORY) -> None:
         self._directory = directory
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer a GET or HEAD request. Unknown paths outside /assets/ get ``index.html``."""
+        """Answer a GET or HEAD request. Unknown paths outside /assets/ and /manual/ get ``index.html``."""
         if request.method not in ("GET", "HEAD"):
             return web.Response(status=405, text="only GET\n", headers={**_HEADERS, "Allow": "GET, HEAD"})
         path = unquote(request.raw_path.partition("?")[0])
-        file = self._file(path)
+        if path == "/manual" or path.startswith("/manual/"):
+            return self._manual(path)
+        file = _file(self._directory, path)
         if file is None and path.startswith("/assets/"):
             return web.Response(status=404, text="no such file\n", headers=_HEADERS)
         headers = CIMultiDict(_HEADERS)
@@ -63,9 +66,19 @@ class BuiltPage:
             return web.Response(status=503, text=_NOT_BUILT, headers=headers)
         return web.FileResponse(file, headers=headers)
 
-    def _file(self, path: str) -> Path | None:
-        segments = path.strip("/").split("/")
-        if not all(_SEGMENT.fullmatch(segment) for segment in segments):
-            return None
-        file = self._directory.joinpath(*segments)
-        return file if file.is_file() else None
+    def _manual(self, path: str) -> web.StreamResponse:
+        if path == "/manual":  # The links of the index are relative to the folder.
+            return web.Response(status=301, headers={**_HEADERS, "Location": "manual/"})
+        name = path.removeprefix("/manual") + ("index.html" if path.endswith("/") else "")
+        file = _file(self._directory.with_name("manual"), name)
+        if file is None:
+            return web.Response(status=404, text="The manual has no such page.\n", headers=_HEADERS)
+        return web.FileResponse(file, headers={**_HEADERS, "Cache-Control": "no-cache"})
+
+
+def _file(directory: Path, path: str) -> Path | None:
+    segments = path.strip("/").split("/")
+    if not all(_SEGMENT.fullmatch(segment) for segment in segments):
+        return None
+    file = directory.joinpath(*segments)
+    return file if os.path.isfile(file) else None  # noqa: PTH113 (Path.is_file raises for a long name)

@@ -298,6 +298,9 @@ def page(tmp_path: Path) -> BuiltPage:
     (tmp_path / "page" / "assets").mkdir(parents=True)
     (tmp_path / "page" / "index.html").write_text("<!doctype html>page")
     (tmp_path / "page" / "assets" / "index-AbCd1234.js").write_text("1")
+    (tmp_path / "manual").mkdir()
+    (tmp_path / "manual" / "index.html").write_text("<!doctype html>manual")
+    (tmp_path / "manual" / "guest-hardware.html").write_text("<!doctype html>hardware")
     (tmp_path / "secret").write_text("secret")
     return BuiltPage(tmp_path / "page")
 

@@ -19,7 +19,7 @@ export const deAdmin: Shape<typeof enAdmin> = {
     enable: "Darf sich anmelden",
     states: { active: "aktiv", disabled: "deaktiviert", expired: "abgelaufen", locked: "TOTP gesperrt" },
     pamHint: "Der Benutzer braucht außerdem auf jedem Knoten ein Linux-Konto.",
-    realmHint: "Das Passwort prüft der Realm.",
+    realmHint: "Die Quelle des Kontos. Sie prüft sein Passwort.",
     passwordHint: "Mindestens 8 Zeichen.",
     setPassword: "Passwort setzen",
     passwordOf: (name) => `Passwort von ${name}`,
@@ -108,7 +108,7 @@ export const deAdmin: Shape<typeof enAdmin> = {
       "Programme mit diesem Token verlieren sofort den Zugang. Seine Berechtigungen werden mit entfernt.",
   },
   realms: {
-    text: "Ein Realm prüft die Passwörter seiner Benutzer.",
+    text: "Ein Realm ist eine Quelle von Konten, etwa die Linux-Benutzer des Knotens oder das Verzeichnis Ihrer Firma. Er prüft ihre Passwörter.",
     add: "Realm hinzufügen",
     preselected: "Standard",
     nameHint: "Er steht in Benutzernamen nach dem @, wie in anna@firma.",

@@ -6,14 +6,15 @@ export const deHa: Shape<typeof enHa> = {
     title: "Hochverfügbarkeit",
     quorum: "Quorum",
     noQuorum: "keines: HA startet und verschiebt keine VMs",
-    master: "Master",
+    master: "Koordinierender Knoten",
     noneYet: "keiner",
     silent: (node) => `${node} (antwortet nicht)`,
     disarmed: "deaktiviert (disarmed): HA tut nichts",
     state: "Status",
     noDaemon: "HA läuft nicht: Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     noAgent: (nodes) => `HA läuft nicht auf ${nodes}: Dort kann keine VM unter HA starten.`,
-    noMaster: "HA hat derzeit keinen Master: Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
+    noMaster:
+      "Derzeit koordiniert kein Knoten HA: Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     enable: "Führen Sie dies auf jedem Knoten aus, auf dem VMs unter HA laufen sollen:",
     enableText:
       "Sobald HA auf einem Knoten eine VM betreibt, startet dieser Knoten von selbst neu, wenn er das Quorum verliert.",
@@ -48,8 +49,8 @@ export const deHa: Shape<typeof enHa> = {
       error: "Sie: Ursache beheben, „deaktiviert“ anfordern, danach „gestartet“",
       quorum: "Quorum",
       armed: "die Aktivierung von HA",
-      master: "einen HA-Master",
-      turn: "den HA-Master",
+      master: "einen Knoten, der HA koordiniert",
+      turn: "den Knoten, der HA koordiniert",
       task: "das Ende des Tasks",
       fence: (node) => `die Gewissheit, dass sie auf ${node} nicht mehr läuft (Fencing)`,
       fencing: (node, silent, left) =>
@@ -57,7 +58,7 @@ export const deHa: Shape<typeof enHa> = {
       unprotected: (node) =>
         `Sie: Vielleicht läuft sie noch auf ${node}. Starten Sie ${node}, oder bestätigen Sie, dass er aus ist`,
       fenceAgent: (node) =>
-        `einen Fence-Agenten, der ${node} ausschaltet. Gelingt das nicht, schalten Sie ihn selbst aus, und bestätigen Sie es`,
+        `einen Fence-Agenten (einen Fernschalter), der ${node} ausschaltet. Gelingt das nicht, schalten Sie ihn selbst aus, und bestätigen Sie es`,
       recovery: "einen Knoten, auf dem sie laufen darf",
       agent: (node) => `den HA-Agenten auf ${node}`,
       away: (node) => `die Rückkehr von ${node}; andernfalls übernimmt HA`,
@@ -159,16 +160,16 @@ export const deHa: Shape<typeof enHa> = {
     save: "Speichern",
     added: (name) => `HA verwaltet jetzt ${name}.`,
     allManaged: "HA verwaltet bereits alle VMs.",
-    request: "Angeforderter Status",
+    request: "Zustand, den HA hält",
     requests: {
       started: "HA hält die VM in Betrieb, beim Ausfall ihres Knotens auf einem anderen.",
       stopped: "HA hält die VM ausgeschaltet. Fällt ihr Knoten aus, übernimmt sie ein anderer.",
       disabled: "HA hält die VM ausgeschaltet und lässt sie auf ihrem Knoten.",
       ignored: "HA tut nichts mit der VM: Sie starten und stoppen sie selbst.",
     },
-    maxRestart: "Max. Neustarts",
+    maxRestart: "Neue Versuche am selben Ort",
     maxRestartText: "So oft wird ein fehlgeschlagener Start auf demselben Knoten wiederholt.",
-    maxRelocate: "Max. Knotenwechsel",
+    maxRelocate: "Neue Versuche anderswo",
     maxRelocateText: "Auf so vielen anderen Knoten wird der Start danach versucht.",
     maxAge: "Höchstalter des Replikats",
     maxAgeText:

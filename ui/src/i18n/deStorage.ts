@@ -22,7 +22,7 @@ export const deStorage: Shape<typeof enStorage> = {
       images: "VM-Festplatte",
       rootdir: "Container-Festplatte",
       backup: "Sicherung",
-      snippets: "Snippet",
+      snippets: "Skript oder Cloud-Init-Datei",
     },
     typesText: {
       iso: "Für das CD-Laufwerk einer VM.",

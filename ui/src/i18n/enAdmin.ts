@@ -19,7 +19,7 @@ export const enAdmin = {
     enable: "May log in",
     states: { active: "active", disabled: "disabled", expired: "expired", locked: "TOTP locked" },
     pamHint: "The user also needs a Linux account on each node.",
-    realmHint: "The realm checks the password.",
+    realmHint: "The source of the account, which checks its password.",
     passwordHint: "At least 8 characters.",
     setPassword: "Set password",
     passwordOf: (name: string) => `Password of ${name}`,
@@ -107,7 +107,7 @@ export const enAdmin = {
     removeText: "Programs that use the token lose their access at once. Its permissions are removed too.",
   },
   realms: {
-    text: "A realm checks the passwords of its users.",
+    text: "A realm is a source of accounts, such as the node's Linux users or your company's directory. It checks their passwords.",
     add: "Add a realm",
     preselected: "default",
     nameHint: "It follows the @ in user names, as in anna@corp.",

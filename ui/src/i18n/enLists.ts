@@ -22,20 +22,50 @@ export const enLists = {
     to: "to",
     /** More words under which the search finds a tab of the datacenter, or the wizard. */
     keywords: {
-      summary: "problems overview",
-      cluster: "shutdown join quorum votes qdevice links corosync",
-      storage: "nfs smb cifs zfs btrfs directory restic pbs templates",
+      summary: "problems overview dashboard health",
+      guests: "vms machines containers",
+      nodes: "hosts servers",
+      updates: "upgrade patches apt rolling",
+      cluster: "shutdown join quorum votes qdevice witness links corosync",
+      storage:
+        "datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph rbd directory restic s3 pbs templates esxi vmware",
       coverage: "protection gaps deleted restore",
-      backups: "jobs schedule retention",
-      ha: "high availability rules groups failover",
-      notifications: "email smtp webhook gotify alerts",
-      realms: "ldap active directory openid sso sync",
+      backups: "jobs schedule retention vzdump",
+      replication: "replica drbd mirror",
+      ha: "high availability rules groups failover affinity fencing watchdog",
+      notifications: "email mail smtp webhook gotify ntfy telegram discord slack alerts matcher",
+      metrics: "monitoring prometheus grafana influxdb graphite opentelemetry",
+      mappings: "passthrough pci gpu usb virtiofs",
+      realms: "ldap active directory openid oidc sso sync login",
       users: "groups password",
       permissions: "roles rights acl",
       options: "datacenter bandwidth proxy webauthn",
-      certificates: "tls ssl",
+      certificates: "tls ssl https",
       journal: "syslog journal",
       create: "new",
+      account: "2fa mfa tfa totp otp passkey yubikey password",
+    },
+    /** The same for the tabs of a node. */
+    nodeKeywords: {
+      disks: "smart s.m.a.r.t. ssd hdd nvme raid wear wipe",
+      network: "vlan bridge bond lacp nic gateway mtu",
+      devices: "passthrough gpu iommu hba",
+      shell: "terminal ssh",
+    },
+    /** The same for the storages with some content. */
+    contents: {
+      iso: { label: "ISO images", keywords: "upload download installer cd dvd" },
+      import: { label: "Import a VM", keywords: "esxi vmware ova ovf vmx vmdk" },
+    },
+    inManual: "Manual",
+    /** Pages of the manual, by their file names, for jobs that have no single view. */
+    manual: {
+      index: { label: "All pages", keywords: "manual help docs documentation" },
+      esxi: { label: "Import from VMware", keywords: "esxi vsphere vmx vmdk" },
+      move: { label: "Move to Kvorum", keywords: "proxmox pve" },
+      passthrough: { label: "Devices and directories", keywords: "passthrough pci gpu usb" },
+      shutdown: { label: "Maintenance and shutdown", keywords: "ups nut" },
+      troubleshooting: { label: "Troubleshooting", keywords: "error help" },
     },
   },
   bulk: {

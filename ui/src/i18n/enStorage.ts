@@ -19,7 +19,7 @@ export const enStorage = {
       images: "VM disk",
       rootdir: "Container disk",
       backup: "Backup",
-      snippets: "Snippet",
+      snippets: "Script or cloud-init file",
     },
     typesText: {
       iso: "For a VM's CD drive.",

@@ -17,6 +17,7 @@ import { logIn, type Challenge } from "../api/session";
 import type { Realm } from "../api/types";
 import { LANGUAGES, useLanguage, type Language } from "../i18n/text";
 import { SecondStep } from "./SecondStep";
+import { Help } from "../shell/form";
 import { Logo } from "../shell/Logo";
 
 const PAM: Realm[] = [{ realm: "pam", type: "pam", comment: "" }];
@@ -101,7 +102,12 @@ export function Login({ reason }: { reason?: string | undefined }) {
             )}
             <div className="kv-pair">
               <FormGroup label={t.login.realm} fieldId="realm">
-                <FormSelect id="realm" value={realm} onChange={(_, value) => setPickedRealm(value)}>
+                <FormSelect
+                  id="realm"
+                  aria-describedby="realm-help"
+                  value={realm}
+                  onChange={(_, value) => setPickedRealm(value)}
+                >
                   {realms.map((entry) => (
                     <FormSelectOption
                       key={entry.realm}
@@ -110,6 +116,7 @@ export function Login({ reason }: { reason?: string | undefined }) {
                     />
                   ))}
                 </FormSelect>
+                <Help id="realm" hint={t.login.realmHint} />
               </FormGroup>
               <FormGroup label={t.login.language} fieldId="language">
                 <FormSelect

@@ -5,9 +5,11 @@ import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";
 import type { GuestType } from "../api/paths";
 import { useRights } from "../api/rights";
 import { useGuestActions } from "../guest/GuestActions";
-import { useText } from "../i18n/text";
+import { useLanguage } from "../i18n/text";
 import { useBeginNodeAction } from "../node/NodeActions";
+import { manualHref } from "../shell/ManualLink";
 import { goTo } from "../shell/route";
+import { useHiddenTabs } from "../shell/singleNode";
 import { GuestIcon, NodeIcon, StorageIcon } from "../tree/icons";
 import type { Cluster } from "../tree/model";
 import { find, looksLikeAddress, type Result } from "./find";
@@ -19,11 +21,14 @@ const MAX_MATCHES = 12;
 export function Search({
   cluster,
   onCreate,
+  onAccount,
 }: {
   cluster: Cluster;
   onCreate: ((type: GuestType) => void) | undefined;
+  onAccount: () => void;
 }) {
-  const t = useText();
+  const { t, language } = useLanguage();
+  const hiddenTabs = useHiddenTabs();
   const may = useRights();
   const { begin } = useGuestActions();
   const beginNodeAction = useBeginNodeAction();
@@ -33,7 +38,7 @@ export function Search({
   const [open, setOpen] = useState(false);
   const expanded = open && text.trim() !== "";
   const { addresses, unasked } = useGuestAddresses(cluster.guests, may, expanded && looksLikeAddress(text));
-  const scope = { cluster, may, mayCreate: onCreate !== undefined, addresses, t };
+  const scope = { cluster, may, mayCreate: onCreate !== undefined, addresses, hiddenTabs, t };
   const matches = expanded ? find(text, scope, MAX_MATCHES) : [];
   const activeIndex = Math.min(cursor, Math.max(0, matches.length - 1));
   useSlashKey(() => input.current?.focus());
@@ -47,6 +52,8 @@ export function Search({
     if ("route" in target) goTo(target.route);
     else if ("guest" in target) begin(target.guest, target.action, target.to);
     else if ("node" in target) beginNodeAction(target.node.name, target.action);
+    else if ("account" in target) onAccount();
+    else if ("manual" in target) window.open(manualHref(target.manual, language), "_blank", "noreferrer");
     else onCreate?.(target.create);
   };
   const onKeyDown = (event: React.KeyboardEvent) => {

@@ -29,14 +29,17 @@ const cluster = readCluster(
       node,
       storage: "nas",
       shared: 1,
+      content: "iso,images",
     })),
   ],
 );
 const addresses = new Map([[100, ["BC:24:11:00:00:01", "192.0.2.20"]]]);
 const search = (text: string, more: Partial<Scope> = {}, limit = 9) =>
-  find(text, { cluster, may: () => true, mayCreate: true, addresses, t: en, ...more }, limit).map(
-    ({ label, detail }) => `${label}|${detail}`.trim(),
-  );
+  find(
+    text,
+    { cluster, may: () => true, mayCreate: true, addresses, hiddenTabs: new Set(), t: en, ...more },
+    limit,
+  ).map(({ label, detail }) => `${label}|${detail}`.trim());
 
 test.each([
   ["100", ["100 web|on n1", "1000 db|on n2", "2100 old-web|on n2"]],
@@ -48,7 +51,7 @@ test.each([
   ["  ", []],
   ["192.0.2.2", ["n2|Node, 192.0.2.2", "100 web|on n1, 192.0.2.20"]],
   ["bc:24:11", ["100 web|on n1, BC:24:11:00:00:01"]],
-  ["nas", ["nas|Storage"]],
+  ["nas", ["nas|Storage", "Storage|Storage"]],
   ["ldap", ["Realms|Users and rights"]],
   ["new vm", ["Create VM|"]],
   ["start web", ["Start|2100 old-web"]],
@@ -66,6 +69,35 @@ test("the search speaks the user's language, and the limit shortens the list", (
 
 test.each(["start web", "reboot n2", "ldap", "console db", "new vm"])("%j needs a privilege", (text) => {
   expect(search(text, { may: () => false, mayCreate: false })).toEqual([]);
+});
+
+test.each([
+  ["esxi", { route: { view: "datacenter", tab: "storage" } }],
+  ["import vmware", { manual: "esxi" }],
+  ["ISO", { route: { view: "storage", node: "n2", storage: "nas" } }],
+  ["vlan", { route: { view: "node", node: "n1", tab: "network" } }],
+  ["vlan n2", { route: { view: "node", node: "n2", tab: "network" } }],
+  ["passthrough", { route: { view: "datacenter", tab: "mappings" } }],
+  ["2fa", { account: true }],
+  ["smart", { route: { view: "node", node: "n1", tab: "disks" } }],
+  ["grafana", { route: { view: "datacenter", tab: "metrics" } }],
+  ["telegram", { route: { view: "datacenter", tab: "notifications" } }],
+])("a newcomer's %j leads to %j in both languages", (text, target) => {
+  for (const t of [en, de]) {
+    const scope = { cluster, may: () => true, mayCreate: true, addresses, hiddenTabs: new Set([]), t };
+    expect(find(text, scope, 1)[0]?.target).toEqual(target);
+  }
+});
+
+test("the search leaves out a tab that the navigation hides", () => {
+  expect(search("replication")).toContain("Replication|100 web");
+  expect(search("replication", { hiddenTabs: new Set(["replication"]) })).toEqual([]);
+});
+
+test("each page of the manual that the search names exists", () => {
+  const files = Object.keys(import.meta.glob("../../../docs/*.md"));
+  for (const page of Object.keys(en.search.manual))
+    expect(files).toContain(`../../../docs/${page === "index" ? "README" : page}.md`);
 });
 
 test("a migration can name its target, which is never the VM's own node", () => {

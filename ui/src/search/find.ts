@@ -2,12 +2,14 @@
 
 import type { GuestType } from "../api/paths";
 import type { May } from "../api/rights";
+import { distinctStorages } from "../datacenter/totals";
 import { choicesFor, runsAtOnce, type GuestAction } from "../guest/choices";
 import { refusalOf } from "../guest/refusal";
 import type { Dictionary } from "../i18n/en";
 import { nodeRefusal, type NodeAction } from "../node/refusal";
 import { wordsOf } from "../shell/listing";
 import { guestTabs, maySee, sectionOf, TABS, type Route } from "../shell/route";
+import type { HiddenTabs } from "../shell/singleNode";
 import { labelOf, sharedStorages, type Cluster, type Guest, type Node, type Storage } from "../tree/model";
 
 /** What the choice of a result does. */
@@ -15,7 +17,10 @@ export type Target =
   | { route: Route }
   | { guest: Guest; action: GuestAction; to?: string }
   | { node: Node; action: NodeAction }
-  | { create: GuestType };
+  | { create: GuestType }
+  | { account: true }
+  /** A page of the manual, such as `esxi`. */
+  | { manual: string };
 
 export interface Result {
   label: string;
@@ -32,22 +37,35 @@ export interface Scope {
   mayCreate: boolean;
   /** The IP and MAC addresses of guests, as far as they are known. */
   addresses: ReadonlyMap<number, readonly string[]>;
+  hiddenTabs: HiddenTabs;
   t: Dictionary;
 }
 
 /** A word names an action or a tab only if it has at least this many letters. */
 const SHORTEST_VERB = 3;
+/** A large cluster has the same storage on each node. A few are enough, so that other results have room. */
+const MAX_SAME = 4;
 
 /** Returns whether a search may be a part of an IP or MAC address. */
 export const looksLikeAddress = (text: string): boolean =>
   /^(\d{1,3}\.\d|[0-9a-f]{2,4}:[0-9a-f:])/i.test(text.trim());
 
-/** Returns the results that match every word of `text`: objects first, then settings, then actions. */
+/** Returns the results that match every word of `text`: objects first, then settings, actions and the manual. */
 export function find(text: string, scope: Scope, limit: number): Result[] {
   const words = wordsOf(text);
   const results: Result[] = [];
   if (words.length === 0) return results;
-  for (const finder of [nodes, guests, storages, settings, migrations, guestTasks, nodeTasks]) {
+  for (const finder of [
+    nodes,
+    guests,
+    storages,
+    images,
+    settings,
+    migrations,
+    guestTasks,
+    nodeTasks,
+    manual,
+  ]) {
     for (const result of finder(words, scope)) if (results.push(result) >= limit) return results;
   }
   return results;
@@ -104,23 +122,55 @@ function* storages(words: string[], { cluster, t }: Scope): Iterable<Result> {
   }
 }
 
-function* settings(words: string[], { may, mayCreate, t }: Scope): Iterable<Result> {
+/** Returns whether each word begins one of the keywords. */
+const isNamedBy = (words: readonly string[], keywords: string): boolean =>
+  withoutName(words, keywords, 2)?.length === 0;
+
+/** Finds the storages that take ISO images, and those that offer VMs for an import. */
+function* images(words: string[], { cluster, t }: Scope): Iterable<Result> {
+  for (const content of ["iso", "import"] as const) {
+    const { label, keywords } = t.search.contents[content];
+    if (!isNamedBy(words, `${label} ${keywords}`)) continue;
+    const holders = distinctStorages(cluster).filter(({ resource }) =>
+      resource.content?.split(",").includes(content),
+    );
+    for (const storage of holders.slice(0, MAX_SAME)) {
+      const { name, node, resource } = storage;
+      const detail = resource.shared ? name : `${name} ${t.guest.onNode(node)}`;
+      yield { label, detail, subject: storage, target: { route: { view: "storage", node, storage: name } } };
+    }
+  }
+}
+
+function* manual(words: string[], { t }: Scope): Iterable<Result> {
+  for (const [page, { label, keywords }] of Object.entries(t.search.manual))
+    if (isNamedBy(words, `${label} ${keywords}`))
+      yield { label, detail: t.search.inManual, target: { manual: page } };
+}
+
+function* settings(words: string[], { may, mayCreate, hiddenTabs, t }: Scope): Iterable<Result> {
   const keywords: Readonly<Partial<Record<string, string>>> = t.search.keywords;
   for (const tab of TABS.datacenter) {
     const route = { view: "datacenter", tab } as const;
-    if (maySee(route, may) && withoutName(words, `${t.tab[tab]} ${keywords[tab] ?? ""}`, 2)?.length === 0)
+    if (
+      maySee(route, may) &&
+      !hiddenTabs.has(tab) &&
+      isNamedBy(words, `${t.tab[tab]} ${keywords[tab] ?? ""}`)
+    )
       yield { label: t.tab[tab], detail: t.section[sectionOf(route)], target: { route } };
   }
   for (const type of mayCreate ? (["qemu", "lxc"] as const) : []) {
     const label = type === "qemu" ? t.wizard.open : t.containers.create;
     const name = `${label} ${t.search.keywords.create} ${type === "lxc" ? "ct lxc docker oci" : ""}`;
-    if (withoutName(words, name, 2)?.length === 0) yield { label, detail: "", target: { create: type } };
+    if (isNamedBy(words, name)) yield { label, detail: "", target: { create: type } };
   }
+  if (isNamedBy(words, `${t.account.title} ${t.account.factors} ${t.search.keywords.account}`))
+    yield { label: t.account.factors, detail: t.account.title, target: { account: true } };
 }
 
 /** Returns the words that don't begin a word of `name`; undefined if no word names it. */
 function withoutName(words: readonly string[], name: string, shortest = SHORTEST_VERB): string[] | undefined {
-  const parts = wordsOf(name.replace("…", ""));
+  const parts = wordsOf(name.replace("…", "")).flatMap((part) => [part, ...part.split("-").slice(1)]);
   const names = (word: string) =>
     parts.some((part) => part === word || (word.length >= shortest && part.startsWith(word)));
   return words.some(names) ? words.filter((word) => !names(word)) : undefined;
@@ -143,7 +193,7 @@ function* migrations(words: string[], scope: Scope): Iterable<Result> {
 }
 
 /** Finds the actions and tabs of guests, as in "migrate web". Only what the user can do now is offered. */
-function* guestTasks(words: string[], { cluster, may, t }: Scope): Iterable<Result> {
+function* guestTasks(words: string[], { cluster, may, hiddenTabs, t }: Scope): Iterable<Result> {
   const rests = new Map<string, string[] | undefined>();
   const matches = (name: string, guest: Guest, needsName = false) => {
     if (!rests.has(name)) rests.set(name, withoutName(words, name));
@@ -163,13 +213,14 @@ function* guestTasks(words: string[], { cluster, may, t }: Scope): Iterable<Resu
     }
     for (const tab of guestTabs(guest.type).slice(1)) {
       const route = { view: "guest", vmid: guest.vmid, tab } as const;
-      if (matches(t.tab[tab], guest) && maySee(route, may))
+      if (matches(t.tab[tab], guest) && !hiddenTabs.has(tab) && maySee(route, may))
         yield { label: t.tab[tab], detail, subject: guest, target: { route } };
     }
   }
 }
 
 function* nodeTasks(words: string[], { cluster, may, t }: Scope): Iterable<Result> {
+  const keywords: Readonly<Partial<Record<string, string>>> = t.search.nodeKeywords;
   for (const node of cluster.nodes) {
     const matches = (name: string) => {
       const rest = withoutName(words, name);
@@ -187,7 +238,7 @@ function* nodeTasks(words: string[], { cluster, may, t }: Scope): Iterable<Resul
     }
     for (const tab of TABS.node.slice(1)) {
       const route = { view: "node", node: node.name, tab } as const;
-      if (matches(t.tab[tab]) && maySee(route, may))
+      if (matches(`${t.tab[tab]} ${keywords[tab] ?? ""}`) && maySee(route, may))
         yield { ...common, label: t.tab[tab], target: { route } };
     }
   }

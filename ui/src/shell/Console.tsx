@@ -86,7 +86,7 @@ export function Console({ user }: { user: string }) {
                 )}
               </main>
               <TaskDrawer />
-              <BottomBar route={route} onChosen={closeTree} />
+              <BottomBar cluster={cluster} route={route} onChosen={closeTree} />
             </div>
           </HiddenTabsContext>
         </NodeActionsProvider>

@@ -12,9 +12,14 @@ import { useText } from "../i18n/text";
 import { ProblemCount } from "../problems/ProblemsPanel";
 import { Search } from "../search/Search";
 import type { Cluster } from "../tree/model";
+import { laterDialog } from "./later";
 import { Logo } from "./Logo";
+import { ManualLink } from "./ManualLink";
 import { hrefOf, useRoute } from "./route";
 import { UserMenu } from "./UserMenu";
+
+/** The dialog is loaded lazily, because most sessions never open it. */
+const AccountDialog = laterDialog(async () => (await import("../account/AccountDialog")).AccountDialog);
 
 interface Props {
   user: string;
@@ -27,6 +32,8 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
   const t = useText();
   const route = useRoute();
   const [creating, setCreating] = useState<GuestType>();
+  const [accountOpen, setAccountOpen] = useState(false);
+  const openAccount = () => setAccountOpen(true);
   // The wizard preselects the node being viewed, or else the node that serves the page.
   const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
   const node = "node" in route ? route.node : localNode?.name;
@@ -50,14 +57,16 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
         <span className="kv-product">{t.product}</span>
         <span className="kv-cluster">{cluster.name ?? cluster.nodes[0]?.name}</span>
       </a>
-      <Search cluster={cluster} onCreate={onCreate} />
+      <Search cluster={cluster} onCreate={onCreate} onAccount={openAccount} />
       <ProblemCount cluster={cluster} />
       <CreateButton type="qemu" onCreate={onCreate} />
       <CreateButton type="lxc" onCreate={onCreate} />
       {creating && node !== undefined && (
         <Dialog cluster={cluster} node={node} onClose={() => setCreating(undefined)} />
       )}
-      <UserMenu user={user} />
+      <ManualLink cluster={cluster} />
+      <UserMenu user={user} onAccount={openAccount} />
+      {accountOpen && <AccountDialog user={user} onClose={() => setAccountOpen(false)} />}
     </header>
   );
 }

@@ -12,6 +12,8 @@ import ShieldIcon from "@patternfly/react-icons/dist/esm/icons/shield-alt-icon";
 import UsersIcon from "@patternfly/react-icons/dist/esm/icons/users-icon";
 import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
+import type { Cluster } from "../tree/model";
+import { ManualLink } from "./ManualLink";
 import { hrefOf, maySee, SECTION_NAMES, sectionOf, tabsIn, type Route, type Section } from "./route";
 
 const ICONS: Record<Section, ComponentType> = {
@@ -41,7 +43,7 @@ export function Navigation(props: Props) {
   );
 }
 
-export function BottomBar(props: Props) {
+export function BottomBar({ cluster, ...props }: Props & { cluster: Cluster }) {
   const t = useText();
   const search = () => {
     props.onChosen();
@@ -56,6 +58,7 @@ export function BottomBar(props: Props) {
         <SearchIcon />
         {t.search.label}
       </button>
+      <ManualLink cluster={cluster} />
     </nav>
   );
 }

@@ -12,69 +12,61 @@ import {
 import UserIcon from "@patternfly/react-icons/dist/esm/icons/user-icon";
 import { logOut } from "../api/session";
 import { LANGUAGES, useLanguage, type Language } from "../i18n/text";
-import { laterDialog } from "./later";
 import { useTheme } from "./theme";
 
-/** The dialog is loaded lazily, because most sessions never open it. */
-const AccountDialog = laterDialog(async () => (await import("../account/AccountDialog")).AccountDialog);
-
-export function UserMenu({ user }: { user: string }) {
+export function UserMenu({ user, onAccount }: { user: string; onAccount: () => void }) {
   const { t, language, setLanguage } = useLanguage();
   const [theme, setTheme] = useTheme();
   const [open, setOpen] = useState(false);
-  const [accountOpen, setAccountOpen] = useState(false);
   return (
-    <>
-      <Dropdown
-        isOpen={open}
-        onOpenChange={setOpen}
-        onSelect={() => setOpen(false)}
-        shouldFocusToggleOnSelect
-        popperProps={{ position: "right" }}
-        toggle={(toggle) => (
-          <MenuToggle
-            ref={toggle}
-            className="kv-usermenu"
-            variant="plainText"
-            isExpanded={open}
-            aria-label={t.shell.userMenu(user)}
-            icon={<UserIcon />}
-            onClick={() => setOpen(!open)}
-          >
-            <span className="kv-username">{user}</span>
-          </MenuToggle>
-        )}
-      >
+    <Dropdown
+      isOpen={open}
+      onOpenChange={setOpen}
+      onSelect={() => setOpen(false)}
+      shouldFocusToggleOnSelect
+      popperProps={{ position: "right" }}
+      toggle={(toggle) => (
+        <MenuToggle
+          ref={toggle}
+          className="kv-usermenu"
+          variant="plainText"
+          isExpanded={open}
+          aria-label={t.shell.userMenu(user)}
+          icon={<UserIcon />}
+          onClick={() => setOpen(!open)}
+        >
+          <span className="kv-username">{user}</span>
+        </MenuToggle>
+      )}
+    >
+      <DropdownList>
+        <DropdownItem onClick={onAccount}>{t.account.open}</DropdownItem>
+      </DropdownList>
+      <Divider />
+      <DropdownGroup label={t.shell.language}>
         <DropdownList>
-          <DropdownItem onClick={() => setAccountOpen(true)}>{t.account.open}</DropdownItem>
+          {(Object.keys(LANGUAGES) as Language[]).map((key) => (
+            <DropdownItem key={key} isSelected={key === language} onClick={() => setLanguage(key)}>
+              {LANGUAGES[key].name}
+            </DropdownItem>
+          ))}
         </DropdownList>
-        <Divider />
-        <DropdownGroup label={t.shell.language}>
-          <DropdownList>
-            {(Object.keys(LANGUAGES) as Language[]).map((key) => (
-              <DropdownItem key={key} isSelected={key === language} onClick={() => setLanguage(key)}>
-                {LANGUAGES[key].name}
-              </DropdownItem>
-            ))}
-          </DropdownList>
-        </DropdownGroup>
-        <Divider />
-        <DropdownGroup label={t.shell.theme}>
-          <DropdownList>
-            <DropdownItem isSelected={theme === "light"} onClick={() => setTheme("light")}>
-              {t.shell.light}
-            </DropdownItem>
-            <DropdownItem isSelected={theme === "dark"} onClick={() => setTheme("dark")}>
-              {t.shell.dark}
-            </DropdownItem>
-          </DropdownList>
-        </DropdownGroup>
-        <Divider />
+      </DropdownGroup>
+      <Divider />
+      <DropdownGroup label={t.shell.theme}>
         <DropdownList>
-          <DropdownItem onClick={() => logOut()}>{t.shell.logout}</DropdownItem>
+          <DropdownItem isSelected={theme === "light"} onClick={() => setTheme("light")}>
+            {t.shell.light}
+          </DropdownItem>
+          <DropdownItem isSelected={theme === "dark"} onClick={() => setTheme("dark")}>
+            {t.shell.dark}
+          </DropdownItem>
         </DropdownList>
-      </Dropdown>
-      {accountOpen && <AccountDialog user={user} onClose={() => setAccountOpen(false)} />}
-    </>
+      </DropdownGroup>
+      <Divider />
+      <DropdownList>
+        <DropdownItem onClick={() => logOut()}>{t.shell.logout}</DropdownItem>
+      </DropdownList>
+    </Dropdown>
   );
 }
