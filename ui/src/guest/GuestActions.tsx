@@ -5,7 +5,7 @@
  * opens its own dialog, and that dialog sends the request.
  */
 
-import { createContext, useContext, useState, type ReactNode } from "react";
+import { createContext, useCallback, useContext, useMemo, useState, type ReactNode } from "react";
 import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
 import { power, type PowerAction } from "../api/actions";
 import { isUnanswered } from "../api/client";
@@ -40,25 +40,34 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
   const [dialog, setDialog] = useState<OpenDialog>();
   const [failure, setFailure] = useState<Failure>();
 
-  function begin(guest: Guest, action: GuestAction, to?: string): void {
-    if (runsAtOnce(action)) void runPowerAction(guest, action);
-    else setDialog({ guest, action, to });
-  }
+  const runPowerAction = useCallback(
+    async (guest: Guest, action: PowerAction) => {
+      setDialog(undefined);
+      setFailure(undefined);
+      try {
+        const upid = await power(guest, action);
+        showTaskLog(upid);
+      } catch (error) {
+        setFailure({ guest, action, error: error as Error });
+      }
+    },
+    [showTaskLog],
+  );
 
-  async function runPowerAction(guest: Guest, action: PowerAction): Promise<void> {
-    setDialog(undefined);
-    setFailure(undefined);
-    try {
-      const upid = await power(guest, action);
-      showTaskLog(upid);
-    } catch (error) {
-      setFailure({ guest, action, error: error as Error });
-    }
-  }
-
-  const failureAlert = failure && <FailureAlert failure={failure} onClose={() => setFailure(undefined)} />;
+  // For each new value, React searches all rows of the tree for users of the context.
+  const actions = useMemo<GuestActions>(
+    () => ({
+      cluster,
+      begin: (guest, action, to) => {
+        if (runsAtOnce(action)) void runPowerAction(guest, action);
+        else setDialog({ guest, action, to });
+      },
+      failureAlert: failure && <FailureAlert failure={failure} onClose={() => setFailure(undefined)} />,
+    }),
+    [cluster, failure, runPowerAction],
+  );
   return (
-    <Context value={{ cluster, begin, failureAlert }}>
+    <Context value={actions}>
       {children}
       {dialog && (
         <WordsFor type={dialog.guest.type}>

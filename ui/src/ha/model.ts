@@ -321,7 +321,8 @@ export const vmidOf = (sid: string): number => Number(sid.slice(sid.indexOf(":")
 
 /** Returns a resource's display name, such as "100 web". For an unknown guest, returns the resource id. */
 export function nameOf(sid: string, guests: readonly Guest[]): string {
-  const guest = guests.find(({ vmid }) => vmid === vmidOf(sid));
+  const wanted = vmidOf(sid);
+  const guest = guests.find(({ vmid }) => vmid === wanted);
   return guest ? labelOf(guest) : sid;
 }
 

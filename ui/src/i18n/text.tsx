@@ -1,28 +1,15 @@
 /** Selects the page's language. The user's choice comes first, then the browser's language, then English. */
 
 import { createContext, useContext, useLayoutEffect, useMemo, useState, type ReactNode } from "react";
-import type { GuestType } from "../api/paths";
-import { deForContainers, enForContainers } from "./forContainers";
-import { deForGuests, enForGuests } from "./forGuests";
-import { reworded } from "./reworded";
-import { de } from "./de";
-import { setWords } from "./current";
-import { en, type Dictionary } from "./en";
+import { loadTexts, setTexts, type Language, type Subject, type Texts } from "./current";
+import type { Dictionary } from "./en";
 
-export type Language = "en" | "de";
-export const LANGUAGES: Record<Language, { name: string; dictionary: Dictionary }> = {
-  en: { name: "English", dictionary: en },
-  de: { name: "Deutsch", dictionary: de },
-};
+export { LANGUAGES, type Language, type Subject } from "./current";
 
 const STORAGE_KEY = "kvorum.language";
 
-/** The type of the guests that a view is about. */
-export type Subject = GuestType | "both";
-
-interface LanguageState {
+interface LanguageState extends Texts {
   subject: Subject;
-  language: Language;
   t: Dictionary;
   setLanguage: (language: Language) => void;
 }
@@ -30,32 +17,30 @@ interface LanguageState {
 const LanguageContext = createContext<LanguageState | null>(null);
 
 /** Provides the selected language to its children. */
-export function TextProvider({ children }: { children: ReactNode }) {
-  const [language, setLanguage] = useState<Language>(initialLanguage);
+export function TextProvider({ initial, children }: { initial: Texts; children: ReactNode }) {
+  const [texts, showTexts] = useState(initial);
   useLayoutEffect(() => {
-    document.documentElement.lang = language;
-    setWords(LANGUAGES[language].dictionary, language);
-  }, [language]);
+    document.documentElement.lang = texts.language;
+    setTexts(texts);
+  }, [texts]);
   const state = useMemo<LanguageState>(
     () => ({
-      language,
+      ...texts,
       subject: "qemu",
-      t: LANGUAGES[language].dictionary,
+      t: texts.dictionaries.qemu,
       setLanguage: (next) => {
         localStorage.setItem(STORAGE_KEY, next);
-        setLanguage(next);
+        // If the node does not answer, the choice takes effect when the page is loaded again.
+        loadTexts(next).then(
+          (loaded) => loaded.language === chosenLanguage() && showTexts(loaded),
+          () => undefined,
+        );
       },
     }),
-    [language],
+    [texts],
   );
   return <LanguageContext value={state}>{children}</LanguageContext>;
 }
-
-const WORDS: Record<Subject, Record<Language, Dictionary>> = {
-  qemu: { en, de },
-  lxc: { en: reworded(en, enForContainers), de: reworded(de, deForContainers) },
-  both: { en: reworded(en, enForGuests), de: reworded(de, deForGuests) },
-};
 
 /** Makes the views that both types of guests share speak of VMs, of a container, or of guests. */
 export function WordsFor({ type, children }: { type: Subject; children: ReactNode }) {
@@ -64,7 +49,7 @@ export function WordsFor({ type, children }: { type: Subject; children: ReactNod
     () => ({
       ...state,
       subject: type,
-      t: WORDS[type][state.language],
+      t: state.dictionaries[type],
     }),
     [state, type],
   );
@@ -83,7 +68,7 @@ export function useLanguage(): LanguageState {
   return state;
 }
 
-function initialLanguage(): Language {
+export function chosenLanguage(): Language {
   const stored = localStorage.getItem(STORAGE_KEY);
   if (stored === "de" || stored === "en") return stored;
   return navigator.language.toLowerCase().startsWith("de") ? "de" : "en";

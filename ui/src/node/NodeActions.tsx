@@ -1,6 +1,6 @@
 /** Offers a node's actions to its view, to the tree's menu and to the search, and shows their dialog. */
 
-import { createContext, useContext, useState, type ReactNode } from "react";
+import { createContext, useCallback, useContext, useState, type ReactNode } from "react";
 import { useHaStatus } from "../api/ha";
 import { useRights } from "../api/rights";
 import { readHa } from "../ha/model";
@@ -18,8 +18,9 @@ export const useBeginNodeAction = () => useContext(Context);
 export function NodeActionsProvider({ cluster, children }: { cluster: Cluster; children: ReactNode }) {
   const [dialog, setDialog] = useState<{ name: string; action: NodeAction }>();
   const node = cluster.nodes.find(({ name }) => name === dialog?.name);
+  const begin = useCallback((name: string, action: NodeAction) => setDialog({ name, action }), []);
   return (
-    <Context value={(name, action) => setDialog({ name, action })}>
+    <Context value={begin}>
       {children}
       {dialog && node && (
         <NodeDialog

@@ -1,6 +1,6 @@
 /** The view of one node: its state and its guests. */
 
-import type { ReactNode } from "react";
+import { useDeferredValue, type ReactNode } from "react";
 import { Alert } from "@patternfly/react-core";
 import { useNodeStatus } from "../api/live";
 import { nodePath } from "../api/paths";
@@ -97,6 +97,8 @@ function Summary({
 }) {
   const t = useText();
   const canAuditCluster = useRights()("/", "Sys.Audit");
+  // What lies below the guests is drawn after the first paint.
+  const isPainted = useDeferredValue(true, false);
   return (
     <div className="kv-stack">
       <ProblemsOf object={{ type: "node", id: node.name }} cluster={cluster} />
@@ -112,8 +114,8 @@ function Summary({
           <p className="kv-quiet">{t.nodeView.noGuests}</p>
         )}
       </Panel>
-      {canAudit && node.state !== "offline" && <Graphs kind="node" path={nodePath(node.name)} />}
-      {canAuditCluster && <NodeOutlookPanel node={node.name} cluster={cluster} />}
+      {isPainted && canAudit && node.state !== "offline" && <Graphs kind="node" path={nodePath(node.name)} />}
+      {isPainted && canAuditCluster && <NodeOutlookPanel node={node.name} cluster={cluster} />}
       {node.storages.length > 0 && (
         <Panel title={t.storages}>
           <StoragesTable storages={node.storages} />
