@@ -18,6 +18,7 @@ from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.volumes import ContainerVolumes, freezer
+from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.gate import Origin
 from kvorum.guests.migration.restarts import Restarts
 from kvorum.guests.point_in_time import PointDisk, PointsInTime
@@ -265,3 +266,22 @@ async def test_a_container_starts_again_if_the_daemon_ends_during_its_migration(
     await cluster["n1"]._start_daemon()
     await until(lambda: cluster.runs_on(200) == "n1" and not config(cluster).lock)
     assert await note(cluster) == "kept"
+
+
+async def test_a_task_locks_a_stopped_container_while_it_has_a_shared_volume(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The lock keeps HA from giving the volume to a second node while the first one is cut off."""
+    await create(cluster, storage="shared")
+    locks, flush = [], Attachment.flush
+
+    async def noting(self: Attachment) -> None:
+        locks.append(config(cluster).settings.get("lock"))
+        await flush(self)
+
+    monkeypatch.setattr(Attachment, "flush", noting)
+    await cluster.run("PUT", f"{CT}/resize", {"disk": "rootfs", "size": "+8M"})
+    await cluster.run("POST", f"/kvorum{CT}/fsck")
+    await cluster.run("POST", f"/kvorum{CT}/fstrim")
+    await cluster.call("POST", f"/kvorum{CT}/df")
+    assert locks == ["mounted"] * 4 and "lock" not in config(cluster).settings

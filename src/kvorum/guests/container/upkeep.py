@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 from typing import TypedDict
 
@@ -108,7 +108,7 @@ class Upkeep:
                 ) from error
 
     async def _grow_stopped(self, config: ContainerConfig, key: str, log_line: LogLine) -> None:
-        async with self._volumes.connected(config, [key]) as attachment:
+        async with self._connected(config, [key]) as attachment:
             is_mounted = ext4.can_grow_mounted()
             await (attachment.mount(config, log_line) if is_mounted else attachment.prepare(key, log_line))
             await ext4.grow(attachment.entries[key].device, is_mounted=is_mounted)
@@ -119,7 +119,7 @@ class Upkeep:
         """Mount a stopped container's volumes, lock it, and return its root. ``link`` also leads there."""
         async with self._holding() as config:
             await self._check_stopped()
-            await self._registry.edit(self._vmid, {"lock": MOUNTED}, frozenset(), who=self._who)
+            await self._lock()
             try:
                 tree = await self._volumes.mount(config, log_line)
             except BaseException:
@@ -141,6 +141,9 @@ class Upkeep:
                 await asyncio.to_thread(_unlink, link)
             await self._unlock()
 
+    async def _lock(self) -> None:
+        await self._registry.edit(self._vmid, {"lock": MOUNTED}, frozenset(), who=self._who)
+
     async def _unlock(self) -> None:
         if self._registry.lock(self._vmid) == MOUNTED:
             await self._registry.edit(self._vmid, {}, frozenset({"lock"}), who=self._who)
@@ -157,7 +160,7 @@ class Upkeep:
         async with self._holding() as config:
             volume = self._volume(config, key, "device")
             await self._check_stopped()
-            async with self._volumes.connected(config, [key]) as attachment:
+            async with self._connected(config, [key]) as attachment:
                 with attachment.explaining(key, str(volume)):
                     report = await ext4.check(attachment.entries[key].device, force=force)
         for line in report.splitlines():
@@ -209,9 +212,23 @@ class Upkeep:
             yield running
             return
         await self._check_stopped()
-        async with self._volumes.connected(config) as attachment:
+        async with self._connected(config) as attachment:
             await attachment.mount(config, log_line)
             yield attachment
+
+    @contextlib.asynccontextmanager
+    async def _connected(
+        self, config: ContainerConfig, keys: Collection[str] = ()
+    ) -> AsyncIterator[Attachment]:
+        """Connects a stopped container's volumes. The lock keeps HA from moving shared ones."""
+        volumes = (mount.volume for mount in config.mounts.values() if mount.volume is not None)
+        if any(self._manager.storages.of(volume).entry.shared for volume in volumes):
+            await self._lock()
+        try:
+            async with self._volumes.connected(config, keys) as attachment:
+                yield attachment
+        finally:
+            await asyncio.shield(self._unlock())
 
     def _running(self) -> Attachment | None:
         return None if self._manager.running(self._vmid) is None else self._volumes.attachment(self._vmid)
