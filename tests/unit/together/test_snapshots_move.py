@@ -301,3 +301,13 @@ async def test_a_half_copied_disk_does_not_boot_with_an_old_state(cluster: Three
     )
     with pytest.raises(KvorumError, match="does not exist"):
         await guest.run("POST", "status/start")
+
+
+async def test_the_clone_of_a_snapshot_has_the_read_only_disks(three_nodes: ThreeNodes) -> None:
+    """A snapshot leaves such a disk out, because it can't change."""
+    cluster = three_nodes
+    disks = {"scsi1": "local:0.01,format=qcow2,ro=1", "scsi2": "local:0.01,format=raw,ro=1"}
+    await cluster.create(100, scsi0="local:0.01,format=qcow2", **disks)
+    await cluster.run("POST", f"{cluster.vm(100)}/snapshot", {"snapname": "one"})
+    await cluster.run("POST", f"{cluster.vm(100)}/clone", {"newid": 101, "snapname": "one"})
+    assert all(cluster.config(101).settings[key].startswith("local:101/") for key in disks)

@@ -37,6 +37,7 @@ from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu import block_nodes, seeding
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import missing_folders
+from kvorum.guests.snapshots import tree
 from kvorum.guests.vm import windows_passwords
 from kvorum.guests.vm.cloudinit import allocate_drive, instance
 from kvorum.guests.vm.config import VmConfig
@@ -68,6 +69,8 @@ class _DriveCopy:
     source: StorageKind
     target: StorageKind
     format: str
+    snapshot: str | None
+    """The volume's snapshot to copy, or ``None`` for its present content."""
 
 
 class Clones:
@@ -180,6 +183,7 @@ class Clones:
         if is_container := config.type is GuestType.CONTAINER:
             check_is_disk(config.vmid, key, volume)
         format = source.format(volume)
+        snapshot = None if tree.is_never_written(key, disk) else options.snapshot or None
         if options.linked(config):
             capabilities = source.capabilities
             if format not in capabilities.clones or (options.snapshot and not capabilities.snapshot_clones):
@@ -188,11 +192,13 @@ class Clones:
                     f"storage '{source.id}' can't make linked clones {subject} ({key} is '{volume}'); "
                     "make a full clone"
                 )
-            if not options.snapshot and Bases.of(source).name_as_base(volume) != volume:
+            if options.snapshot and not snapshot:
+                raise GuestError(f"{key} is read-only, so no snapshot has it; make a full clone")
+            if not snapshot and Bases.of(source).name_as_base(volume) != volume:
                 raise not_a_base_error(source.id, volume)
-            return _DriveCopy(key, disk, source, source, format)
+            return _DriveCopy(key, disk, source, source, format, snapshot)
         small = key in STATE_DISKS
-        if options.snapshot and source.capabilities.snapshots_of(format, small=small) is None:
+        if snapshot and source.capabilities.snapshots_of(format, small=small) is None:
             raise GuestError(
                 f"can't clone {key} from snapshot '{options.snapshot}': '{volume}' does not support snapshots"
             )
@@ -202,15 +208,14 @@ class Clones:
                 ErrorCode.CONTENT_NOT_ALLOWED, storage=target.id, content="images"
             )
         if is_container:
-            return _DriveCopy(
-                key, disk, source, target, new_format(target, format if target.id == source.id else None)
-            )
+            format = new_format(target, format if target.id == source.id else None)
+            return _DriveCopy(key, disk, source, target, format, snapshot)
         wanted = options.format or (format if format in target.capabilities.formats else "")
         wanted = "raw" if key == "tpmstate0" else wanted
         if wanted and wanted not in target.capabilities.formats:
             allowed = ", ".join(target.capabilities.formats)
             raise GuestError(f"storage '{target.id}' does not support format '{wanted}'; allowed: {allowed}")
-        return _DriveCopy(key, disk, source, target, wanted or target.capabilities.formats[0])
+        return _DriveCopy(key, disk, source, target, wanted or target.capabilities.formats[0], snapshot)
 
     def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_DriveCopy]) -> None:
         """For a clone on another node, check that the clone's storages are shared and available there."""
@@ -243,7 +248,7 @@ class Clones:
                 log.line(f"{copy.key}: copy '{disks[copy.key].file}'")
                 continue
             volume = await LinkedClones.of(copy.source).clone(
-                copy.disk.volume, options.snapshot or None, options.newid, operation.record_volume
+                copy.disk.volume, copy.snapshot, options.newid, operation.record_volume
             )
             log.line(f"{copy.key}: linked clone '{volume}'")
             disks[copy.key] = Disk(str(volume), copy.disk.options)
@@ -280,7 +285,7 @@ class Clones:
             needs.append(
                 target.need(size, await volumes.data_bytes(volume, size))
                 if guest is not None
-                else await volumes.need_of_copy(volume, size, target, copy.format, options.snapshot or None)
+                else await volumes.need_of_copy(volume, size, target, copy.format, copy.snapshot)
             )
         async with self._storages.space.reserve(needs) as room:
             new = {}
@@ -305,7 +310,7 @@ class Clones:
     async def _size(self, options: CloneOptions, copy: _DriveCopy, guest: RunningGuest | None) -> int:
         """Returns the size of a drive's copy: the size in the cloned snapshot, or else the present one."""
         assert copy.disk.volume is not None
-        size = copy.disk.size_bytes if options.snapshot else None
+        size = copy.disk.size_bytes if copy.snapshot else None
         if guest is not None:
             size = await block_nodes.size(guest.monitor, copy.key)
         if size is None:
@@ -329,9 +334,7 @@ class Clones:
 
             volume_size = await copy.source.size(copy.disk.volume)
             async with (
-                self._storages.volumes.reading(
-                    copy.disk.volume, "a clone", options.snapshot or None
-                ) as source,
+                self._storages.volumes.reading(copy.disk.volume, "a clone", copy.snapshot) as source,
                 self._storages.volumes.writing(disk.volume, "a clone") as target,
             ):
                 await convert(
