@@ -65,6 +65,9 @@ class Incidents:
                 self._judge.put_at_risk(vmid, job.get("last_sync", 0) - ROUNDING_S)
         volume = volume_of(await self._api.get(f"{await self._api.vm(vmid)}/config"), rng.choice(guest.keys))
         image = self._site.local(node) / "images" / volume.partition(":")[2]
+        for row in await self._administrator.copies(guest):
+            if (row["kind"], row["node"]) == ("last-state", node):  # it may be a snapshot in this image
+                self._remedies.used.add(row["copy"])
         if image.suffix == ".qcow2" and rng.random() < 0.6:
             self._note(f"  the header of {volume} on {node} is overwritten")
             with image.open("r+b") as file:
