@@ -68,7 +68,6 @@ class PlainRunner(ContainerRunner):
 
     async def until_ended(self, guest):
         await guest.ended.wait()
-        return ""
 
     async def release(self, guest):
         await self._volumes.release(guest.vmid)

@@ -39,6 +39,10 @@ async def sendmail(request: web.Request) -> web.Response:
     return data(int(request.app[WORLD].notifications.has_sendmail))
 
 
+async def presets(request: web.Request) -> web.Response:
+    return data([])
+
+
 async def status(request: web.Request) -> web.Response:
     return data(request.app[WORLD].notifications.deliveries)
 
@@ -49,6 +53,7 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(f"{api}/kvorum/cluster/backups", last_backups)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/sendmail", sendmail)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/status", status)
+    app.router.add_get(f"{api}/kvorum/cluster/notifications/presets", presets)
     app.router.add_get(f"{path}/targets", targets)
     app.router.add_get(f"{path}/matchers", matchers)
     app.router.add_post(f"{path}/targets/{{name}}/test", test)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import shutil
+import socket
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -180,12 +181,22 @@ def test_a_backup_job_is_added_changed_switched_off_and_removed(root: Page, api:
     expect(row).to_have_count(0)
 
 
-def test_a_target_and_a_matcher_are_added_changed_and_removed(root: Page, api: Api) -> None:
+@pytest.fixture
+def closed_port() -> Iterator[int]:
+    """A port that no other program can use, and that takes no connection."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]
+
+
+def test_a_target_and_a_matcher_are_added_changed_and_removed(root: Page, api: Api, closed_port: int) -> None:
     open_section(root, "Settings", "Notifications")
     dialog = root.get_by_role("dialog")
     root.get_by_role("button", name="Add target").click()
+    dialog.get_by_label("Type").select_option("smtp")
     dialog.get_by_label("Name", exact=True).fill("relay")
     dialog.get_by_label("Server").fill("127.0.0.1")
+    dialog.get_by_label("Port").fill(str(closed_port))
     dialog.get_by_label("From", exact=True).fill("pve@example.com")
     dialog.get_by_label("To", exact=True).fill("max@example.com, eva@example.com")
     finish(root, "Add")
@@ -195,6 +206,7 @@ def test_a_target_and_a_matcher_are_added_changed_and_removed(root: Page, api: A
         "max@example.com",
         "eva@example.com",
     ]
+    assert api("GET", f"{NOTIFICATIONS}/matchers/problems-to-relay")["target"] == ["relay"]
     row.get_by_role("button", name="Edit relay").click()
     expect(dialog.get_by_label("Server")).to_have_value("127.0.0.1")
     dialog.get_by_label("Comment").fill("for the night")

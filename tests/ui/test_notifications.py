@@ -42,10 +42,17 @@ def test_a_target_that_gets_nothing_does_not_look_finished(page: Page, server: A
     assert server.world.notifications.matchers["all-to-chat"]["target"] == ["chat"]
 
 
-def test_german_on_a_phone(logged_in: Any, open_page: Any) -> None:
+def test_german_on_a_phone(logged_in: Any, open_page: Any, server: Any) -> None:
+    error = {"last-error": "can't connect", "last-error-code": "target-unreachable", "last-error-time": 1}
+    server.world.notifications.deliveries = [
+        {"target": "mail-to-root", "node": "n1", "state": "failing", "queued": 1, **error}
+    ]
     page = logged_in(open_page(390, locale="de-DE"))
     go_to(page, "#/datacenter/notifications")
-    expect(page.get_by_role("region", name="Ziele")).to_contain_text("mail-to-root")
+    row = page.get_by_role("region", name="Ziele").get_by_role("row", name="mail-to-root")
+    expect(row).to_contain_text("Der Server des Ziels ist nicht erreichbar.")
+    expect(row).not_to_contain_text("connect")
+    assert row.locator(".kv-delivery").bounding_box()["width"] > 280
     expect(page.get_by_role("region", name="Regeln")).to_contain_text("keine, passt immer")
 
 
@@ -66,5 +73,6 @@ def test_a_target_shows_its_queue_and_its_last_error_on_each_node(page: Page, se
     row = page.get_by_role("region", name="Targets").get_by_role("row", name="mail-to-root")
     expect(row).to_contain_text("n1: last delivered Mar")
     expect(row).to_contain_text("n2: paused until you change or test it, 3 waiting")
+    row.get_by_text("Details").click()
     expect(row).to_contain_text("535 wrong password")
     expect(row.get_by_role("button", name="Test mail-to-root")).to_be_in_viewport()

@@ -130,7 +130,7 @@ def test_the_overview_enables_ha_where_it_does_not_run(page: Page, server: Any) 
     expect(problems).to_contain_text("All is well")
 
 
-def test_an_empty_node_shows_the_first_steps_until_its_vm_has_a_backup(page: Page, server: Any) -> None:
+def test_the_first_steps_stay_until_the_node_has_a_backup_and_notifies(page: Page, server: Any) -> None:
     world = server.world
     web, world.guests, world.clustered = world.guests[100], {}, False
     page.reload()
@@ -142,7 +142,14 @@ def test_an_empty_node_shows_the_first_steps_until_its_vm_has_a_backup(page: Pag
     expect(page.get_by_role("dialog").get_by_text("This needs a second node.")).to_have_count(2)
     press(page, "Protect")
     expect(page.get_by_role("dialog").get_by_role("status")).to_have_text("All steps are done.")
-    expect(page.locator("section[aria-label='First steps']")).to_have_count(0)
+    steps = page.locator("section[aria-label='First steps']")
+    expect(steps).not_to_contain_text("Protect the VM")
+    expect(steps).to_contain_text("Get notified")
+    world.notifications.targets["phone"] = {"type": "webhook", "origin": "user-created"}
+    world.notifications.matchers["default-matcher"]["target"] = ["phone"]
+    page.reload()
+    expect(page.get_by_role("region", name="Problems")).to_be_visible()
+    expect(steps).to_have_count(0)
 
 
 def test_the_cluster_is_shut_down_after_a_confirmation(page: Page, server: Any) -> None:

@@ -54,6 +54,7 @@ class ErrorCode(Enum):
     PARAMETER_MISSING = ("A required parameter is missing.",)
     TOO_SMALL = "A number is below its minimum.", "minimum"
     TOO_LARGE = "A number is above its maximum.", "maximum"
+    WRONG_FORM = "A text does not have the form of the example.", "example"
     INVALID_SCHEDULE = ("The text is not a schedule.",)
     NAME_TAKEN = "An object of this kind already has the name.", "name"
     EDITED = ("The settings have changed since the caller read their digest. Nothing was saved.",)
@@ -75,6 +76,12 @@ class ErrorCode(Enum):
     DAEMON_DOWN = ("pvedaemon does not answer on the node.",)
     PACKAGE_MISSING = "The node lacks a Debian package.", "package"
     TASK_INTERRUPTED = ("pvedaemon ended while the task was running.",)
+
+    # Notifications
+    TARGET_UNREACHABLE = ("The target's server can't be reached, or does not answer in time.",)
+    TARGET_REFUSES_LOGIN = ("The target's server refuses the password or the token.",)
+    TARGET_REFUSES_MESSAGE = ("The target's server refuses the notification or its recipients.",)
+    NO_SENDMAIL = ("The node has no mail server, which a target of the type sendmail needs.",)
 
     # Joining a cluster
     JOIN_HAS_GUESTS = "The joining node has guests, and 'keep-guests' is not set.", "guests"

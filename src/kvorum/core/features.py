@@ -82,6 +82,7 @@ MOVING_IN = Feature("moving-in", "A move from Proxmox VE", "0.4")
 SYNC_REPLICATION = Feature("sync-replication", "Synchronous replication", "0.4")
 ENCRYPTED_BACKUPS = Feature("encrypted-backups", "Encryption on a Proxmox Backup Server", "0.4")
 CONTAINERS = Feature("containers", "A container", "0.4")
+NOTIFICATION_PRESETS = Feature("notification-presets", "A preset for a chat or push service", "0.4")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -119,6 +120,7 @@ FEATURES: tuple[Feature, ...] = (
     SYNC_REPLICATION,
     ENCRYPTED_BACKUPS,
     CONTAINERS,
+    NOTIFICATION_PRESETS,
 )
 """The features that were added after 0.1.0.
 

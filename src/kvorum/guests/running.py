@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
+from kvorum.guests.status.crashes import Crash
 from kvorum.guests.status.statistics import GuestRecord
 
 LogLine = Callable[[str], None]
@@ -75,8 +76,8 @@ class Runner(Protocol[C, R]):
     async def resume(self, guest: R) -> None:
         """Let a paused guest continue. Does nothing if it is not paused."""
 
-    async def until_ended(self, guest: R) -> str:
-        """Wait until the guest has ended. Returns the report of a crash, or "" after an orderly end."""
+    async def until_ended(self, guest: R) -> Crash | None:
+        """Wait until the guest has ended. Returns its crash, or ``None`` after an orderly end."""
 
     async def release(self, guest: R) -> None:
         """Give back all that an ended guest had, such as its volumes. It counts as running until then."""

@@ -59,6 +59,7 @@ async def running(manager: GuestManager, host: HostGuests) -> AsyncIterator[None
         keep_running("changes of mappings", host_devices.watch_mappings),
         keep_running("changes of guests' devices", lambda: host_devices.watch_configs(configs)),
         keep_running("USB devices", UsbWatch(manager).run),
+        keep_running("record of crashes", manager.crashes.keep_saving),
         keep_running("guests' statistics", manager.publish_forever),
     ]
     try:

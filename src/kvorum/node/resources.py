@@ -25,9 +25,10 @@ from kvorum.storage import StorageEntry, StorageRecord
 from kvorum.store import Membership
 
 NEXT_ID_END = 1_000_000
+_OWN_FIELDS = {"trouble": "kvorum-trouble", "crashed": "kvorum-crashed"}
 
 
-class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"trouble": "kvorum-trouble"}):
+class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_FIELDS):
     """A guest's row in ``/cluster/resources``.
 
     Most values come from the record that the guest's node publishes. Without such a record, the row has only
@@ -59,6 +60,8 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"tro
     pool: str | UnsetType = UNSET
     hastate: str | UnsetType = UNSET
     trouble: str | UnsetType = UNSET
+    crashed: int | UnsetType = UNSET
+    """When a stopped guest has crashed, in Unix seconds."""
 
 
 class NodeRow(TypedDict):
@@ -168,6 +171,7 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
         pool=note.pool,
         hastate=note.hastate,
         trouble=record.problem or UNSET,
+        crashed=record.crashed or UNSET,
     )
 
 

@@ -18,7 +18,7 @@ from kvorum.core.entry_checks import (
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.interface import Parameters
 from kvorum.interface.file_entries import keys_of
-from kvorum.notifications import configuration, matching, webhook, wording
+from kvorum.notifications import configuration, matching, presets, webhook, wording
 from kvorum.notifications.configuration import LISTS, MATCHER, SECRETS, Configuration
 from kvorum.notifications.methods.endpoints import Gotify, Sendmail, Smtp, Webhook
 from kvorum.notifications.methods.matchers import Matcher
@@ -59,6 +59,12 @@ def _webhook(target: Section, known: Known) -> Iterator[Problem]:
             yield Problem(line, f"{key}: {error}")
 
 
+def _preset(name: str) -> str:
+    if name not in presets.POSTS:
+        raise ValueError(f"'{name}' is not a preset; use {', '.join(presets.POSTS)}")
+    return name
+
+
 def _keys(model: type[Parameters], secret: str = "") -> dict[str, Key]:
     required = {field.alias or name for name, field in model.model_fields.items() if field.is_required()}
     keys = {
@@ -80,7 +86,7 @@ _TYPES = {
     "sendmail": EntryType(_keys(Sendmail), _needs_recipient),
     "smtp": EntryType(_keys(Smtp, SECRETS["smtp"]), _needs_recipient),
     "gotify": EntryType(_keys(Gotify, SECRETS["gotify"])),
-    "webhook": EntryType(_keys(Webhook, SECRETS["webhook"]), _webhook),
+    "webhook": EntryType(_keys(Webhook, SECRETS["webhook"]) | {presets.OPTION: Key(parse=_preset)}, _webhook),
 }
 _TYPES = {type: replace(each, name=keys_of(Matcher)["name"].parse) for type, each in _TYPES.items()}
 _PRIVATE_TYPES = {type: EntryType({key: Key(repeated=key in LISTS)}) for type, key in SECRETS.items()}

@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from kvorum.core.entry_checks import DISABLE, Guard, Guards
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.sections import Section, SectionFile, Settings
 
@@ -25,6 +26,7 @@ FILE = "notifications.cfg"
 PRIVATE_FILE = "priv/notifications.cfg"
 
 MATCHER = "matcher"
+MAX_NAME = 64
 SECRETS: Mapping[str, str] = {"smtp": "password", "gotify": "token", "webhook": "secret"}
 """Maps a type of target to the name of its secret option. Secrets are stored in priv/notifications.cfg."""
 TARGETS = ("sendmail", *SECRETS)
@@ -83,6 +85,10 @@ def _values(section: Section) -> dict[str, tuple[str, ...]]:
     return {key: tuple(texts) for key, texts in values.items()}
 
 
+def _problems_to(target: str) -> str:
+    return f"problems-to-{target}"[:MAX_NAME]
+
+
 def _built_in(type: str, id: str, options: Settings) -> Entry:
     return Entry(SectionFile().with_section(type, id, options).sections[0], origin="builtin")
 
@@ -132,7 +138,9 @@ class Configuration:
     def created(self, type: str, name: str, settings: Settings, secrets: Sequence[str] = ()) -> Configuration:
         """Returns a copy with one more entry. Raises ``ParameterError`` if the name is taken."""
         if name in self._entries():
-            raise ParameterError({"name": f"'{name}' already exists; choose another name"})
+            raise ParameterError({"name": f"'{name}' already exists; choose another name"}).because(
+                ErrorCode.NAME_TAKEN, name=name
+            )
         changed = replace(self, file=self.file.with_section(type, name, settings))
         return changed._with_secrets(type, name, secrets)  # drops those of an earlier target, too
 
@@ -165,6 +173,19 @@ class Configuration:
             file = file.without(entry.section)
         private = self.private if entry.private is None else self.private.without(entry.private)
         return Configuration(file, private)
+
+    def with_problems_to(self, target: str) -> Configuration:
+        """Returns a copy with the matcher that sends all warnings and errors to a target."""
+        if self.problems_matcher(target) is not None:
+            return self
+        return self.created(
+            MATCHER, _problems_to(target), {"match-severity": "warning,error", "target": target}
+        )
+
+    def problems_matcher(self, target: str) -> Entry | None:
+        """Returns the matcher of ``with_problems_to``, as long as it serves only that target."""
+        matcher = self.matchers.get(_problems_to(target))
+        return matcher if matcher is not None and matcher.all("target") == (target,) else None
 
     def _entries(self) -> dict[str, Entry]:
         private = {(section.type, section.id): section for section in reversed(self.private.sections)}

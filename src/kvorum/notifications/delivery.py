@@ -216,10 +216,13 @@ class Deliveries:
         now = self._clock()
         self._states.change(target, success_time=now, is_failing=False, paused=None)
         if loss:
-            self._states.change(target, error=loss, error_time=now)
+            self._states.change(target, error=loss, error_code="", error_time=now)
 
     def _record_failure(self, target: str, error: KvorumError, hold: Hold) -> None:
-        self._states.change(target, error=str(error), error_time=self._clock(), is_failing=True)
+        code = error.cause["code"] if error.cause is not None else ""
+        self._states.change(
+            target, error=str(error), error_code=code, error_time=self._clock(), is_failing=True
+        )
         if isinstance(error, LoginRefused):
             if self._states[target].paused is None:
                 self.cluster_log(f"notification target '{target}' is paused: {error}", Severity.WARNING)

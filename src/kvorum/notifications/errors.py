@@ -11,6 +11,7 @@ KvorumError                       the settings of the target are incomplete
 
 from __future__ import annotations
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 
 
@@ -21,13 +22,19 @@ class TargetGone(KvorumError):
 class DeliveryError(KvorumError):
     """A target's server can't be reached or does not answer. All notifications for the target then wait."""
 
+    default_code = ErrorCode.TARGET_UNREACHABLE
+
 
 class LoginRefused(DeliveryError):
     """The server refuses the target's login. More attempts could lock the account."""
 
+    default_code = ErrorCode.TARGET_REFUSES_LOGIN
+
 
 class Refused(DeliveryError):
     """The server refuses this notification, but may accept it later."""
+
+    default_code = ErrorCode.TARGET_REFUSES_MESSAGE
 
 
 class Rejected(Refused):

@@ -19,6 +19,9 @@ from kvorum.notifications.waiting import Waiting
 from kvorum.store import Store
 from kvorum.store.cluster_log import Severity
 
+_LISTED = ("guest-crashed", "problem")
+"""The types that repeat an entry of the list of problems."""
+
 
 def configuration(store: Store) -> Configuration:
     """Returns the current notification targets and matchers.
@@ -46,7 +49,8 @@ class Notifier:
         file = self._store.read(FILE)
         names = await choose(Question(readable(file.text) if file else "", notification))
         for name in names:
-            await self._deliveries.put(notification, name)
+            if event.type not in _LISTED or await self._is_set_up(name):
+                await self._deliveries.put(notification, name)
         if not names:
             self._deliveries.skip(notification, matching.why_unrouted(configuration(self._store)))
 
@@ -65,7 +69,9 @@ class Notifier:
                 name, self._senders.send(target, self._render(event), uuid.uuid4().hex)
             )
         except KvorumError as error:
-            raise KvorumError(f"the test of target '{name}' failed: {error}") from None
+            raise KvorumError(f"the test of target '{name}' failed: {error}").with_cause(
+                error.cause
+            ) from None
 
     async def send(self, waiting: Waiting) -> str:
         """Deliver a queued notification with the current settings of its target. See ``Senders.send``."""
@@ -76,6 +82,14 @@ class Notifier:
         if target is None or target.disabled:
             raise TargetGone("the target is disabled or was removed")
         return await self._senders.send(target, waiting.notification, waiting.id, waiting.mailto)
+
+    async def _is_set_up(self, name: str) -> bool:
+        """The untouched built-in target is not set up on a node without a mail server.
+
+        Each entry of the list of problems would otherwise cause a second one, about the undelivered mail.
+        """
+        target = configuration(self._store).targets.get(name)
+        return target is None or target.origin != "builtin" or await self._senders.has_sendmail()
 
     def _render(self, event: Event) -> Notification:
         cluster = self._store.membership.cluster or ""

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.notifications.notifier import configuration
-from kvorum.notifications.senders import SENDMAIL, no_sendmail
 from kvorum.notifications.states import TargetState, TargetStates
 from kvorum.notifications.waiting import Waiting
 from kvorum.store import Store
@@ -23,7 +22,7 @@ async def undelivered(store: Store, queue: Iterable[Waiting], states: TargetStat
 def _problem(target: str, state: TargetState) -> Problem:
     # The sentences name no node, so that the list shows the same failure of several nodes once.
     reason = state.error.rstrip(".") or "the last attempt failed"
-    cause = {"cause": "no-sendmail"} if reason.startswith(no_sendmail(SENDMAIL)) else {}
+    cause = {"cause": state.error_code} if state.error_code else {}
     if not target:
         return Problem(
             code="backup-mail-undelivered",

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from kvorum.access import read_users
 from kvorum.core import outgoing_tls
 from kvorum.core.connection_errors import describe, excerpt, login_secrets, url_secrets
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_start
 from kvorum.interface import ROOT
@@ -52,6 +53,10 @@ class Senders:
         self.hostname = hostname
         self._store = store
         self._sendmail = sendmail
+
+    async def has_sendmail(self) -> bool:
+        """Returns whether this node has the program for local mail."""
+        return await asyncio.to_thread(self._sendmail.exists)
 
     async def send(
         self, target: Entry, notification: Notification, id: str, mailto: Sequence[str] = ()
@@ -115,7 +120,7 @@ class Senders:
                 stdin=PIPE, stdout=DEVNULL, stderr=PIPE,
             )  # fmt: skip
         except OSError:
-            raise DeliveryError(no_sendmail(self._sendmail)) from None
+            raise DeliveryError(no_sendmail(self._sendmail)).because(ErrorCode.NO_SENDMAIL) from None
         try:
             _, stderr = await process.communicate(message.as_bytes().replace(b"\r\n", b"\n"))
         finally:

@@ -9,7 +9,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.notifications import cluster_state
+from kvorum.guests import GuestManager
+from kvorum.notifications import cluster_state, crashes
 from kvorum.notifications.conditions import INTERVAL_S, Conditions
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
@@ -22,15 +23,20 @@ HOSTS = Path("/etc/hosts")
 
 @asynccontextmanager
 async def running(
-    store: Store, notifier: Notifier, deliveries: Deliveries, conditions: Conditions, root_mail: RootMail
+    manager: GuestManager,
+    notifier: Notifier,
+    deliveries: Deliveries,
+    conditions: Conditions,
+    root_mail: RootMail,
 ) -> AsyncIterator[None]:
     """Watch the cluster and deliver notifications while the context is open."""
-    lost = cluster_state.LostNodes()
+    store, lost = manager.store, cluster_state.LostNodes()
     _register(conditions, store, lost)
     tasks = [
         keep_running("notifications", deliveries.run),
         keep_running("conditions of the cluster", conditions.run),
         keep_running("root's mail", root_mail.run),
+        keep_running("crashed guests", lambda: crashes.report_forever(manager, notifier.notify)),
         keep_running("lost quorum", lambda: _watch_quorum(store, notifier)),
         keep_running("returning nodes", lambda: _watch_returns(store, lost)),
     ]

@@ -39,6 +39,8 @@ class TargetState(msgspec.Struct, frozen=True):
     paused: Hold | None = None
     """Set while the node sends nothing to the target, because its server has refused the login."""
     queued: int = 0
+    error_code: str = ""
+    """The code of the last error, if it has one (see ``core.error_codes``)."""
 
 
 def published(store: Store) -> dict[str, dict[str, TargetState]]:

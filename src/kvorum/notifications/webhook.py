@@ -1,4 +1,4 @@
-"""Creates the HTTP requests for webhooks and Gotify. Does no I/O.
+"""Creates the HTTP requests for webhooks, their presets and Gotify. Does no I/O.
 
 In notifications.cfg and in the API, a webhook's body, header values and secrets are encoded in base64:
 ``header name=Content-Type,value=YXBwbGljYXRpb24vanNvbg==``. Someone who edits the file by hand may also write
@@ -14,13 +14,14 @@ import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote, urlencode, urlsplit
 
 from msgspec.structs import replace
 
 from kvorum.core import property_string
 from kvorum.core.connection_errors import url_secrets
 from kvorum.core.errors import KvorumError
+from kvorum.notifications import presets
 from kvorum.notifications.configuration import Entry
 from kvorum.notifications.model import FIELDS, Notification
 from kvorum.notifications.templates import TemplateError, check, render
@@ -35,6 +36,7 @@ TEMPLATES = ("url", "header", "body")
 """The options of a webhook that are templates."""
 VARIABLES = ("title", "message", "severity", "timestamp", "fields", "secrets")
 """The variables of a webhook's templates."""
+_USES_TEXT = re.compile(r"\{\{[^}]*(?<![\w.-])(?:title|message)\b")
 _EXAMPLE = Notification("title", "message", "error", 0, dict.fromkeys(FIELDS, "text"))
 
 
@@ -55,7 +57,9 @@ class Request:
 
 def request(target: Entry, notification: Notification) -> Request:
     """Returns the request for a target of the type ``webhook`` or ``gotify``. Raises ``KvorumError``."""
-    return _gotify(target, notification) if target.type == "gotify" else _webhook(target, notification)
+    if target.type == "gotify":
+        return _gotify(target, notification)
+    return (_preset if target.get(presets.OPTION) else _webhook)(target, notification)
 
 
 def shortened(notification: Notification, length: int) -> Notification:
@@ -104,11 +108,40 @@ def decoded(text: str) -> str:
         raise ValueError("the value is not valid base64; encode it with 'base64 --wrap=0'") from None
 
 
+def _preset(target: Entry, notification: Notification) -> Request:
+    name, secrets = target.get(presets.OPTION), dict(map(_parse_lenient, target.secrets()))
+    if name not in presets.POSTS:
+        raise KvorumError(f"this version of Kvorum has no preset '{name}'; add the target again")
+    try:
+        post = presets.POSTS[name](notification, secrets)
+    except KeyError as error:
+        raise KvorumError(f"the target lacks its secret {error}; enter its values again") from None
+    url = target.get("url").rstrip("/") + post.path
+    check_url(url)
+    headers = {"Content-Type": "application/json", **post.headers}
+    data = json.dumps(post.content, ensure_ascii=False).encode()
+    return Request("POST", url, headers, data, (*secrets.values(), *_plain_secrets(url, headers)))
+
+
+def _needs_default_body(target: Entry) -> bool:
+    """A URL or a header that carries the text needs no body. With ntfy, a body would replace that text."""
+    templates = (target.get("url"), *(_parse_lenient(text)[1] for text in target.all("header")))
+    is_get = target.get("method").lower() == "get"
+    return not (is_get or any(_USES_TEXT.search(template) for template in templates))
+
+
+def _default_body(notification: Notification, content_type: str) -> str:
+    """Returns the notification as JSON, as a form or as plain text, whichever ``content_type`` asks for."""
+    values = {name: getattr(notification, name) for name in ("title", "message", "severity", "timestamp")}
+    if "json" in content_type:
+        return json.dumps({**values, "fields": notification.fields}, ensure_ascii=False)
+    if "x-www-form-urlencoded" in content_type:
+        return urlencode({**values, **notification.fields})
+    return f"{notification.title}\n\n{notification.message}"
+
+
 def _webhook(target: Entry, notification: Notification) -> Request:
-    secrets = {}
-    for text in target.secrets():
-        name, value = _parse_lenient(text)
-        secrets[name] = value
+    secrets = dict(map(_parse_lenient, target.secrets()))
     values = _values(notification, secrets)
     try:
         url = render(target.get("url"), values)
@@ -122,6 +155,9 @@ def _webhook(target: Entry, notification: Notification) -> Request:
     if invalid := next((name for name in headers if not _TOKEN.fullmatch(name)), None):
         raise KvorumError(f"'{invalid}' is not a valid header name")
     check_url(url)
+    if body is None and _needs_default_body(target):
+        key = next((name for name in headers if name.lower() == "content-type"), "Content-Type")
+        body = _default_body(notification, headers.setdefault(key, "application/json").lower())
     data = None if body is None else body.encode()
     hidden = (*secrets.values(), *_plain_secrets(url, headers))
     return Request(target.get("method", "post").upper(), url, headers, data, hidden)

@@ -138,6 +138,19 @@ The HA manager stopped trying to run VM {{vmid}} on node '{{node}}': its state i
 Fix the cause, then set its requested state to "disabled", and then to "started" again.
 """,
     ),
+    "guest-crashed": (
+        "{{guest}} has crashed",
+        """\
+{{guest}} has crashed on node '{{node}}' at {{timestamp time}}: {{reason}}.
+{{#if (gt count 1)}}
+It has crashed {{count}} times since the last message.
+{{/if}}
+
+Unless HA manages the guest, it stays off until you start it.
+
+{{details}}
+""",
+    ),
     "cluster-update": (
         "The update of the cluster has {{#if stopped}}stopped{{else}}ended{{/if}}",
         """\
@@ -208,6 +221,7 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "node-lost": ("node", "online", "nodes"),
     "quorum-lost": ("node", "missing", "reason"),
     "ha-error": ("vmid", "node"),
+    "guest-crashed": ("vmid", "guest", "node", "time", "reason", "details", "count"),
     "cluster-update": ("stopped", "message"),
     "storage-full": ("storages",),
     "package-updates": ("updates", "reboot"),

@@ -94,9 +94,11 @@ from kvorum.guests.migration.source import Services as MigrationServices
 from kvorum.guests.migration.target import Arrivals, Incoming
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.runtime import RunFiles
+from kvorum.guests.registry import Registry
 from kvorum.guests.restoring import Restoring
 from kvorum.guests.running import Runner as GuestRunner
 from kvorum.guests.snapshots.snapshots import Snapshots
+from kvorum.guests.status import crashes
 from kvorum.guests.vm import device_problems, emulation
 from kvorum.guests.vm.change import Changes
 from kvorum.guests.vm.config import VmConfig, cpu_models
@@ -472,6 +474,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         base.store,
         starter,
         CLUSTER_FILES,
+        _crashes(base),
         report_crash=base.report,
         participants=lambda: [*participants(), points, arrivals, mounted],
         runners=lambda: runners,
@@ -544,6 +547,13 @@ async def _around_guests(
             await volumes.unmount_all(log.line)
 
 
+def _crashes(base: _Base) -> crashes.Crashes:
+    checks, file = base.services.checks, base.paths.state / "crashes.json"
+    records = crashes.Crashes(Registry(base.store), file, partial(checks.run_soon, crashes.CHECK))
+    checks.add(crashes.CHECK, records.problems)
+    return records
+
+
 def _container_volumes(base: _Base, starter: QemuStarter) -> ContainerVolumes:
     volumes = ContainerVolumes(
         base.storages,
@@ -573,7 +583,9 @@ def _notifications(base: _Base, machine: Machine) -> _Notifications:
     root_mail = RootMail(
         spool, lambda: store.node, notifier.notify, base.warn, machine.sendmail, installed=machine.installed
     )
-    part = notifications_service.running(store, notifier, deliveries, conditions, add(RootMail, root_mail))
+    add(RootMail, root_mail)
+    manager = base.services.get(GuestManager)
+    part = notifications_service.running(manager, notifier, deliveries, conditions, root_mail)
     return _Notifications(notifier, conditions, part)
 
 

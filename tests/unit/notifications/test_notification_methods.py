@@ -174,7 +174,7 @@ async def test_every_accepted_spelling_of_a_secret_or_header_works_and_hides_the
     assert row["secret"] == ["name=X"]
     target = configuration(api.store).targets["ntfy"]
     request = webhook.request(target, Notification("title", "message", "info", 0, {}))
-    assert (request.url, request.headers) == ("https://example.com/invented", {"X": "text"})
+    assert (request.url, request.headers["X"]) == ("https://example.com/invented", "text")
 
 
 @pytest.mark.parametrize(

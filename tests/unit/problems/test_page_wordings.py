@@ -7,7 +7,6 @@ from pathlib import Path
 
 from kvorum.ha.protection import Kind
 from kvorum.notifications.problems import _problem
-from kvorum.notifications.senders import SENDMAIL, no_sendmail
 from kvorum.notifications.states import TargetState
 
 ROOT = Path(__file__).parents[3]
@@ -27,4 +26,4 @@ def test_each_german_cause_of_missing_kvm_exists() -> None:
 
 def test_a_missing_sendmail_has_its_cause() -> None:
     for target in ("", "mail-to-root"):
-        assert _problem(target, TargetState(error=no_sendmail(SENDMAIL))).values["cause"] == "no-sendmail"
+        assert _problem(target, TargetState(error_code="no-sendmail")).values["cause"] == "no-sendmail"

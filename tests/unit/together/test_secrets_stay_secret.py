@@ -27,13 +27,14 @@ from three_nodes import ThreeNodes, until
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.journal import SafeFormatter
 from kvorum.ha.daemons import fence_agents
-from kvorum.notifications import Event, states
+from kvorum.notifications import Event, presets, states
 from kvorum.notifications.notifier import Notifier
 from kvorum.server import packages
 
 MARK = "Zq7mark"
 SECRET = f'{MARK}/+"@ö'
 TARGETS = "/cluster/notifications/endpoints"
+PRESETS = "/kvorum/cluster/notifications/targets"
 METRICS = "/cluster/metrics/server"
 DEVICES = "/kvorum/cluster/ha/fence-devices"
 
@@ -44,6 +45,7 @@ PLANTED = {
     f"{TARGETS}/gotify": {"token"},
     f"{TARGETS}/smtp": {"password"},
     f"{TARGETS}/webhook": {"secret"},
+    PRESETS: {"token", "password"},
     METRICS: {"token", "otel-headers"},
     "/cluster/options": {"http_proxy"},
     DEVICES: {"password", "secret"},
@@ -202,6 +204,14 @@ async def plant(cluster: ThreeNodes, ports: dict[str, int]) -> None:
         (f"{TARGETS}/smtp", {"name": "smtp", "server": host, "port": ports["smtp"], "mode": "insecure",
                              "password": SECRET, **mail}),
         (f"{TARGETS}/webhook", {"name": "webhook", "secret": f"name=a,value={b64(SECRET)}", **hook}),
+        *((PRESETS, {"name": f"my-{name}", "preset": name, "problems": 0, **values}) for name, values in {
+            "ntfy": {"server": url, "topic": f"{MARK}-topic", "token": f"tk_{MARK}"},
+            "telegram": {"server": url, "token": f"1:{MARK}", "chat": "7"},
+            "discord": {"url": f"{url}/api/webhooks/1/{MARK}"},
+            "slack": {"url": f"{url}/services/T0/B0/{MARK}"},
+            "mail": {"server": host, "port": ports["smtp"], "mode": "insecure", "password": SECRET,
+                     "mailto": "max@example.com"},
+        }.items()),
         ("/cluster/notifications/matchers", {"name": "all", "target": ["gotify", "smtp", "webhook"]}),
         ("/access/domains", {"realm": "ldap", "server1": host, "port": ports["ldap"], "password": SECRET,
                              **directory}),
@@ -241,7 +251,7 @@ class Witness:
         assert isinstance(answer, KvorumError) or not answer.succeeded, answer
 
     async def use_the_servers(self, port: int) -> None:
-        for target in ("gotify", "smtp", "webhook"):
+        for target in ("gotify", "smtp", "webhook", *(f"my-{name}" for name in presets.PRESETS)):
             await self.fail("POST", f"/cluster/notifications/targets/{target}/test")
         for server in ("influx", "otel"):
             await self.fail("PUT", f"{METRICS}/{server}", {"disable": 0})

@@ -822,6 +822,7 @@ export interface Answers {
       url?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-preset"?: string;
       "kvorum-trouble"?: string;
     }>;
   };
@@ -839,6 +840,7 @@ export interface Answers {
       url?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-preset"?: string;
       "kvorum-trouble"?: string;
     };
   };
@@ -885,6 +887,7 @@ export interface Answers {
       origin: "user-created" | "builtin" | "modified-builtin";
       comment?: string;
       disable?: 0 | 1;
+      "kvorum-preset"?: string;
       "kvorum-trouble"?: string;
     }>;
   };
@@ -1013,6 +1016,7 @@ export interface Answers {
       pool?: string;
       hastate?: string;
       "kvorum-trouble"?: string;
+      "kvorum-crashed"?: number;
     } | {
       id: string;
       type: "node";
@@ -1205,6 +1209,12 @@ export interface Answers {
   };
   "POST /kvorum/cluster/nodes/{}/withdraw": { data: null };
   "GET /kvorum/cluster/notifications": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/cluster/notifications/presets": {
+    data: Array<{
+      preset: "ntfy" | "telegram" | "discord" | "slack" | "mail";
+      inputs: Array<{ name: string; required: 0 | 1; secret: 0 | 1; default?: string }>;
+    }>;
+  };
   "GET /kvorum/cluster/notifications/sendmail": { data: 0 | 1 };
   "GET /kvorum/cluster/notifications/status": {
     data: Array<{
@@ -1215,8 +1225,13 @@ export interface Answers {
       "last-success"?: number;
       "last-error-time"?: number;
       "last-error"?: string;
+      "last-error-code"?: string;
     }>;
   };
+  "GET /kvorum/cluster/notifications/targets": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/notifications/targets": { data: null };
+  "GET /kvorum/cluster/notifications/targets/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/notifications/targets/{}/problems": { data: null };
   "GET /kvorum/cluster/protection": {
     data: Array<{
       vmid: number;
@@ -2024,6 +2039,7 @@ export interface Answers {
       lock?: string;
       tags?: string;
       "kvorum-trouble"?: string;
+      "kvorum-crashed"?: number;
       "kvorum-limits"?: string;
       "kvorum-backup-progress"?: number;
       ha?: { managed: 0 | 1; state?: string };
@@ -2264,6 +2280,7 @@ export interface Answers {
       "running-machine"?: string;
       "running-qemu"?: string;
       "kvorum-trouble"?: string;
+      "kvorum-crashed"?: number;
       "kvorum-limits"?: string;
       "kvorum-backup-progress"?: number;
       ha?: { managed: 0 | 1; state?: string };
@@ -2629,6 +2646,7 @@ export interface Answers {
         pool?: string;
         hastate?: string;
         "kvorum-trouble"?: string;
+        "kvorum-crashed"?: number;
       } | {
         id: string;
         type: "storage";
@@ -2827,6 +2845,7 @@ export interface Events {
     pool?: string;
     hastate?: string;
     "kvorum-trouble"?: string;
+    "kvorum-crashed"?: number;
   } | {
     id: string;
     type: "node";

@@ -19,6 +19,17 @@ export type MatcherRow = Row<"/cluster/notifications/matchers">;
 export const useTargets = () => useLive(["notifications", "targets"], `${PATH}/targets`);
 export const useMatchers = () => useLive(["notifications", "matchers"], `${PATH}/matchers`);
 
+export type Preset = Row<"/kvorum/cluster/notifications/presets">;
+const NO_PRESETS: Preset[] = [];
+
+/** Returns the services for which the server sets a target up from a few values. */
+export const usePresets = () =>
+  useLive(["notifications", "presets"], `/kvorum${PATH}/presets`, { missing: NO_PRESETS });
+export const savePreset = (settings: Parameters) =>
+  callAndRefresh("POST", `/kvorum${PATH}/targets`, settings);
+export const sendProblemsTo = (name: string) =>
+  callAndRefresh("POST", `/kvorum${PATH}/targets/${encodeURIComponent(name)}/problems`);
+
 export type DeliveryRow = Row<"/kvorum/cluster/notifications/status">;
 
 /** Returns each target's queue, last success and last error on each node. */

@@ -1,10 +1,12 @@
-/** Leads the user of a new node to a first VM with a backup. */
+/** Leads the user of a new node to a first VM with a backup, and to notifications. */
 
 import { useState, type ReactNode } from "react";
 import { useJobs } from "../api/backupJobs";
+import { useDeliveries, useMatchers, useTargets } from "../api/notifications";
 import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
 import { useProtectionText } from "../i18n/protection";
+import { reachesSomebody } from "../notifications/model";
 import { Mark } from "../protection/Progress";
 import { laterDialog } from "../shell/later";
 import { useChangeRefusal } from "../shell/ListPanel";
@@ -16,17 +18,20 @@ import "../protection/protection.css";
 const CreateWizard = laterDialog(async () => (await import("../create/CreateWizard")).default);
 const HIDDEN_KEY = "kvorum.firstStepsHidden";
 
-/** Renders nothing once there is a VM and a backup job, or after the user has hidden the steps. */
+/** Renders nothing once a VM has a backup job and problems reach somebody, or after the user has hidden the steps. */
 export function FirstSteps({ cluster }: { cluster: Cluster }) {
   const { first: p } = useProtectionText();
   const { begin } = useGuestActions();
   const refusal = useChangeRefusal(cluster);
   const jobs = useJobs().data;
+  const [targets, matchers, deliveries] = [useTargets().data, useMatchers().data, useDeliveries().data];
+  // Undefined for a user who may not see the targets. The list does not wait for such a step.
+  const isNotified = targets && matchers && reachesSomebody(targets, matchers, deliveries ?? []);
   const [isHidden, setHidden] = useState(() => localStorage.getItem(HIDDEN_KEY) !== null);
   const [creating, setCreating] = useState(false);
   const guest = cluster.guests.find(isVm);
   const node = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
-  if (isHidden || !node || (guest && jobs?.length !== 0 && !creating)) return null;
+  if (isHidden || !node || (guest && jobs?.length !== 0 && isNotified !== false && !creating)) return null;
   const storage = node.storages.find(({ resource }) => resource.content?.split(",").includes("iso"))?.name;
   const link = (route: Route, text: string) => <a href={hrefOf(route)}>{text}</a>;
   const images: Route = storage
@@ -51,7 +56,7 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
       "backup",
       p.backup,
       Boolean(jobs?.length),
-      guest && (
+      guest && !jobs?.length && (
         <Act
           primary
           name={p.protect}
@@ -60,7 +65,7 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
         />
       ),
     ],
-    ["notify", link({ view: "datacenter", tab: "notifications" }, p.notify), false],
+    ["notify", link({ view: "datacenter", tab: "notifications" }, p.notify), Boolean(isNotified)],
     ["node", link({ view: "datacenter", tab: "cluster" }, p.node), cluster.nodes.length > 1],
   ];
   const hide = () => {

@@ -24,7 +24,16 @@ import { hrefOf, tabFor, type Tab } from "../shell/route";
 import { TaskList } from "../tasks/TaskList";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { GuestIcon, guestState, StateText } from "../tree/icons";
-import { isNamed, isOffline, isVm, reportsMemory, stateOf, type Cluster, type Guest } from "../tree/model";
+import {
+  isNamed,
+  isOffline,
+  isVm,
+  reportsMemory,
+  shownState,
+  stateOf,
+  type Cluster,
+  type Guest,
+} from "../tree/model";
 import { ActionButtons } from "./ActionButtons";
 import { reachedBy } from "./bulk";
 import { BulkDialog } from "./BulkButtons";
@@ -118,7 +127,7 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
           <GuestIcon guest={guest} /> {isNamed(guest) && <span className="kv-vmid">{guest.vmid}</span>}{" "}
           {guest.name}
         </h1>
-        <StateText state={guest.state} text={guestState(guest, t, backedUp)} />
+        <StateText state={shownState(guest)} text={guestState(guest, t, backedUp)} />
         <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>
         {address && <span className="kv-mono">{address}</span>}
         <ActionButtons guest={guest} cluster={cluster} />

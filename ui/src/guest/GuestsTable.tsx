@@ -10,7 +10,7 @@ import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { GuestIcon, StateText } from "../tree/icons";
-import { labelOf, reportsMemory, type Cluster, type Guest } from "../tree/model";
+import { labelOf, reportsMemory, shownState, type Cluster, type Guest } from "../tree/model";
 import { BulkButtons } from "./BulkButtons";
 import { Safeguards, useSafeguards } from "./Safeguards";
 import { Tags } from "./Tags";
@@ -82,7 +82,7 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
       columns={[
         [{ name: t.column.id, className: "kv-id" }, ({ vmid }) => String(vmid)],
         [t.column.name, ({ name }) => name],
-        [t.column.state, ({ state }) => t.state[state]],
+        [t.column.state, (guest) => t.state[shownState(guest)]],
         ...(showNode ? [[t.column.node, ({ node }: Guest) => node] as const] : []),
         ...(hasPools ? [[wide(t.pools.pool), ({ resource }: Guest) => resource.pool] as const] : []),
         ...(details
@@ -112,7 +112,7 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
               {details && <span className="kv-address">{details.addressOf(guest)}</span>}
             </th>
             <td>
-              <StateText state={guest.state} text={t.state[guest.state]} />
+              <StateText state={shownState(guest)} text={t.state[shownState(guest)]} />
             </td>
             {showNode && (
               <td>

@@ -1,7 +1,7 @@
 /** Lists the actions that a guest's buttons and the tree's menu offer. Pure. */
 
 import type { PowerAction } from "../api/actions";
-import { hasPeers, isHibernated, isVm, type Cluster, type Guest } from "../tree/model";
+import { hasCrashed, hasPeers, isHibernated, isVm, type Cluster, type Guest } from "../tree/model";
 
 export type GuestAction = PowerAction | "migrate" | "protect" | "ha" | "clone" | "template" | "remove";
 
@@ -45,7 +45,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     choice(startAction, startAction === "resume" || (!running && !isTemplate)),
     choice("shutdown", running),
     choice("reboot", running),
-    choice("stop", running),
+    choice("stop", running || hasCrashed(guest)),
     choice("reset", running),
     choice("migrate", !hibernated),
     choice("hibernate", running),

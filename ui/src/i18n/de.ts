@@ -236,6 +236,7 @@ export const de: Dictionary = {
   state: {
     running: "läuft",
     stopped: "gestoppt",
+    crashed: "abgestürzt",
     paused: "angehalten",
     suspended: "im Ruhezustand",
     template: "Vorlage",

@@ -16,6 +16,15 @@ export const deErrors: ErrorText = {
     "parameter-missing": "Geben Sie einen Wert ein.",
     "too-small": "Geben Sie mindestens {minimum} ein.",
     "too-large": "Geben Sie höchstens {maximum} ein.",
+    "wrong-form": "Das ist ungültig. Es sollte so aussehen: {example}",
+    "target-unreachable":
+      "Der Server des Ziels ist nicht erreichbar. Prüfen Sie seine Adresse und das Netzwerk des Knotens.",
+    "target-refuses-login":
+      "Der Server des Ziels lehnt die Anmeldung ab. Prüfen Sie das Passwort oder das Token.",
+    "target-refuses-message":
+      "Der Server des Ziels lehnt die Nachricht ab. Prüfen Sie die Einstellungen des Ziels.",
+    "no-sendmail":
+      "Der Knoten hat keinen Mailserver. Fügen Sie ein anderes Ziel hinzu, etwa E-Mail oder ntfy.",
     "invalid-schedule":
       "Dieser Zeitplan ist ungültig. Schreiben Sie zum Beispiel */15, 02:00 oder sat 02:00.",
     "name-taken": "Den Namen {name} gibt es schon. Wählen Sie einen anderen.",

@@ -40,6 +40,16 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} ist nach „pvecm adopt“ zurückgekommen, und die Konfiguration des Clusters hat seine eigene ersetzt (entfernt: {removed}; geändert: {changed}; hinzugefügt: {added}).|Auf {node} liegen in {folder} seine eigenen Dateien und die vollständige Liste. Kopieren Sie nach /etc/pve, was Sie noch brauchen. Löschen oder verschieben Sie dann den Ordner, damit dieser Eintrag verschwindet.",
     "move-unconfirmed":
       "Die Gäste, die von {old} auf Knoten {node} umgezogen sind ({count}), sind noch gesperrt. Ihre Jobs und HA sind aus.|Stellen Sie sicher, dass der alte Server sie nicht mehr betreibt. Führen Sie dann auf {node} „pvenode move-in confirm“ aus.",
+    "guest-crashed":
+      "Gast {vmid} ist abgestürzt.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+    "guest-crashed/killed":
+      "Gast {vmid} ist abgestürzt: Sein Prozess wurde hart beendet, vielleicht vom Kernel wegen Speichermangels.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+    "guest-crashed/signal":
+      "Gast {vmid} ist abgestürzt: Signal {number} hat seinen Prozess beendet.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+    "guest-crashed/exit":
+      "Gast {vmid} ist abgestürzt: Sein Prozess endete mit Status {number}.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+    "guest-crashed/reboot-failed":
+      "Gast {vmid} ist abgestürzt: Sein Neustart ist fehlgeschlagen.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-cannot-start":
       "Gast {vmid} kann nicht starten: {reason}.|Stellen Sie das Fehlende bereit, oder ändern Sie die Einstellung des Gasts. Details: {remedy}.",
     "mapping-unusable":
@@ -196,7 +206,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "metric-server-failing":
       "Der Metrikserver {server} erhält keine Werte: {reason}.|Prüfen Sie, ob der Server läuft, oder korrigieren oder deaktivieren Sie seinen Eintrag.",
     "notification-target-paused":
-      "Das Benachrichtigungsziel {target} pausiert: {reason}.|Korrigieren Sie die Anmeldedaten. Stimmen sie, testen Sie das Ziel.",
+      "Das Benachrichtigungsziel {target} pausiert, weil sein Server die Anmeldung ablehnt.|Korrigieren Sie die Anmeldedaten. Stimmen sie, testen Sie das Ziel.",
     "backup-mail-undelivered":
       "Die Mails von Backups an „mailto“ kommen nicht an: {reason}.|„pvecm notifications status“ nennt den Knoten. Reparieren Sie dessen Mailserver.",
     "mail-package-missing":
@@ -275,6 +285,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: KVM konnte keine Test-VM starten.|Lesen Sie „dmesg“, und prüfen Sie die verschachtelte Virtualisierung des Hosts, falls der Knoten eine VM ist.",
     "no-kvm/test-fails":
       "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: KVM konnte keine Test-VM starten.|Lesen Sie „dmesg“, und prüfen Sie die verschachtelte Virtualisierung des Hosts, falls der Knoten eine VM ist. Details: {reason}.",
+    "notification-undelivered/target-unreachable":
+      "Benachrichtigungen an das Ziel {target} kommen nicht an, weil sein Server nicht erreichbar ist.|Korrigieren oder deaktivieren Sie das Ziel. Ein Test versucht es sofort.",
+    "notification-undelivered/target-refuses-message":
+      "Der Server des Ziels {target} lehnt Benachrichtigungen ab.|Korrigieren oder deaktivieren Sie das Ziel. Ein Test versucht es sofort.",
     "notification-undelivered/no-sendmail":
       "Benachrichtigungen an das Ziel {target} kommen nicht an, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
     "backup-mail-undelivered/no-sendmail":

@@ -213,8 +213,7 @@ export const deProtection: ProtectionText = {
         "Laden Sie eine ISO-Datei oder ein Disk-Image hoch, oder lassen Sie es vom Knoten herunterladen.",
       create: "Der Assistent fragt nach Image, Größe und Netzwerk.",
       backup: "Ein Dialog richtet eine nächtliche Sicherung ein.",
-      notify:
-        "Eine E-Mail oder ein Webhook meldet, wenn eine Sicherung fehlschlägt oder ein Knoten ausfällt.",
+      notify: "Probleme kommen aufs Handy, per ntfy, Telegram, Discord, Slack oder E-Mail.",
       node: "Mit mehreren Knoten können VMs umziehen und den Ausfall ihres Knotens überstehen.",
     },
   },

@@ -230,6 +230,7 @@ export const en = {
   state: {
     running: "running",
     stopped: "stopped",
+    crashed: "crashed",
     paused: "paused",
     suspended: "suspended",
     template: "template",

@@ -14,6 +14,11 @@ export const enErrors = {
     "parameter-missing": "Enter a value.",
     "too-small": "Enter at least {minimum}.",
     "too-large": "Enter at most {maximum}.",
+    "wrong-form": "This is not valid. It should look like {example}",
+    "target-unreachable": "The target's server can't be reached. Check its address, and the node's network.",
+    "target-refuses-login": "The target's server refuses the login. Check the password or the token.",
+    "target-refuses-message": "The target's server refuses the message. Check the target's settings.",
+    "no-sendmail": "The node has no mail server. Add another target, such as e-mail or ntfy.",
     "invalid-schedule": "This schedule is not valid. Write for example */15, 02:00 or sat 02:00.",
     "name-taken": "The name {name} already exists. Choose another one.",
     edited:

@@ -208,7 +208,7 @@ export const enProtection = {
       image: "Upload an ISO file or a disk image, or let the node download one.",
       create: "The wizard asks for the image, the size and the network.",
       backup: "One dialog schedules a backup for every night.",
-      notify: "An email or a webhook tells you when a backup or a node fails.",
+      notify: "Get problems on your phone, by ntfy, Telegram, Discord, Slack or e-mail.",
       node: "With more nodes, VMs can move, and can survive the failure of their node.",
     },
   },

@@ -13,6 +13,7 @@ import {
   testTarget,
   useDeliveries,
   useMatchers,
+  usePresets,
   useSendmail,
   useTargets,
   type MatcherRow,
@@ -30,8 +31,9 @@ import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
 import { Deliveries } from "./Deliveries";
 import { MatcherDialog } from "./MatcherDialog";
-import { catchAllName, isUsed, rulesOf } from "./model";
+import { freeName, isUsed, rulesOf } from "./model";
 import { TargetDialog } from "./TargetDialog";
+import "./notifications.css";
 
 type DialogState =
   | { action: "target"; row?: TargetRow; settings?: TargetSettings }
@@ -42,6 +44,7 @@ export function NotificationsTab() {
   const { notifications: t, rights } = useText();
   const targets = useTargets();
   const matchers = useMatchers();
+  const presets = usePresets().data;
   const deliveries = useDeliveries().data;
   const [dialog, setDialog] = useState<DialogState>();
   const [testedTarget, setTestedTarget] = useState<string>();
@@ -60,6 +63,7 @@ export function NotificationsTab() {
       setTestedTarget(name);
     });
   const rows = targets.data ?? [];
+  const typeNames: Readonly<Partial<Record<string, string>>> = t.types;
   const hasSendmail = useSendmail().data ?? true;
   const isUnused = ({ name, disable }: TargetRow) =>
     !disable && matchers.data && !isUsed(name, matchers.data);
@@ -67,8 +71,9 @@ export function NotificationsTab() {
     if (row.type === "sendmail" && !row.disable && !hasSendmail) return t.noSendmail;
     return isUnused(row) ? t.unused : undefined;
   };
+  const taken = [...rows, ...(matchers.data ?? [])];
   const sendAll = (target: string) =>
-    run(() => addMatcher({ name: catchAllName(target, [...rows, ...(matchers.data ?? [])]), target }));
+    run(() => addMatcher({ name: freeName(`all-to-${target}`, taken), target }));
   return (
     <div className="kv-stack">
       <Panel
@@ -78,14 +83,17 @@ export function NotificationsTab() {
         <Failure text={failure} />
         {testedTarget && <Alert isInline variant="success" title={t.sent(testedTarget)} />}
         {targets.error && <ReadFailure error={targets.error} />}
-        <Table columns={[t.fields.name, t.type, t.state, t.delivery.title, wide(t.fields.comment)]}>
+        <Table
+          look="kv-stacked"
+          columns={[t.fields.name, t.type, t.state, t.delivery.title, wide(t.fields.comment)]}
+        >
           {rows.map((row) => (
             <tr key={row.name}>
               <th scope="row">
                 {row.name}
                 <Trouble of={row} />
               </th>
-              <td>{t.types[row.type]}</td>
+              <td>{typeNames[row["kvorum-preset"] ?? row.type] ?? t.types[row.type]}</td>
               <td>
                 {troubleOf(row) ? (
                   <span className="kv-late">{troubleOf(row)}</span>
@@ -142,7 +150,7 @@ export function NotificationsTab() {
         aside={<Act name={t.addMatcher} refused={refused} onClick={() => setDialog({ action: "matcher" })} />}
       >
         <p className="kv-quiet">{t.matchersText}</p>
-        <Table columns={[t.fields.name, t.rules, t.targets, t.state]}>
+        <Table look="kv-stacked" columns={[t.fields.name, t.rules, t.targets, t.state]}>
           {(matchers.data ?? []).map((row) => (
             <tr key={row.name}>
               <th scope="row">
@@ -187,8 +195,11 @@ export function NotificationsTab() {
           ))}
         </Table>
       </Panel>
-      {dialog?.action === "target" && (
+      {dialog?.action === "target" && presets && (
         <TargetDialog
+          presets={presets}
+          taken={taken}
+          onTest={test}
           before={dialog.row && dialog.settings && { type: dialog.row.type, settings: dialog.settings }}
           onClose={close}
         />

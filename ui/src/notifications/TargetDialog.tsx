@@ -6,100 +6,170 @@ import { useDigest } from "../api/digest";
 import {
   addTarget,
   changeTarget,
+  savePreset,
+  sendProblemsTo,
   targetPath,
+  type Preset,
   type TargetSettings,
   type TargetType,
 } from "../api/notifications";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
-import { plain, SelectField } from "../shell/fields";
+import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
-import { MULTILINE_FIELDS, FIELDS, MODES, readForm, TYPES, writeForm, type TargetForm } from "./model";
+import {
+  MULTILINE_FIELDS,
+  FIELDS,
+  freeName,
+  MODES,
+  newTopic,
+  readForm,
+  TYPES,
+  writeForm,
+  type TargetForm,
+} from "./model";
 
 interface Props {
   /** The target to change; undefined to add one. */
   before?: { type: TargetType; settings: TargetSettings } | undefined;
+  presets: readonly Preset[];
+  /** The targets and matchers that exist. */
+  taken: readonly { name: string }[];
+  /** Called when a preset's values are saved. */
+  onTest: (name: string) => void;
   onClose: () => void;
 }
 
 const DEFAULTS: TargetForm = { mode: "tls", method: "post" };
+type Texts = Readonly<Partial<Record<string, string>>>;
 
-export function TargetDialog({ before: initial, onClose }: Props) {
+export function TargetDialog({ before: initial, presets, taken, onTest, onClose }: Props) {
   const { notifications: t } = useText();
   const [before] = useState(initial);
-  const [type, setType] = useState<TargetType>(before?.type ?? "smtp");
-  const [form, setForm] = useState<TargetForm>({ ...DEFAULTS, ...readForm(before?.settings) });
-  const { errors, attempt, ...state } = useAttempt("name", "comment", ...FIELDS[type]);
+  const kinds = [...presets.map(({ preset }) => preset), ...TYPES];
+  const [kind, setKind] = useState<string>(
+    before ? (before.settings["kvorum-preset"] ?? before.type) : (kinds[0] ?? "smtp"),
+  );
+  const preset = presets.find((each) => each.preset === kind);
+  const type = TYPES.find((each) => each === kind) ?? "webhook";
+  const [form, setForm] = useState(() => firstForm(kind, preset, before?.settings));
+  const [wantsProblems, setWantsProblems] = useState(true);
+  const [isAdded, setAdded] = useState(false);
+  const fields = preset ? preset.inputs.map(({ name }) => name) : FIELDS[type];
+  const { errors, attempt, ...state } = useAttempt("name", "comment", ...fields);
   const withDigest = useDigest(
     before && targetPath(before.type, before.settings.name),
     before?.settings.digest,
   );
-  const hints: Readonly<Partial<Record<string, string>>> = t.hints;
-  const submit = () =>
-    attempt(async () => {
-      const parameters = writeForm(type, form, before === undefined);
-      if (before)
-        await withDigest((digest) => changeTarget(type, before.settings.name, { ...parameters, digest }));
-      else await addTarget(type, { ...parameters, name: form.name });
-      onClose();
-    });
-  const fieldProps = (name: string) => ({
-    id: name,
-    label: t.fields[name as keyof typeof t.fields],
-    value: form[name] ?? "",
-    onChange: (value: string) => setForm((current) => ({ ...current, [name]: value })),
-    hint: hints[`${type}/${name}`] ?? hints[name],
-    error: errors[name],
+  const [takenAtFirst] = useState(taken);
+  const name = form.name ?? freeName(kind, takenAtFirst);
+  const hints: Texts = t.hints;
+  const labels: Texts = t.fields;
+  const introductions: Texts = t.introductions;
+  const keepsValues = before && isUnchanged(form, firstForm(kind, preset, before.settings), fields);
+  const save = async () => {
+    const comment = form.comment ?? "";
+    if (preset && !keepsValues) {
+      const values = Object.fromEntries(fields.filter((key) => form[key]).map((key) => [key, form[key]]));
+      const mode = before ? { replace: 1 } : { problems: Number(wantsProblems) };
+      await savePreset({ ...values, ...mode, preset: kind, name, comment });
+      onTest(name);
+    } else if (before) {
+      const parameters = preset ? { comment } : writeForm(type, form, false);
+      await withDigest((digest) => changeTarget(before.type, name, { ...parameters, digest }));
+    } else {
+      // If only the second request has failed, the next attempt must not add the target again.
+      if (!isAdded) await addTarget(type, { ...writeForm(type, form, true), name });
+      setAdded(true);
+      if (wantsProblems) await sendProblemsTo(name);
+    }
+    onClose();
+  };
+  const choose = (next: string) => {
+    const chosen = presets.find((each) => each.preset === next);
+    const common = Object.entries(form).filter(([key]) => key === "name" || key === "comment");
+    setKind(next);
+    setForm({ ...firstForm(next, chosen, undefined), ...Object.fromEntries(common) });
+  };
+  const fieldProps = (key: string) => ({
+    id: key,
+    label: labels[`${kind}/${key}`] ?? labels[key] ?? key,
+    value: form[key] ?? "",
+    onChange: (value: string) => setForm((current) => ({ ...current, [key]: value })),
+    hint: hints[`${kind}/${key}`] ?? hints[key],
+    error: errors[key],
   });
   return (
     <Dialog
       title={before ? t.editOf(before.settings.name) : t.addTarget}
       attempt={state}
-      submit={before ? t.save : t.add}
-      ready={(form.name ?? "") !== ""}
-      onSubmit={() => void submit()}
+      submit={before ? t.save : preset ? t.addAndTest : t.add}
+      ready={name !== ""}
+      onSubmit={() => void attempt(save)}
       onClose={onClose}
     >
       {!before && (
-        <>
-          <Field {...fieldProps("name")} />
-          <SelectField
-            id="type"
-            label={t.type}
-            value={type}
-            options={TYPES.map((value) => ({ value, label: t.types[value] }))}
-            onChange={(value) => setType(value as TargetType)}
-          />
-        </>
+        <SelectField
+          id="type"
+          label={t.type}
+          value={kind}
+          options={kinds.map((value) => ({ value, label: t.types[value] }))}
+          onChange={choose}
+        />
       )}
-      {FIELDS[type].map((name) => {
-        const props = fieldProps(name);
-        if (name === "mode") {
-          return (
-            <SelectField
-              key={name}
-              {...props}
-              options={MODES.map((value) => ({ value, label: t.modes[value] }))}
-            />
-          );
+      {preset && <p className="kv-quiet">{before ? t.enterAgain : introductions[kind]}</p>}
+      {fields.map((key) => {
+        const props = fieldProps(key);
+        if (key === "mode") {
+          const modes = MODES.map((value) => ({ value, label: t.modes[value] }));
+          const options = preset ? [{ value: "", label: t.modes.automatic }, ...modes] : modes;
+          return <SelectField key={key} {...props} options={options} />;
         }
-        if (name === "method")
-          return <SelectField key={name} {...props} options={plain(["post", "put", "get"])} />;
-        if (MULTILINE_FIELDS.has(name)) return <TextAreaField key={name} {...props} />;
-        const secret = name === "password" || name === "token" ? { secret: "new-password" as const } : {};
+        if (key === "method")
+          return <SelectField key={key} {...props} options={plain(["post", "put", "get"])} />;
+        if (MULTILINE_FIELDS.has(key)) return <TextAreaField key={key} {...props} />;
+        const secret = key === "password" || key === "token" ? { secret: "new-password" as const } : {};
         return (
           <Field
-            key={`${type}/${name}`}
+            key={`${kind}/${key}`}
             {...props}
             {...secret}
-            hint={secret.secret && before ? t.keeps : props.hint}
+            hint={secret.secret && before && !preset ? t.keeps : props.hint}
           />
         );
       })}
+      {!before && (
+        <>
+          <CheckField
+            id="problems"
+            label={t.sendProblems}
+            description={t.sendProblemsText}
+            checked={wantsProblems}
+            onChange={setWantsProblems}
+          />
+          <Field {...fieldProps("name")} value={name} />
+        </>
+      )}
       <Field {...fieldProps("comment")} />
     </Dialog>
   );
 }
+
+/** Returns what the form shows before the user types. */
+function firstForm(
+  kind: string,
+  preset: Preset | undefined,
+  settings: TargetSettings | undefined,
+): TargetForm {
+  const stored = readForm(settings);
+  if (!preset) return { ...DEFAULTS, ...stored };
+  if (settings) return { name: settings.name, comment: stored.comment ?? "", server: stored.url ?? "" };
+  const defaults = Object.fromEntries(preset.inputs.map((input) => [input.name, input.default ?? ""]));
+  return kind === "ntfy" ? { ...defaults, topic: newTopic() } : defaults;
+}
+
+const isUnchanged = (form: TargetForm, first: TargetForm, fields: readonly string[]): boolean =>
+  fields.every((key) => (form[key] ?? "") === (first[key] ?? ""));
 
 interface TextAreaFieldProps {
   id: string;

@@ -1,7 +1,7 @@
 /** Converts a target's settings between its dialog and the API. */
 
 import type { Parameters } from "../api/client";
-import type { MatcherRow, TargetSettings, TargetType } from "../api/notifications";
+import type { DeliveryRow, MatcherRow, TargetRow, TargetSettings, TargetType } from "../api/notifications";
 
 export const TYPES: readonly TargetType[] = ["smtp", "sendmail", "gotify", "webhook"];
 export const MODES = ["tls", "starttls", "insecure"] as const;
@@ -101,10 +101,29 @@ export function isUsed(target: string, matchers: readonly MatcherRow[]): boolean
   return matchers.some((matcher) => !matcher.disable && matcher.target?.includes(target));
 }
 
-/** Returns an unused name for the matcher that sends everything to a target. */
-export function catchAllName(target: string, taken: readonly { name: string }[]): string {
-  let name = `all-to-${target}`;
-  for (let number = 2; taken.some((other) => other.name === name); number += 1)
-    name = `all-to-${target}-${number}`;
+/** Returns whether notifications reach somebody. The built-in target may only fill a mailbox on the node. */
+export function reachesSomebody(
+  targets: readonly TargetRow[],
+  matchers: readonly MatcherRow[],
+  deliveries: readonly DeliveryRow[],
+): boolean {
+  const fails = (name: string) =>
+    deliveries.some(({ target, state }) => target === name && (state === "failing" || state === "paused"));
+  return targets.some(
+    ({ name, origin, disable }) => origin !== "builtin" && !disable && isUsed(name, matchers) && !fails(name),
+  );
+}
+
+/** Returns `wanted`, with a number if a target or matcher already has that name. */
+export function freeName(wanted: string, taken: readonly { name: string }[]): string {
+  let name = wanted;
+  for (let number = 2; taken.some((other) => other.name === name); number += 1) name = `${wanted}-${number}`;
   return name;
+}
+
+/** Returns a topic for ntfy that nobody can guess, and that is easy to type on a phone. */
+export function newTopic(): string {
+  const letters = "abcdefghijkmnpqrstuvwxyz23456789";
+  const random = Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => letters[byte % 32]);
+  return `kvorum-${random.join("")}`;
 }

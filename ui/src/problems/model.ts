@@ -119,6 +119,7 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
       ? undefined
       : { kind: "replicate", node: guest.node, job: String(values.job) };
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
+  if (code === "guest-crashed") return { kind: "guest", vmid: guest.vmid, action: "start" };
   if (code === "guest-without-kvm") return { kind: "guest", vmid: guest.vmid, action: "reboot" };
   return code === "ha-error" || code === "ha-replica-age"
     ? { kind: "guest", vmid: guest.vmid, action: "ha" }
@@ -157,7 +158,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/replica/, { guest: "replication", datacenter: "replication" }],
   [/bridge|^migration-network-/, { guest: "hardware", node: "network" }],
   [/^ha-(immovable|unprotected)$/, { guest: "hardware" }],
-  [/^ha-error$/, { guest: "tasks" }],
+  [/^(ha-error|guest-crashed)$/, { guest: "tasks" }],
   [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
   [/^(read-only|node-offline)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
   [/^cluster-update-/, { datacenter: "updates" }],

@@ -10,7 +10,7 @@ import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
-import { isHibernated, isVm, type Guest, type Node, type Storage } from "./model";
+import { isHibernated, isVm, shownState, type Guest, type Node, type Storage } from "./model";
 
 export function NodeIcon({ node }: { node: Node }) {
   const t = useText();
@@ -27,7 +27,7 @@ export function GuestIcon({ guest }: { guest: Guest }) {
   const t = useText();
   const text = isVm(guest) ? guestState(guest, t) : `${t.guestTypes.lxc}, ${guestState(guest, t)}`;
   return (
-    <span className="kv-icon" data-state={guest.state} title={text}>
+    <span className="kv-icon" data-state={shownState(guest)} title={text}>
       {isVm(guest) ? <DesktopIcon /> : <CubeIcon />}
       {guest.lock ? <LockIcon className="kv-lock" /> : <span className="kv-dot" />}
       <span className="kv-sr">{text}</span>
@@ -54,10 +54,10 @@ export function StorageIcon({ storage }: { storage: Storage }) {
 export function guestState(guest: Guest, t: Dictionary, backedUp?: number): string {
   if (isHibernated(guest)) return t.state.hibernated;
   if (guest.lock === "backup") {
-    const text = t.state.inBackup(t.state[guest.state]);
+    const text = t.state.inBackup(t.state[shownState(guest)]);
     return backedUp === undefined ? text : `${text} ${Math.floor(backedUp * 100)} %`;
   }
-  return guest.lock ? t.state.locked(guest.lock) : t.state[guest.state];
+  return guest.lock ? t.state.locked(guest.lock) : t.state[shownState(guest)];
 }
 
 /** Shows a state as a coloured label. */

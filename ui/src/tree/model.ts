@@ -46,6 +46,14 @@ export function isHibernated(guest: Pick<Guest, "lock" | "state">): boolean {
 export const reportsMemory = ({ type, resource }: Pick<Guest, "type" | "resource">): boolean =>
   type === "lxc" || (resource.memhost !== undefined && resource.mem !== resource.memhost);
 
+/** Returns whether the guest is off because its QEMU or init has ended without being asked to. */
+export const hasCrashed = (guest: Pick<Guest, "state" | "resource">): boolean =>
+  guest.state === "stopped" && guest.resource["kvorum-crashed"] !== undefined;
+
+/** Returns the state that the page shows for a guest. Its actions go by `state` alone. */
+export const shownState = (guest: Pick<Guest, "state" | "resource">): GuestState | "crashed" =>
+  hasCrashed(guest) ? "crashed" : guest.state;
+
 export interface Node {
   name: string;
   state: NodeState;
@@ -223,7 +231,7 @@ export function looksSame(a: Row, b: Row): boolean {
     x.vmid === y.vmid &&
     x.type === y.type &&
     x.name === y.name &&
-    x.state === y.state &&
+    shownState(x) === shownState(y) &&
     x.lock === y.lock &&
     x.resource.tags === y.resource.tags
   );

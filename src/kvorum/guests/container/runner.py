@@ -30,6 +30,7 @@ from kvorum.guests.lifecycle.start_turns import turn
 from kvorum.guests.qemu.disk_host import DiskHost
 from kvorum.guests.registry import wrong_type
 from kvorum.guests.running import LogLine, Runner
+from kvorum.guests.status.crashes import Crash
 from kvorum.guests.status.statistics import GuestRecord
 
 if TYPE_CHECKING:
@@ -170,7 +171,7 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
     async def resume(self, guest: RunningContainer) -> None:
         await guest.resume()
 
-    async def until_ended(self, guest: RunningContainer) -> str:
+    async def until_ended(self, guest: RunningContainer) -> Crash | None:
         crash = await guest.until_ended(self._report)
         if not crash:
             log.info("CT %d: ended: %s", guest.vmid, guest.end_reason or "shut down")

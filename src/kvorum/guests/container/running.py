@@ -24,6 +24,7 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.network import veth
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.running import LogLine, Running
+from kvorum.guests.status.crashes import Crash
 
 log = logging.getLogger(__name__)
 
@@ -274,15 +275,15 @@ class RunningContainer(Running):
                 "storage or the file server behind its mounts answers again"
             )
 
-    async def until_ended(self, report: LogLine) -> str:
-        """Wait for the end, and return the report of a crash or "". ``report`` gets forced restarts."""
+    async def until_ended(self, report: LogLine) -> Crash | None:
+        """Wait for the end, and return the crash if it was one. ``report`` gets forced restarts."""
         supervising = asyncio.create_task(self._supervise(report), name=f"supervise {self.vmid}")
         done = await until_first(supervising, asyncio.create_task(self._is_stopped.wait()))
         self.pid = 0
         self._has_ended.set()
-        return supervising.result() if supervising in done else ""
+        return supervising.result() if supervising in done else None
 
-    async def _supervise(self, report: LogLine) -> str:
+    async def _supervise(self, report: LogLine) -> Crash | None:
         await self._has_booted.wait()
         label, files = self._config.label, self._files
         while not self.end_reason:
@@ -290,16 +291,17 @@ class RunningContainer(Running):
             if self.end_reason or (self._is_shutting_down and not loss):
                 break
             if not loss and not files.reboot.exists():
-                crash = lxc_log.crash(self.lxc_log)
-                return crash and f"{label} has crashed: {crash}"
+                how = lxc_log.crash(text := self.lxc_log)
+                return Crash.of(f"{label} has crashed: {how}", lxc_log.exit_status(text)) if how else None
             if loss:
                 report(f"{loss}; it is restarted")
                 self._needs_remount = True
             try:
                 await self._reboot()
             except (KvorumError, OSError) as error:
-                return "" if self.end_reason else f"{label} is off, because its reboot failed: {error}"
-        return ""
+                message = f"{label} is off, because its reboot failed: {error}"
+                return None if self.end_reason else Crash(message, "reboot-failed")
+        return None
 
     async def _until_off_or_lost(self) -> str:
         if self._monitor is None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Any, cast
 
@@ -31,6 +32,7 @@ from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import Registry, wrong_type
 from kvorum.guests.running import LogLine, Runner, Running
+from kvorum.guests.status.crashes import Crashes
 from kvorum.guests.status.records import Records
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.guests.vm.machine.agent import AgentChannel
@@ -53,6 +55,7 @@ class GuestManager:
         store: Store,
         starter: QemuStarter,
         files: ClusterFiles,
+        crashes: Crashes,
         *,
         report_crash: LogLine,
         participants: Callable[[], Sequence[Participant]],
@@ -68,11 +71,12 @@ class GuestManager:
         self.starter = starter
         self.storages = starter.storages
         self.cluster_files = files
+        self.crashes = crashes
         self.registry = Registry(store)
         self._running: dict[int, Running] = {}
         self._watchers: dict[int, asyncio.Task[None]] = {}
         self.gate = Gate(self.registry, participants)
-        self._records = Records(self.registry, self._running, self.runner, self._is_migrating_away)
+        self._records = Records(self.registry, self._running, crashes, self.runner, self._is_migrating_away)
         self._strays = StrayQemus(store)
         self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
         self._agents: dict[int, AgentChannel] = {}
@@ -265,6 +269,7 @@ class GuestManager:
 
     async def attach(self) -> None:
         """Adopt the guests that an earlier daemon has left running."""
+        await self.crashes.load()
         for guests in await asyncio.gather(*(runner.attach() for runner in self._runners().values())):
             for guest in guests:
                 self.adopt(guest)
@@ -273,6 +278,7 @@ class GuestManager:
         """Register a running guest with the manager, and watch for its end."""
         assert guest.vmid not in self._running, f"guest {guest.vmid} adopted twice"
         self._running[guest.vmid] = guest
+        self.crashes.end(guest.vmid)
         self._watchers[guest.vmid] = asyncio.create_task(self._watch(guest), name=f"watch {guest.vmid}")
         self.notify_change()
 
@@ -286,12 +292,14 @@ class GuestManager:
         self.starter.volumes.forget_all()
         self._running.clear()
         self._watchers.clear()
+        await self.crashes.save()
 
     async def publish_forever(self) -> None:
         """Publish the guests' status records periodically, and whenever ``notify_change`` is called."""
         while True:
             for type, runner in self._runners().items():
                 runner.measure(self.all_running(type))
+            self.crashes.prune(time.time())
             await self._publisher.publish()
 
     def _is_migrating_away(self, vmid: int) -> bool:
@@ -317,8 +325,10 @@ class GuestManager:
         """Wait until a guest ends, report a crash, and clean up."""
         runner = self.runner(guest.config.type)
         if crash := await runner.until_ended(guest):
-            log.error("%s", crash)
-            self._report_crash(crash)
+            log.error("%s", crash.message)
+            self._report_crash(crash.message)
+            if not guest.is_incoming and self.registry.exists(guest.vmid):
+                self.crashes.add(guest.config, crash, time.time())
         await runner.release(guest)
         if self._running.get(guest.vmid) is guest:
             del self._running[guest.vmid]

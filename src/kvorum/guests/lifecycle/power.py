@@ -40,7 +40,20 @@ def submit(manager: GuestManager, operation: Operation) -> Work:
     work = Work(manager.type_of(vmid).tasks + name, str(vmid), run)
     if _reason_to_skip(manager, operation):
         return manager.gate.take_over(operation) or work
-    return manager.gate.submit(operation, work, lambda: _check(manager, operation))
+    work = manager.gate.submit(operation, work, lambda: _check(manager, operation))
+    is_asked_for = operation.origin in (Origin.USER, Origin.BULK)
+    return _ending_crash(manager, vmid, work) if kind is Kind.STOP and is_asked_for else work
+
+
+def _ending_crash(manager: GuestManager, vmid: int, stop: Work) -> Work:
+    """After a user's stop, a crashed guest is simply off. That also holds if HA carries the stop out."""
+
+    async def run(log: TaskLog) -> None:
+        await stop.run(log)
+        manager.crashes.end(vmid)
+        manager.notify_change()
+
+    return replace(stop, run=run)
 
 
 async def start(

@@ -17,6 +17,7 @@ from kvorum.core.memo import MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.registry import MOUNTED, Registry
 from kvorum.guests.running import Runner, Running
+from kvorum.guests.status.crashes import Crashes
 from kvorum.guests.status.row import encoded_row
 from kvorum.guests.status.statistics import GuestRecord
 
@@ -32,11 +33,13 @@ class Records:
         self,
         registry: Registry,
         running: Mapping[int, Running],
+        crashes: Crashes,
         runner: Callable[[GuestType], Runner[Any, Any]],
         is_migrating_away: Callable[[int], bool],
     ) -> None:
         self._registry = registry
         self._running = running
+        self._crashes = crashes
         self._runner = runner
         self._is_migrating_away = is_migrating_away
         self._switched_off: MemoEach[int, GuestConfig, GuestRecord] = MemoEach(_switched_off)
@@ -124,7 +127,8 @@ class Records:
     def _record(self, config: GuestConfig, guest: Running | None, config_error: str = "") -> GuestRecord:
         record = self._switched_off.of(config.vmid, config)
         if guest is None:
-            return record
+            crash = self._crashes.current(config.vmid)
+            return record if crash is None else msgspec.structs.replace(record, crashed=crash.time)
         if config_error:
             problem = "; ".join(filter(None, (config_error, record.problem)))
             record = msgspec.structs.replace(record, problem=problem)

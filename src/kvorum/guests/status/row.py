@@ -27,10 +27,11 @@ def guest_row(record: GuestRecord) -> Row:
     if record.type == GuestType.VM.api:
         del row["type"], row["swap"], row["maxswap"]
     row["kvorum-trouble"] = row.pop("trouble")  # the stored name of ``GuestRecord.problem``
+    row["kvorum-crashed"] = row.pop("crashed")
     row["mem"] = record.shown_mem
     if not row.pop("guestmem"):
         del row["freemem"]
-    for key in ("lock", "tags", "template", "kvorum-trouble"):
+    for key in ("lock", "tags", "template", "kvorum-trouble", "kvorum-crashed"):
         if not row[key]:
             del row[key]
     if record.status != "running":

@@ -82,6 +82,8 @@ class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
     """``GuestType.api``. Nodes of version 0.3 don't send it."""
     swap: int = 0
     maxswap: int = 0
+    crashed: int = 0
+    """When a stopped guest has crashed, in Unix seconds; 0 if it has not. Nodes of 0.3 don't send it."""
 
     @property
     def shown_mem(self) -> int:

@@ -19,6 +19,7 @@ from kvorum.guests.qemu import crash
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.running import LogLine, Runner
+from kvorum.guests.status.crashes import Crash
 from kvorum.guests.status.statistics import (
     SILENT,
     GuestRecord,
@@ -139,16 +140,17 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
         else:
             await guest.resume()
 
-    async def until_ended(self, guest: RunningGuest) -> str:
+    async def until_ended(self, guest: RunningGuest) -> Crash | None:
         process = guest.process
         await process.ended.wait()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(5.0):
                 await guest.monitor.closed.wait()
         if not guest.end_reason:
-            return crash.crash_message(guest.vmid, process.pid, process.status, process.last_output())
+            message = crash.crash_message(guest.vmid, process.pid, process.status, process.last_output())
+            return Crash.of(message, process.status)
         log.info("VM %d: ended: %s", guest.vmid, guest.end_reason)
-        return ""
+        return None
 
     async def release(self, guest: RunningGuest) -> None:
         await guest.end_helpers()

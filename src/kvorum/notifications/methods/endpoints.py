@@ -12,7 +12,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
 from kvorum.interface.result_schema import TROUBLE
-from kvorum.notifications import webhook
+from kvorum.notifications import presets, webhook
 from kvorum.notifications.configuration import SECRETS, Configuration, Entry, Origin
 from kvorum.notifications.mail import checked_address
 from kvorum.notifications.methods.models import (
@@ -147,7 +147,10 @@ class WebhookSettings(Common):
     )
     body: Encoded | None = Field(
         None,
-        description="The request's body, encoded in base64. It may contain templates, such as {{ message }}.",
+        description=(
+            "The request's body, encoded in base64. It may contain templates, such as {{ message }}. "
+            "Default: the notification as JSON."
+        ),
     )
     secret: Pairs | None = Field(
         None,
@@ -215,6 +218,10 @@ def _declare(kind: _Kind) -> None:
             values, deleted = settings(p)
             check_required(kind.required, deleted)
             target = find(config.targets, p.name, kind.name)
+            if target.get(presets.OPTION) and (unused := sorted(values.keys() & {"body", "header"})):
+                raise ParameterError(
+                    dict.fromkeys(unused, "has no effect, because a preset writes the requests")
+                )
             if deleted & {"mailto", "mailto-user"}:
                 _require_recipient(kind.name, dict(target.section.changed(values, deleted).options))
             kept = _kept_secrets(target, values, deleted)
@@ -237,8 +244,9 @@ def _declare(kind: _Kind) -> None:
     async def delete(ctx: Context, p: Named) -> None:
         await write(ctx, lambda config: _without_target(config, p.name, kind.name))
 
+    preset = {presets.OPTION: str | None} if kind.name == "webhook" else {}
     fields = Fields(
-        {"name": str, "origin": Origin | None, "digest": str | None},
+        {"name": str, "origin": Origin | None, "digest": str | None, **preset},
         kind.create,
         hidden=("password", "token"),
     )
@@ -279,6 +287,9 @@ def _without_target(config: Configuration, name: str, type: str) -> Configuratio
     target = find(config.targets, name, type)
     if target.origin == "builtin":
         raise KvorumError(f"target '{name}' is built in and can't be removed; set 'disable' instead")
+    if target.origin == "user-created" and (own := config.problems_matcher(name)) is not None:
+        config = config.without(own)
+        target = config.targets[name]
     matchers = [other for other, matcher in config.matchers.items() if name in matcher.all("target")]
     if matchers and target.origin == "user-created":
         raise KvorumError(f"matcher '{matchers[0]}' uses target '{name}'; remove the target there first")

@@ -11,7 +11,15 @@ from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import AllOf, AnyOf, Boolean, Context, Parameters, Privilege
 from kvorum.interface.formats import TextList
-from kvorum.notifications.configuration import FILE, LISTS, MATCHER, PRIVATE_FILE, Configuration, Entry
+from kvorum.notifications.configuration import (
+    FILE,
+    LISTS,
+    MATCHER,
+    MAX_NAME,
+    PRIVATE_FILE,
+    Configuration,
+    Entry,
+)
 from kvorum.store import Edit, edit_files
 
 Row = dict[str, object]
@@ -61,7 +69,7 @@ A parameter with a ``-list`` format, in contrast, is split at these characters.
 Name = Annotated[
     str,
     Field(
-        max_length=64,
+        max_length=MAX_NAME,
         pattern=r"^[A-Za-z][\w.-]+$",
         description="The name of the target or matcher, such as 'mail-to-admins'.",
     ),

@@ -22,6 +22,7 @@ TargetStatus = TypedDict(
         "last-success": NotRequired[int],
         "last-error-time": NotRequired[int],
         "last-error": NotRequired[str],
+        "last-error-code": NotRequired[str],
     },
 )
 
@@ -49,6 +50,8 @@ def _row(target: str, node: str, state: TargetState) -> TargetStatus:
         row["state"], row["last-success"] = "ok", int(state.success_time)
     if state.error:
         row["last-error-time"], row["last-error"] = int(state.error_time), state.error
+    if state.error_code:
+        row["last-error-code"] = state.error_code
     if state.paused is not None or state.is_failing:
         row["state"] = "failing" if state.paused is None else "paused"
     return row

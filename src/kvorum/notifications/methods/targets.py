@@ -7,6 +7,7 @@ from typing import Literal, NotRequired, TypedDict, cast
 
 from kvorum.interface import Command, Context, NoParameters, method
 from kvorum.interface.result_schema import Marked
+from kvorum.notifications import presets
 from kvorum.notifications.configuration import Origin
 from kvorum.notifications.methods.models import USE, Named
 from kvorum.notifications.notifier import Notifier, configuration
@@ -15,14 +16,17 @@ from kvorum.notifications.senders import SENDMAIL
 TargetType = Literal["sendmail", "smtp", "gotify", "webhook"]
 
 
-class TargetRow(TypedDict):
-    """A row of the list of targets."""
-
-    name: str
-    type: TargetType
-    origin: Origin
-    comment: NotRequired[str]
-    disable: NotRequired[bool]
+TargetRow = TypedDict(
+    "TargetRow",
+    {
+        "name": str,
+        "type": TargetType,
+        "origin": Origin,
+        "comment": NotRequired[str],
+        "disable": NotRequired[bool],
+        "kvorum-preset": NotRequired[str],
+    },
+)
 
 
 @method(
@@ -38,6 +42,8 @@ async def targets(ctx: Context, p: NoParameters) -> list[Marked[TargetRow]]:
             row["comment"] = target.get("comment")
         if target.disabled:
             row["disable"] = True
+        if preset := target.get(presets.OPTION):
+            row["kvorum-preset"] = preset
         rows.append(row)
     return rows
 

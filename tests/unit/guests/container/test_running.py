@@ -18,6 +18,7 @@ from kvorum.guests.container.lxc.files import Files
 from kvorum.guests.container.running import RunningContainer
 from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.errors import GuestError
+from kvorum.guests.status.row import guest_row
 from kvorum.store.memory import MemoryStore
 
 TEXT = "rootfs: lvm:vm-200-disk-0,size=1G\n"
@@ -31,6 +32,7 @@ class Node:
         self.store, self.files = MemoryStore("n1"), Files(200, root / "lxc", root / "run-lxc")
         self.volumes = AsyncMock(ContainerVolumes, until_lost=AsyncMock(return_value="lost"))
         self.boot, manager = AsyncMock(), daemon_in(root, self.store).services.get(GuestManager)
+        self.manager = manager
         self.unit = AsyncMock(monitor=lambda: Mock(ended=asyncio.Event()), payload=Mock(path=root))
         monkeypatch.setattr(runner, "Files", lambda vmid: self.files)
         monkeypatch.setattr(runner, "Unit", lambda systemd, files: self.unit)
@@ -55,12 +57,29 @@ async def test_a_restart_that_a_daemon_did_not_finish_mounts_the_volumes(
     assert (node.volumes.attach.await_count, node.boot.await_count) == (2, 1)
 
 
+async def test_a_container_whose_init_is_killed_counts_as_crashed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Node(tmp_path, monkeypatch)
+    await node.store.write("nodes/n1/lxc/200.conf", TEXT)
+    node.files.write(node.files.log, "Child <7> ended on signal Killed(9)\npost-stop")
+    node.unit.monitor = lambda: None
+    monkeypatch.setattr(RunningContainer, "release", AsyncMock())
+    node.manager.adopt(node.found())
+    await node.manager._wait_for_cleanup(200)
+    row = guest_row(node.manager.record(200))
+    assert (row["type"], row["status"]) == ("lxc", "stopped") and row["kvorum-crashed"]
+    [problem] = await node.manager.crashes.problems()
+    assert problem.message.startswith("CT 200 has crashed: it was killed") and "pct start" in problem.remedy
+
+
 async def test_lost_volumes_are_not_mounted_again_for_another_nodes_container(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = Node(tmp_path, monkeypatch)
     await node.store.write("nodes/n2/lxc/200.conf", TEXT)
-    assert "CT 200 is on node 'n2'" in await node.found().until_ended(print)
+    crash = await node.found().until_ended(print)
+    assert crash.cause == "reboot-failed" and "CT 200 is on node 'n2'" in crash.message
     assert (node.volumes.attach.await_count, node.boot.await_count) == (0, 0)
 
 

@@ -40,12 +40,19 @@ def reason(log: str) -> str:
     return visible("; ".join(list(causes)[-_QUOTED_ERRORS:]))
 
 
+def exit_status(log: str) -> int | None:
+    """Returns how the first process has failed, like ``Popen.returncode``. ``None`` means unknown."""
+    if ended := _ENDED.search(log):
+        return int(ended["status"]) if ended["status"] else -int(ended["signal"])
+    return None
+
+
 def crash(log: str) -> str:
     """Returns how a container that has started came to a bad end, or "" after an orderly end."""
-    if ended := _ENDED.search(log):
-        if ended["status"]:
-            return f"its first process ended with the status {ended['status']}"
-        if (number := int(ended["signal"])) in _HALT_AND_REBOOT:
+    if (status := exit_status(log)) is not None:
+        if status >= 0:
+            return f"its first process ended with the status {status}"
+        if (number := -status) in _HALT_AND_REBOOT:
             return ""
         hint = "; it may have run out of memory, see 'journalctl -k'" if number == signal.SIGKILL else ""
         return f"its first process was killed by signal {number}{hint}"

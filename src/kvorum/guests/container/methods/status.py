@@ -102,6 +102,7 @@ ContainerStatusRow = Annotated[
             "lock": str | None,
             "tags": str | None,
             "kvorum-trouble": str | None,
+            "kvorum-crashed": int | None,
             "kvorum-limits": str | None,
             "kvorum-backup-progress": float | None,
             "ha": HaState | None,
@@ -111,6 +112,7 @@ ContainerStatusRow = Annotated[
 """A container's state and usage. Sizes are in bytes, and ``cpu`` is a share of ``cpus``, from 0 to 1.
 
 ``mem`` is without the page cache. ``qmpstatus`` is ``paused`` while the container is suspended.
+``kvorum-crashed`` is the Unix time at which a stopped guest has crashed.
 """
 
 

@@ -196,6 +196,7 @@ StatusRow = Annotated[
             "running-machine": str | None,
             "running-qemu": str | None,
             "kvorum-trouble": str | None,
+            "kvorum-crashed": int | None,
             "kvorum-limits": str | None,
             "kvorum-backup-progress": float | None,
             "ha": HaState | None,
@@ -205,6 +206,7 @@ StatusRow = Annotated[
 """A VM's state and usage. Sizes are in bytes, and ``cpu`` is a share of ``cpus``, from 0 to 1.
 
 ``memhost`` is what the VM occupies on its node. ``mem`` is what the guest reports as used, or else the same.
+``kvorum-crashed`` is the Unix time at which a stopped guest has crashed.
 """
 
 

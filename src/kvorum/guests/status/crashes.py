@@ -1,0 +1,195 @@
+"""Remembers which of this node's guests have crashed: their QEMU or init ended although nobody had asked.
+
+A guest counts as crashed until it starts, is stopped by request, or leaves the node. The records are in a
+file of the node, so they need no quorum and outlive the daemon.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from kvorum.core import durable
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.registry import Registry
+from kvorum.storage import identities
+
+log = logging.getLogger(__name__)
+
+CHECK = "crashed-guests"
+REPEAT_S = 3600.0
+"""A guest that keeps crashing and starting is reported once in this time."""
+STAYS_DOWN_S = 300.0
+"""A repeated crash is reported earlier if the guest is still off after this time."""
+
+CrashCause = Literal["killed", "signal", "exit", "reboot-failed", "unknown"]
+_REASONS: Mapping[CrashCause, str] = {
+    "killed": "it was killed, perhaps by the kernel because memory was short",
+    "signal": "it was ended by signal {number}",
+    "exit": "it ended with the status {number}",
+    "reboot-failed": "it could not boot again",
+    "unknown": "it ended without being asked to",
+}
+
+
+class Crash(msgspec.Struct, frozen=True):
+    """How a guest has ended. It is stored, so fields may only be added."""
+
+    message: str
+    """The line for the logs. It names the guest, and may quote QEMU's output."""
+    cause: CrashCause = "unknown"
+    number: int = 0
+    """The signal or the exit status."""
+
+    @classmethod
+    def of(cls, message: str, status: int | None) -> Crash:
+        """``status`` is like ``Popen.returncode``, or ``None`` if it is unknown."""
+        if status is None:
+            return cls(message)
+        cause: CrashCause = "killed" if status == -signal.SIGKILL else "signal" if status < 0 else "exit"
+        return cls(message, cause, abs(status))
+
+    @property
+    def reason(self) -> str:
+        """The cause in plain words."""
+        return _REASONS[self.cause].format(number=self.number)
+
+
+class CrashRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """A guest's latest crash. It is stored, so fields may only be added. Times are in Unix seconds."""
+
+    vmid: int
+    label: str
+    name: str
+    identity: str
+    """Tells the guest from a later one with the same id."""
+    crash: Crash
+    time: int
+    is_current: bool = True
+    """Whether the guest still counts as crashed."""
+    unreported: int = 1
+    """The number of crashes since the last notification."""
+    reported: float = 0.0
+
+    def is_due(self, now: float) -> bool:
+        """Returns whether a notification should be sent now."""
+        stays_down = self.is_current and now - self.time >= STAYS_DOWN_S
+        return self.unreported > 0 and (stays_down or abs(now - self.reported) >= REPEAT_S)
+
+    def is_needed(self, now: float) -> bool:
+        """Returns whether the record still marks its guest, or has a say in a notification."""
+        return self.is_current or self.unreported > 0 or abs(now - self.reported) < REPEAT_S
+
+
+class Crashes:
+    """The crashes of this node's guests. ``on_change`` is called when a guest's mark comes or goes."""
+
+    def __init__(self, registry: Registry, file: Path, on_change: Callable[[], None]) -> None:
+        self._registry, self._file, self._on_change = registry, file, on_change
+        self._records: dict[int, CrashRecord] = {}
+        self._saved: list[CrashRecord] = []
+        self._changed = asyncio.Event()
+        self._save_lock = asyncio.Lock()
+
+    def current(self, vmid: int) -> CrashRecord | None:
+        """Returns the crash because of which a guest is off, if there is one."""
+        record = self._records.get(vmid)
+        if record is None or not record.is_current or not self._registry.exists(vmid):
+            return None
+        return record if record.identity == self._identity(vmid) else None
+
+    def due(self, now: float) -> list[CrashRecord]:
+        """Returns the crashes that need a notification. Call ``mark_reported`` for each."""
+        return [record for record in self._records.values() if record.is_due(now)]
+
+    def add(self, config: GuestConfig, crash: Crash, now: float) -> None:
+        """Mark a guest as crashed."""
+        vmid, identity = config.vmid, self._identity(config.vmid)
+        record = CrashRecord(
+            vmid=vmid, label=config.label, name=config.name, identity=identity, crash=crash, time=int(now)
+        )
+        if (earlier := self._records.get(vmid)) is not None and earlier.identity == identity:
+            record = replace(record, unreported=earlier.unreported + 1, reported=earlier.reported)
+        self._set(record)
+
+    def end(self, vmid: int) -> None:
+        """Remove a guest's mark, if it has one."""
+        if (record := self._records.get(vmid)) is not None and record.is_current:
+            self._set(replace(record, is_current=False))
+
+    async def mark_reported(self, sent: CrashRecord, now: float) -> None:
+        """Note that a notification has told of a record from ``due``."""
+        record = self._records[sent.vmid]
+        self._set(replace(record, unreported=max(0, record.unreported - sent.unreported), reported=now))
+        await self.save()
+
+    def prune(self, now: float) -> None:
+        """End the marks of the guests that have left, and drop the records that nothing needs."""
+        for vmid, record in list(self._records.items()):
+            if not record.is_needed(now):
+                del self._records[vmid]
+                self._changed.set()
+            elif self._registry.store.membership.quorate and self.current(vmid) is None:
+                self.end(vmid)
+
+    async def problems(self) -> list[Problem]:
+        """Returns an entry of the list of problems for each crashed guest."""
+        return [self._problem(record) for vmid in self._records if (record := self.current(vmid))]
+
+    async def load(self) -> None:
+        """Read the records of the earlier daemons."""
+        try:
+            data = await asyncio.to_thread(self._file.read_bytes)
+            self._saved = msgspec.json.decode(data, type=list[CrashRecord])
+        except FileNotFoundError:
+            return
+        except (OSError, msgspec.MsgspecError) as error:
+            log.error("can't read '%s', so no guest counts as crashed: %s", self._file, error)
+        self._records = {record.vmid: record for record in self._saved}
+
+    async def save(self) -> None:
+        """Write the records if they have changed. A failure is only logged."""
+        async with self._save_lock:
+            if (records := list(self._records.values())) == self._saved:
+                return
+            try:
+                await durable.in_thread(durable.write, self._file, msgspec.json.encode(records))
+                self._saved = records
+            except OSError as error:
+                log.error("can't write '%s': %s", self._file, error.strerror)
+
+    async def keep_saving(self) -> None:
+        """Save each change, until cancelled."""
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            await self.save()
+
+    def _set(self, record: CrashRecord) -> None:
+        self._records[record.vmid] = record
+        self._changed.set()
+        self._on_change()
+
+    def _identity(self, vmid: int) -> str:
+        identity = identities.read(self._registry.store, vmid)
+        return identity.token if identity is not None else ""
+
+    def _problem(self, record: CrashRecord) -> Problem:
+        vmid, crash, type = record.vmid, record.crash, self._registry.type_of(record.vmid)
+        return Problem(
+            code="guest-crashed",
+            severity=Severity.ERROR,
+            object=Object.guest(vmid),
+            message=f"{record.label} has crashed: {crash.reason}.",
+            remedy=f"Start it with '{type.command} start {vmid}'. To leave it off, run "
+            f"'{type.command} stop {vmid}'. The cluster log has the details.",
+            values={"vmid": vmid, "cause": crash.cause, "number": crash.number, "time": record.time},
+        )
