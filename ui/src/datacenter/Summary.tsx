@@ -24,7 +24,7 @@ export function Summary({ cluster }: { cluster: Cluster }) {
         <StoragesPanel cluster={cluster} />
       </div>
       {quorum.clustered && (
-        <div className="kv-halves">
+        <div className="kv-thirds">
           {hasPeers(cluster) && <OutlookTable cluster={cluster} />}
           <QuorumCard quorum={quorum} cluster={cluster} />
         </div>

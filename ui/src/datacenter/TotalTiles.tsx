@@ -11,7 +11,7 @@ import { totalsOf, type Share } from "./totals";
 export function TotalTiles({ cluster }: { cluster: Cluster }) {
   const { t, language } = useLanguage();
   const { guests, nodes, cpus, memory, storage } = totalsOf(cluster);
-  const ofBytes = ({ used, total }: Share) => t.fact.ofBytes(bytes(used, language), bytes(total, language));
+  const ofBytes = ({ total }: Share) => t.totals.of(bytes(total, language));
   const offline = nodes.total - nodes.used;
   return (
     <section className="kv-totals" aria-label={t.totals.title}>

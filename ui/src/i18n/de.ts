@@ -27,6 +27,7 @@ export const de: Dictionary = {
     offline: (count) => `${count} offline`,
     formCluster: "Cluster anlegen oder beitreten",
     processors: "Prozessoren",
+    of: (total) => `von ${total}`,
     cpus: (count) => (count === 1 ? "von 1 CPU" : `von ${count} CPUs`),
     storage: "Storage für Gäste",
   },

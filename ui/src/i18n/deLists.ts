@@ -23,7 +23,6 @@ export const deLists: Shape<typeof enLists> = {
     to: "nach",
     keywords: {
       summary: "probleme dashboard zustand",
-      guests: "vms maschinen container",
       nodes: "hosts server nodes",
       updates: "upgrade patches apt aktualisieren",
       cluster: "herunterfahren beitreten quorum stimmen qdevice witness links corosync",

@@ -27,6 +27,7 @@ export const en = {
     offline: (count: number) => `${count} offline`,
     formCluster: "Create or join a cluster",
     processors: "Processors",
+    of: (total: string) => `of ${total}`,
     cpus: (count: number) => (count === 1 ? "of 1 CPU" : `of ${count} CPUs`),
     storage: "Storage for guests",
   },

@@ -23,7 +23,6 @@ export const enLists = {
     /** More words under which the search finds a tab of the datacenter, or the wizard. */
     keywords: {
       summary: "problems overview dashboard health",
-      guests: "vms machines containers",
       nodes: "hosts servers",
       updates: "upgrade patches apt rolling",
       cluster: "shutdown join quorum votes qdevice witness links corosync",
