@@ -89,7 +89,7 @@ function registerLazy<P>(load: Load<P>): () => ComponentType<P> {
         Part = createLazy();
         throw new NotLoaded();
       }
-    }) as unknown as ComponentType<P>;
+    });
   let Part = createLazy();
   return () => Part;
 }
