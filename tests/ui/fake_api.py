@@ -28,6 +28,7 @@ import fake_rights
 import fake_rolling
 import fake_storage
 import fake_updates
+import fake_verdicts
 import fake_vms
 from aiohttp import web
 from fake_world import CSP, PAGE, WORLD, Handler, Refused, Task, World, answer_with, data, new_world, refuse
@@ -211,6 +212,7 @@ def application(world: World) -> web.Application:
     fake_problems.add_routes(app, api)
     fake_operations.add_routes(app, api)
     fake_rolling.add_routes(app, api)
+    fake_verdicts.add_routes(app, api)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/ha/enable", fake_ha.enable)
     app.router.add_get(f"{api}/storage/{{storage}}", fake_storage.entry)
     app.router.add_put(f"{api}/storage/{{storage}}", fake_storage.change)

@@ -24,7 +24,11 @@ VM_USER = ("VM.Audit", "VM.Backup", "VM.Console", "VM.PowerMgmt", "VM.Config.CDR
 """The privileges of the role PVEVMUser."""
 
 _NEEDED = [
-    (r"GET /(cluster/(status|config/.*)|kvorum/(quorum|links|cluster/(?!backups).*))", "/", "Sys.Audit"),
+    (
+        r"GET /(cluster/(status|config/.*)|kvorum/(quorum|links|cluster/(?!backups|protection).*))",
+        "/",
+        "Sys.Audit",
+    ),
     (r"GET /cluster/ha/.*", "/", "Sys.Audit"),
     (r"(POST|PUT|DELETE) /cluster/ha/.*", "/", "Sys.Console"),
     (r"GET /nodes/(?P<node>\w+)/status", "/nodes/{node}", "Sys.Audit"),

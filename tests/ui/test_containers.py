@@ -141,7 +141,9 @@ def test_protection_gives_a_container_ha_once_its_bind_mount_is_shared(page: Pag
     server.world.details[130].settings |= MOUNTS
     dialog = page.get_by_role("dialog")
     visit(page, "130")
-    expect(page.get_by_role("region", name="Protection")).to_contain_text(f"{BOUND} It keeps the container")
+    expect(page.get_by_role("region", name="Protection")).to_contain_text(
+        "kept on its node by mp0 (/mnt/media)"
+    )
     more(page, "Protect…")
     expect(dialog).to_contain_text("These bind mounts keep the container on its node: mp0 (/mnt/media).")
     expect(dialog.get_by_label("Mode")).to_have_count(0)
@@ -168,7 +170,7 @@ def test_the_verdict_names_the_folders_but_not_the_devices_of_raw_lines(page: Pa
     server.world.details[130].settings["lxc"] = [["lxc.mount.entry", entry] for entry in entries]
     visit(page, "130")
     verdict = page.get_by_role("region", name="Protection")
-    expect(verdict).to_contain_text("lxc.mount.entry (/tank/photos) is in no backup")
+    expect(verdict).to_contain_text("leaves out lxc.mount.entry (/tank/photos)")
     expect(verdict).not_to_contain_text("/dev/net/tun")
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from fake_problems import problem
 from guest_steps import last_request, press, visit
-from page_steps import Interception, go_to, open_section, task_notice
+from page_steps import Interception, go_to, task_notice
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -174,9 +174,6 @@ def test_the_forecast_includes_the_stopped_vms_that_ha_manages(page: Page, serve
         for text in texts:
             expect(panel).to_contain_text(text)
         expect(panel).not_to_contain_text("102")
-    open_section(page, "Protection")
-    for text in texts:
-        expect(page.get_by_role("region", name="Protection of each guest")).to_contain_text(text)
 
 
 def test_the_page_notices_that_its_node_has_died_without_closing_a_connection(page: Page) -> None:
@@ -200,9 +197,10 @@ def test_replicas_are_described_truly_while_either_node_is_offline(page: Page, s
     page.reload()
     visit(page, "110")
     protection = page.get_by_role("region", name="Protection")
-    expect(protection).to_contain_text("on pve, not complete yet")
+    expect(protection).to_contain_text("no complete copy on pve")
+    server.world.replication[-1]["last_sync"] = 1_773_435_604
     server.world.online.discard("pve2")
-    expect(protection).to_contain_text("on pve, as of")
+    expect(protection.locator("li")).to_contain_text(["on pve, ", "pve2 is offline now"])
     visit(page, "100")
     expect(protection).to_contain_text("on pve2, which is offline")
     visit(page, "100/replication")

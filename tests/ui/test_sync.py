@@ -69,7 +69,8 @@ def test_every_view_has_the_state(page: Page, server: Any, fields: dict[str, Any
     for route in ("#/guest/100", "#/guest/100/replication", "#/node/pve"):
         go_to(page, route)
         expect(page.locator("#main").get_by_text(state)).to_be_visible()
-        expect(page.locator("#main .kv-late", has_text=state)).to_have_count(0 if is_safe else 1)
+        warned = page.locator("#main .kv-late, .kv-findings li:not(:has([data-severity=none]))")
+        expect(warned.filter(has_text=state)).to_have_count(0 if is_safe else 1)
     open_section(page, "Protection")
     finding = page.get_by_role("region", name="Protection of each guest").locator("li", has_text=state)
     expect(finding).to_be_visible()

@@ -134,7 +134,7 @@ def test_the_table_of_vms_shows_addresses_and_protection(page: Page, server: Any
     go_to(page, "#/datacenter/guests")
     page.get_by_role("searchbox", name="Filter").fill("192.0.2.100")
     expect(page.locator(".kv-guests tbody th a")).to_have_text(["running web"])
-    expect(page.locator(".kv-safeguards > span")).to_have_text(["Replication", "HA"])
+    expect(page.locator(".kv-safeguards > span")).to_have_text(["Backup", "Replica", "HA"])
 
 
 def test_the_names_keep_their_room_in_a_small_window(page: Page, table: Locator, server: Any) -> None:

@@ -13,6 +13,7 @@ import contextlib
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from typing import Generic, TypeVar
 
 from kvorum.backup.jobs import backup_jobs, coverage, overdue
 from kvorum.backup.restore_test.isolation import is_test_vm
@@ -23,8 +24,9 @@ from kvorum.core.features import version_key
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import owners
 from kvorum.guests.configs import parse_config
+from kvorum.ha.admission import Outlook
 from kvorum.ha.model import Request, vmid_of
-from kvorum.ha.node_loss import node_loss, survivors
+from kvorum.ha.node_loss import Situation, node_loss, survivors
 from kvorum.ha.prospects import Prospects
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import Nodes, Published, Stock
@@ -33,15 +35,35 @@ from kvorum.protection.verdict import Facts, Ha, Job, Verdict, judge
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.storage import StorageConfig, StorageEntry, identities, statistics
 from kvorum.storage.kinds.registry import entry_of
-from kvorum.store import File, Membership, Store
+from kvorum.store import File, Store
 from kvorum.store.node_versions import node_versions
 from kvorum.tasks import scheduler
 
 _LISTS_SINCE = version_key("0.4")
 _BATCH = 50
 """How many guests are read between two turns of the event loop."""
-_COSTLY_S, _KEPT_TIMES, _MAX_KEPT_S = 0.03, 30, 10.0
-"""If the verdicts of all guests took this long, they are kept for a multiple of that time, up to a limit."""
+_COSTLY_S, _KEPT_TIMES, _MAX_KEPT_S = 0.1, 20, 15.0
+"""A result that took this much processor time is kept for a multiple of that time, up to a limit."""
+
+V = TypeVar("V")
+
+
+class _Kept(Generic[V]):
+    """Keeps a costly result for a while, so that many open pages can't keep a daemon busy."""
+
+    def __init__(self) -> None:
+        self._kept: tuple[object, float, V] | None = None
+
+    def get(self, key: object) -> V | None:
+        is_valid = self._kept is not None and self._kept[0] == key and time.monotonic() < self._kept[1]
+        return self._kept[2] if self._kept is not None and is_valid else None
+
+    def put(self, key: object, result: V, started_s: float) -> V:
+        """``started_s`` is the thread's processor time before the computation."""
+        cost_s = time.thread_time() - started_s
+        until = time.monotonic() + min(cost_s * _KEPT_TIMES, _MAX_KEPT_S)
+        self._kept = (key, until, result) if cost_s > _COSTLY_S else None
+        return result
 
 
 class Verdicts:
@@ -56,7 +78,8 @@ class Verdicts:
         self._jobs: Memo[tuple[File | None, File | None, Mapping[int, str]], Mapping[int, list[Job]]]
         self._jobs = Memo(lambda inputs: self._read_jobs(inputs[1], inputs[2]))
         self._records = Memo(_records)
-        self._kept: tuple[tuple[Membership, Shape], float, Mapping[int, Verdict]] | None = None
+        self._all = _Kept[Mapping[int, Verdict]]()
+        self._forecast = _Kept[tuple[Situation, Mapping[str, Outlook]]]()
         self._lock = asyncio.Lock()
 
     def of(self, vmids: Collection[int], voters: Shape | None) -> dict[int, Verdict]:
@@ -75,17 +98,13 @@ class Verdicts:
         """Returns the verdicts of all guests. In a large cluster, they may be a few seconds old."""
         async with self._lock:
             key = self._store.membership, voters
-            if self._kept is not None and self._kept[0] == key and time.monotonic() < self._kept[1]:
-                return self._kept[2]
+            if len(self._owners()) > _BATCH and (kept := self._all.get(key)) is not None:
+                return kept
             started_s, vmids, facts = time.thread_time(), list(self._owners()), list[Facts]()
             for start in range(0, len(vmids), _BATCH):
                 facts += self._with_replicas(self._facts(vmids[start : start + _BATCH]))
                 await asyncio.sleep(0)
-            verdicts, cost_s = self._judged(facts, voters), time.thread_time() - started_s
-            is_costly = len(vmids) > _BATCH and cost_s > _COSTLY_S
-            until = time.monotonic() + min(cost_s * _KEPT_TIMES, _MAX_KEPT_S)
-            self._kept = (key, until, verdicts) if is_costly else None
-            return verdicts
+            return self._all.put(key, self._judged(facts, voters), started_s)
 
     def _judged(self, facts: Sequence[Facts], voters: Shape | None) -> dict[int, Verdict]:
         stock, ha, now = self._read_stock(), self._ha(facts, voters) if facts else {}, time.time()
@@ -148,10 +167,16 @@ class Verdicts:
         storages = self._storages.of(store.read("storage.cfg"))
         return self._stock.of((backup_lists.published(store), storages, nodes))
 
+    def _read_forecast(self) -> tuple[Situation, Mapping[str, Outlook]]:
+        key, started_s = self._store.membership, time.thread_time()
+        if len(self._owners()) > _BATCH and (kept := self._forecast.get(key)) is not None:
+            return kept
+        situation, outlooks = self._prospects.situation(), self._prospects.outlooks()
+        return self._forecast.put(key, (situation, {each.node: each for each in outlooks}), started_s)
+
     def _ha(self, facts: Sequence[Facts], voters: Shape | None) -> dict[int, Ha]:
         try:
-            situation = self._prospects.situation()
-            outlooks = {each.node: each for each in self._prospects.outlooks()}
+            situation, outlooks = self._read_forecast()
         except KvorumError:
             return {}  # the list of problems has the cause
         resources = situation.resources.items()

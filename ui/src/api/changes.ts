@@ -84,6 +84,7 @@ const CLUSTER_KEYS: KeyPrefix[] = [
   ["forecast"],
   ["problems"],
   ["ha"],
+  ["verdicts"],
 ];
 /** The data that may be outdated when a task ends. */
 const TASK_KEYS: KeyPrefix[] = [

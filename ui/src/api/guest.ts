@@ -1,9 +1,8 @@
 /** The requests of a guest's tabs and of the wizard: devices, options, snapshots, consoles, new guests. */
 
-import { useQueries } from "@tanstack/react-query";
 import type { Answer, Having, Row } from "./answers";
 import { call } from "./client";
-import { callAndRefresh, readConfig, refreshAll, startTask, useGuest, useLive } from "./live";
+import { callAndRefresh, refreshAll, startTask, useGuest, useLive } from "./live";
 import { containerPath, guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
 
 /**
@@ -41,17 +40,6 @@ export const usePending = (guest: GuestPlace) =>
     const rows = await call("GET", `${path}/pending`);
     return [...rows, { key: "digest", value: digest }];
   });
-
-/** Returns the configurations of these guests by id, as far as they have arrived. */
-export function useGuestConfigs(guests: readonly GuestPlace[]) {
-  const answers = useQueries({
-    queries: guests.map((guest) => ({
-      queryKey: ["config", guest.vmid, guest.node],
-      queryFn: () => readConfig(guestPath(guest)),
-    })),
-  });
-  return new Map(guests.map(({ vmid }, index) => [vmid, answers[index]?.data]));
-}
 
 export const useSnapshots = (guest: GuestPlace) =>
   useLive(["snapshots", guest.vmid, guest.node], `${guestPath(guest)}/snapshot`, {

@@ -2,8 +2,10 @@
 
 import { useState } from "react";
 import { useRights } from "../api/rights";
+import { useVerdicts, type Verdict } from "../api/verdicts";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
+import { rankOf, Safeguards } from "../protection/Findings";
 import { useGuestAddresses } from "../search/useGuestAddresses";
 import { ByteUsage, CpuUsage } from "../shell/parts";
 import { hrefOf } from "../shell/route";
@@ -12,7 +14,6 @@ import { wide } from "../shell/Table";
 import { GuestIcon, StateText } from "../tree/icons";
 import { labelOf, reportsMemory, shownState, type Cluster, type Guest } from "../tree/model";
 import { BulkButtons } from "./BulkButtons";
-import { Safeguards, useSafeguards } from "./Safeguards";
 import { Tags } from "./Tags";
 
 interface Props {
@@ -23,7 +24,9 @@ interface Props {
   /** Adds each guest's IP address and protection. */
   details?: {
     addressOf: (guest: Guest) => string | undefined;
-    safeguardsOf: ReturnType<typeof useSafeguards>;
+    verdicts: ReadonlyMap<number, Verdict>;
+    /** When the verdicts were made. */
+    nowMs: number;
   };
 }
 
@@ -36,7 +39,9 @@ export function AllGuestsTable({ cluster }: { cluster: Cluster }) {
   const { addresses } = useGuestAddresses(running, useRights(), running.length <= MAX_ASKED);
   const addressOf = ({ vmid, state }: Guest) =>
     state === "running" ? addresses.get(vmid)?.find((address) => !isMac(address)) : undefined;
-  const details = { addressOf, safeguardsOf: useSafeguards(cluster.guests) };
+  const { data, error, dataUpdatedAt } = useVerdicts();
+  const verdicts = new Map(error ? [] : data?.map((verdict) => [verdict.vmid, verdict]));
+  const details = { addressOf, verdicts, nowMs: dataUpdatedAt };
   return (
     <GuestsTable
       guests={cluster.guests}
@@ -69,6 +74,10 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
   };
   const figure = (key: "cpu" | "mem" | "uptime") => (guest: Guest) =>
     guest.state === "running" ? guest.resource[key] : undefined;
+  const protection = ({ vmid }: Guest) => {
+    const verdict = details?.verdicts.get(vmid);
+    return verdict && rankOf([verdict]);
+  };
   const hasPools = guests.some(({ resource }) => resource.pool);
   return (
     <SortedTable
@@ -85,9 +94,7 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
         [t.column.state, (guest) => t.state[shownState(guest)]],
         ...(showNode ? [[t.column.node, ({ node }: Guest) => node] as const] : []),
         ...(hasPools ? [[wide(t.pools.pool), ({ resource }: Guest) => resource.pool] as const] : []),
-        ...(details
-          ? [[wide(t.guest.protection), (guest: Guest) => details.safeguardsOf(guest).length] as const]
-          : []),
+        ...(details ? [[wide(t.guest.protection), protection] as const] : []),
         [wide(t.column.cpu), figure("cpu")],
         [wide(t.column.memory), figure("mem")],
         [wide(t.column.uptime), figure("uptime")],
@@ -122,7 +129,7 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
             {hasPools && <td className="kv-wide">{guest.resource.pool}</td>}
             {details && (
               <td className="kv-wide">
-                <Safeguards list={details.safeguardsOf(guest)} />
+                <Safeguards verdict={details.verdicts.get(guest.vmid)} nowMs={details.nowMs} />
               </td>
             )}
             <Load guest={guest} />

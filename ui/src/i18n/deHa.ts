@@ -131,6 +131,7 @@ export const deHa: Shape<typeof enHa> = {
         fit: "den anderen Knoten fehlt etwas, das sie braucht",
         unmanaged: "nicht unter HA",
         ignored: "HA ignoriert sie",
+        disabled: "sie ist in HA deaktiviert",
         error: "HA hat sie nach einem Fehler aufgegeben",
         quorum: "die anderen Knoten haben keine Mehrheit",
         daemons: "HA läuft nicht",

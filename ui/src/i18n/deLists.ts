@@ -3,7 +3,6 @@ import type { enLists } from "./enLists";
 
 export const deLists: Shape<typeof enLists> = {
   lists: {
-    failing: (name) => `${name}: Problem`,
     filter: "Filter",
     matching: (count, all) => `${count} von ${all}`,
     more: (count) => `Mehr anzeigen (noch ${count})`,

@@ -126,6 +126,7 @@ export const enHa = {
         fit: "the other nodes lack something that it needs",
         unmanaged: "not under HA",
         ignored: "HA ignores it",
+        disabled: "it is disabled in HA",
         error: "HA gave up after an error",
         quorum: "the other nodes have no majority",
         daemons: "HA does not run",

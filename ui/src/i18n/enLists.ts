@@ -1,7 +1,6 @@
 /** Tables, the search, the actions on many VMs, and pools, in English. */
 export const enLists = {
   lists: {
-    failing: (name: string) => `${name}: problem`,
     filter: "Filter",
     matching: (count: number, all: number) => `${count} of ${all}`,
     more: (count: number) => `Show more (${count} left)`,

@@ -1,12 +1,10 @@
 /** Protection → Summary: every guest's backup, replica and HA, the backup jobs, and deleted guests' backups. */
 
 import { useState } from "react";
-import { useBackups, useLastBackups, type BackupRow } from "../api/backup";
+import { useBackups, type BackupRow } from "../api/backup";
 import { useJobs, type BackupJob } from "../api/backupJobs";
-import { useGuestConfigs } from "../api/guest";
-import { useOutlook } from "../api/ha";
-import { useAllJobs, useJobStates } from "../api/replication";
 import { useRights } from "../api/rights";
+import { useVerdicts, type Level, type Verdict } from "../api/verdicts";
 import { selectionText } from "../backup/jobForm";
 import { nameOf, Result } from "../backup/JobsTab";
 import { RestoreDialog } from "../backup/RestoreDialog";
@@ -17,6 +15,7 @@ import { refusalOf } from "../guest/refusal";
 import { useProtectionText } from "../i18n/protection";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
+import { useVerdictText } from "../i18n/verdict";
 import { useChangeRefusal } from "../shell/ListPanel";
 import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
@@ -25,156 +24,119 @@ import { SortedTable } from "../shell/SortedTable";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
-import { isOffline, isVm, labelOf, type Cluster } from "../tree/model";
-import {
-  allLocations,
-  coverageOf,
-  needsUser,
-  orphans,
-  rankOf,
-  type Coverage,
-  type Finding,
-} from "./coverage";
-import { Mark } from "./Progress";
+import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
+import { Findings, findingsOf, rankOf, useFindingText, type Part } from "./Findings";
+import { allLocations, orphans } from "./orphans";
 import "./protection.css";
 
 export function CoverageTab({ cluster }: { cluster: Cluster }) {
-  const { t, language } = useLanguage();
-  const p = useProtectionText();
   const seesAll = useRights()("/vms", "VM.Audit");
-  const backupJobs = useJobs();
-  const lastBackups = useLastBackups();
-  const jobs = useAllJobs();
-  const outlook = useOutlook();
-  const configs = useGuestConfigs(
-    cluster.guests.filter((guest) => !isVm(guest) && !isOffline(cluster, guest.node)),
-  );
-  const replicated = new Set(jobs.data?.map(({ id }) => parseInt(id)));
-  const sources = cluster.nodes.filter(
-    ({ state, guests }) => state !== "offline" && guests.some(({ vmid }) => replicated.has(vmid)),
-  );
-  const { states, now, isPending } = useJobStates(sources.map(({ name }) => name));
-  const error = backupJobs.error ?? lastBackups.error ?? jobs.error ?? outlook.error;
+  const jobs = useJobs().data ?? [];
+  const { data, error, dataUpdatedAt } = useVerdicts();
   if (error) return <ReadFailure error={error} />;
-  if (
-    !backupJobs.data ||
-    !lastBackups.data ||
-    !jobs.data ||
-    !outlook.data ||
-    (isPending && states.size === 0)
-  )
-    return <Loading />;
-  const answers = {
-    backupJobs: backupJobs.data,
-    lastBackups: lastBackups.data,
-    jobs: jobs.data,
-    outlook: outlook.data,
-    states,
-    configs,
-    language,
-    now: Math.max(now, outlook.dataUpdatedAt / 1000, lastBackups.dataUpdatedAt / 1000),
-  };
+  if (!data) return <Loading />;
   return (
     <div className="kv-stack">
-      <Guests rows={coverageOf(cluster, answers, t, p)} cluster={cluster} />
-      {backupJobs.data.length > 0 && <BackupJobs jobs={backupJobs.data} cluster={cluster} />}
+      <Guests rows={rowsOf(data, cluster)} nowMs={dataUpdatedAt} cluster={cluster} />
+      {jobs.length > 0 && <BackupJobs jobs={jobs} cluster={cluster} />}
       {seesAll && <DeletedGuests cluster={cluster} />}
     </div>
   );
 }
 
-function Guests({ rows, cluster }: { rows: readonly Coverage[]; cluster: Cluster }) {
+interface Row {
+  guest: Guest;
+  verdict: Verdict;
+}
+
+const needsUser = ({ level }: { level: Level }): boolean => level === "gap" || level === "broken";
+
+/** Returns a row for each guest but the templates. The worst level comes first, and then the most gaps. */
+function rowsOf(verdicts: readonly Verdict[], cluster: Cluster): Row[] {
+  const byId = new Map(verdicts.map((verdict) => [verdict.vmid, verdict]));
+  const rows = cluster.guests.flatMap((guest) => {
+    const verdict = byId.get(guest.vmid);
+    if (verdict === undefined || guest.state === "template") return [];
+    const gaps = [...verdict.backup, ...verdict.replica, ...verdict.ha].filter(needsUser).length;
+    return [{ guest, verdict, rank: rankOf([verdict]), gaps }];
+  });
+  return rows.sort((a, b) => b.rank - a.rank || b.gaps - a.gaps);
+}
+
+function Guests({ rows, nowMs, cluster }: { rows: readonly Row[]; nowMs: number; cluster: Cluster }) {
   const t = useText();
-  const { coverage: p } = useProtectionText();
+  const v = useVerdictText();
+  const textOf = useFindingText(nowMs);
   const may = useRights();
   const { begin } = useGuestActions();
-  const hasPeers = cluster.nodes.length > 1;
-  const open = rows.filter(({ worst }) => needsUser(worst)).length;
-  const columns: [string, (row: Coverage) => Finding[]][] = [
-    [t.tab.backup, ({ backup, mounts }) => [backup, ...mounts]],
-    [p.replica, ({ replicas }) => replicas],
-    [p.failure, ({ ha }) => ha],
-  ];
-  const shownColumns = columns.slice(0, hasPeers ? undefined : 1);
+  const open = rows.filter(({ verdict }) => needsUser(verdict)).length;
+  const unknown = rows.filter(({ verdict }) => verdict.level === "unknown").length;
+  const total = [open > 0 && v.gaps(open, rows.length), unknown > 0 && v.unknown(unknown, rows.length)];
+  const columns: [string, Part][] = [[v.parts.backup, "backup"]];
+  if (cluster.nodes.length > 1) columns.push([v.parts.replica, "replica"], [v.failure, "ha"]);
   if (rows.length === 0)
     return (
-      <Panel title={p.title}>
+      <Panel title={v.title}>
         <p className="kv-quiet">{t.noGuests}</p>
       </Panel>
     );
   return (
     <Panel
-      title={p.title}
-      aside={<span className="kv-quiet">{open > 0 ? p.gaps(open, rows.length) : p.noGaps}</span>}
+      title={v.title}
+      aside={<span className="kv-quiet">{total.filter(Boolean).join(" · ") || v.noGaps}</span>}
     >
       <SortedTable
         rows={rows}
         look="kv-coverage"
-        keywords={(row) => shownColumns.flatMap(([, of]) => of(row).map(({ text }) => text)).join(" ")}
+        keywords={({ verdict }) =>
+          columns.flatMap(([, part]) => findingsOf(verdict, part).map(textOf)).join(" ")
+        }
         columns={[
           [t.column.guest, ({ guest }) => labelOf(guest)],
-          ...shownColumns.map(([name, of]) => [name, (row: Coverage) => rankOf(of(row))] as const),
+          ...columns.map(
+            ([name, part]) => [name, ({ verdict }: Row) => rankOf(findingsOf(verdict, part))] as const,
+          ),
         ]}
       >
         {(shown) =>
-          shown.map((row) => {
-            const { guest } = row;
-            return (
-              <tr key={guest.vmid}>
-                <th scope="row">
-                  <a href={hrefOf({ view: "guest", vmid: guest.vmid })}>
-                    <GuestIcon guest={guest} /> {labelOf(guest)}
-                  </a>
-                </th>
-                {shownColumns.map(([name, of]) => (
-                  <td key={name} data-label={name}>
-                    <Findings findings={of(row)} />
-                  </td>
-                ))}
-                <td className="kv-acts">
-                  {needsUser(row.worst) && !isOffline(cluster, guest.node) && (
-                    <Act
-                      name={t.guest.protect}
-                      label={p.protect(labelOf(guest))}
-                      refused={refusalOf(guest, cluster, may, t)(privilegeFor("protect"))}
-                      onClick={() => begin(guest, "protect")}
-                    />
-                  )}
+          shown.map(({ guest, verdict }) => (
+            <tr key={guest.vmid}>
+              <th scope="row">
+                <a href={hrefOf({ view: "guest", vmid: guest.vmid })}>
+                  <GuestIcon guest={guest} /> {labelOf(guest)}
+                </a>
+              </th>
+              {columns.map(([name, part]) => (
+                <td key={name} data-label={name}>
+                  <Findings findings={findingsOf(verdict, part)} nowMs={nowMs} />
                 </td>
-              </tr>
-            );
-          })
+              ))}
+              <td className="kv-acts">
+                {needsUser(verdict) && !isOffline(cluster, guest.node) && (
+                  <Act
+                    name={t.guest.protect}
+                    label={v.protect(labelOf(guest))}
+                    refused={refusalOf(guest, cluster, may, t)(privilegeFor("protect"))}
+                    onClick={() => begin(guest, "protect")}
+                  />
+                )}
+              </td>
+            </tr>
+          ))
         }
       </SortedTable>
     </Panel>
   );
 }
 
-const MARK_STATES = { fine: "done", neutral: "waiting", gap: "blocked", broken: "failed" } as const;
-const LOOKS = { fine: undefined, neutral: "kv-quiet", gap: undefined, broken: "kv-bad" };
-
-function Findings({ findings }: { findings: readonly Finding[] }) {
-  const { levels } = useProtectionText().coverage;
-  return (
-    <ul className="kv-checklist kv-findings">
-      {findings.map(({ level, text }) => (
-        <li key={text} className={LOOKS[level]}>
-          <Mark state={MARK_STATES[level]} label={levels[level]} />
-          {text}
-        </li>
-      ))}
-    </ul>
-  );
-}
-
 function BackupJobs({ jobs, cluster }: { jobs: readonly BackupJob[]; cluster: Cluster }) {
   const { t, language } = useLanguage();
-  const { coverage: p } = useProtectionText();
+  const v = useVerdictText();
   const { backupJobs: texts } = t;
   return (
     <Panel
       title={texts.title}
-      aside={<a href={hrefOf({ view: "datacenter", tab: "backups" })}>{p.toJobs}</a>}
+      aside={<a href={hrefOf({ view: "datacenter", tab: "backups" })}>{v.toJobs}</a>}
     >
       <Table
         hasActions={false}

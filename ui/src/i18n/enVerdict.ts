@@ -1,0 +1,90 @@
+/** The words for the server's verdicts about protection, in English. An empty value is not known. */
+
+import type { Finding } from "../api/verdicts";
+
+/** A finding's values as text. */
+export interface Values {
+  /** The finding's age, such as "5m 06s". */
+  age: string;
+  /** The finding's time. */
+  since: string;
+  storage: string;
+  node: string;
+  names: string;
+  cause: string;
+  percent: number;
+  reason: string;
+}
+
+const findings: Record<Finding["code"], (values: Values) => string> = {
+  "backup-ok": ({ age, storage }) => `${age} ago${storage && `, on ${storage}`}`,
+  "backup-none": () => "none",
+  "backup-pending": ({ age }) => (age ? `${age} ago; the job has not run yet` : "none yet"),
+  "backup-no-job": ({ age }) => `${age} ago, but in no job`,
+  "backup-missing": () => "no backup is left",
+  "backup-overdue": ({ age }) => `overdue${age && `, last ${age} ago`}`,
+  "backup-failed": ({ age }) => `failed ${age} ago`,
+  "backup-unknown": ({ storage, node, cause }) =>
+    `unknown${storage && ` on ${storage}`}${node && ` (${node})`}: ${cause}`,
+  "backup-beside-disk": () => "on the same storage as the disks",
+  "backup-on-node": () => "on the same node as the disks",
+  "backup-leaves-out": ({ names }) => `leaves out ${names}`,
+  "test-passed": ({ age }) => `restore test passed ${age} ago`,
+  "test-failed": ({ age }) => `restore test failed ${age} ago`,
+  "test-none": () => "no restore test yet",
+  "replica-ok": ({ node, age }) => `on ${node}, ${age} old`,
+  "replica-complete": ({ node }) => `on ${node}, has everything`,
+  "replica-in-sync": ({ node }) => `on ${node}, in sync`,
+  "replica-catching-up": ({ node, percent }) => `on ${node}, catching up, ${percent} %`,
+  "replica-alone": ({ node, since, reason }) =>
+    `on ${node}, alone${since && ` since ${since}`}${reason && `, because ${reason}`}`,
+  "replica-none": () => "none",
+  "replica-needless": () => "not needed",
+  "replica-missing": ({ node }) => `no complete copy on ${node}`,
+  "replica-offline": ({ node }) => `on ${node}, which is offline`,
+  "replica-unusable": ({ node, cause }) => `on ${node}, not usable${cause && `: ${cause}`}`,
+  "replica-failing": ({ node, age }) => `the job to ${node} fails${age && `; the replica is ${age} old`}`,
+  "replica-overdue": ({ node, age }) => `on ${node}, overdue, ${age} old`,
+  "replica-abandoned": ({ node, age, cause }) => `on ${node}${age && `, ${age} old`}: ${cause}`,
+  "replica-leaves-out": ({ names }) => `leaves out ${names}`,
+  "ha-starts": ({ node, age }) =>
+    `starts on ${node || "another node"}${age && `, and loses the last ${age}`}`,
+  "ha-moves": ({ node }) => `is off, and moves to ${node || "another node"} without starting`,
+  "ha-none": ({ cause }) => cause || "not under HA",
+  "ha-stays-off": ({ cause }) => `stays off${cause && `: ${cause}`}`,
+  "ha-stays": ({ cause }) => `is off, and can't be started elsewhere${cause && `: ${cause}`}`,
+  "ha-bound": ({ names }) => `kept on its node by ${names}`,
+  "ha-node-offline": ({ node }) => `${node} is offline now`,
+  "ha-unknown": () => "unknown at the moment",
+};
+
+/** The causes of findings about backups and replicas. */
+const causes: Readonly<Partial<Record<string, string>>> = {
+  offline: "the node is offline",
+  unreachable: "the storage does not answer",
+  unusable: "the storage is disabled or gone",
+  "too-old": "the node needs an upgrade",
+  unlisted: "being checked",
+  folder: "it went to a folder outside all storages",
+  "lacks-disk": "it lacks a disk",
+  "disk-replaced": "a disk was replaced",
+  "other-guest": "it is of an earlier guest",
+  "no-disks": "no disk is replicated",
+  "no-job": "no job updates it",
+  removing: "it is being removed",
+  disabled: "the job is disabled",
+};
+
+export const enVerdict = {
+  title: "Protection of each guest",
+  gaps: (count: number, all: number) => `Gaps in ${count} of ${all} guests`,
+  unknown: (count: number, all: number) => `Unknown for ${count} of ${all} guests`,
+  noGaps: "No guest has a gap",
+  levels: { fine: "fine", note: "note", unknown: "unknown", gap: "gap", broken: "problem" },
+  parts: { backup: "Backup", replica: "Replica", ha: "HA" },
+  failure: "If its node fails",
+  protect: (name: string) => `Protect ${name}`,
+  toJobs: "Change the jobs",
+  findings,
+  causes,
+};

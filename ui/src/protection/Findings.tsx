@@ -1,0 +1,101 @@
+/** Shows the findings of the server's verdict about a guest. The page judges nothing itself. */
+
+import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
+import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
+import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
+import OutlinedCircleIcon from "@patternfly/react-icons/dist/esm/icons/outlined-circle-icon";
+import QuestionCircleIcon from "@patternfly/react-icons/dist/esm/icons/question-circle-icon";
+import type { Finding, Level, Verdict } from "../api/verdicts";
+import { useLanguage } from "../i18n/text";
+import { duration, moment } from "../i18n/units";
+import { useVerdictText } from "../i18n/verdict";
+import "./findings.css";
+
+const LEVELS: readonly Level[] = ["fine", "note", "unknown", "gap", "broken"];
+const MARKS = {
+  fine: ["none", <CheckCircleIcon />],
+  note: ["notice", <OutlinedCircleIcon />],
+  unknown: ["warning", <QuestionCircleIcon />],
+  gap: ["warning", <ExclamationTriangleIcon />],
+  broken: ["error", <ExclamationCircleIcon />],
+} as const;
+const LOOKS: Partial<Record<Level, string>> = { note: "kv-quiet", broken: "kv-bad" };
+/** The findings that only say that a guest does without a replica or HA. */
+const ABSENT = new Set<Finding["code"]>(["replica-none", "replica-needless", "ha-none"]);
+
+export type Part = "backup" | "replica" | "ha";
+
+/** Returns the findings of one part. The restore test belongs to the backup. */
+export const findingsOf = (verdict: Verdict, part: Part): readonly Finding[] =>
+  part === "backup" && verdict.test ? [...verdict.backup, verdict.test] : verdict[part];
+
+/** Returns a number that sorts by the worst level. A note counts as fine. */
+export const rankOf = (findings: readonly { level: Level }[]): number =>
+  Math.max(0, ...findings.map(({ level }) => (level === "note" ? 0 : LEVELS.indexOf(level))));
+
+/** Returns a function that puts a finding into words. `nowMs` is the time of the server's answer. */
+export function useFindingText(nowMs: number): (finding: Finding) => string {
+  const { t, language } = useLanguage();
+  const v = useVerdictText();
+  return ({ code, time, storage = "", node = "", names = [], cause = "", percent = 0, reason = "" }) => {
+    const causes: Readonly<Partial<Record<string, string>>> = code.startsWith("ha-")
+      ? t.ha.outlook.causes
+      : v.causes;
+    return v.findings[code]({
+      age: time === undefined ? "" : duration(nowMs / 1000 - time),
+      since: time !== undefined && code === "replica-alone" ? moment(time, language, new Date(nowMs)) : "",
+      cause: causes[cause] ?? cause,
+      names: names.join(", "),
+      storage,
+      node,
+      percent,
+      reason,
+    });
+  };
+}
+
+function Mark({ level }: { level: Level }) {
+  const { levels } = useVerdictText();
+  const [severity, icon] = MARKS[level];
+  return (
+    <span role="img" aria-label={levels[level]} data-severity={severity}>
+      {icon}
+    </span>
+  );
+}
+
+/** Lists findings with their marks. With `href`, the first one links to the view that has the details. */
+export function Findings(props: { findings: readonly Finding[]; nowMs: number; href?: string }) {
+  const { findings, nowMs, href } = props;
+  const textOf = useFindingText(nowMs);
+  return (
+    <ul className="kv-findings">
+      {findings.map((finding, index) => (
+        <li key={index} className={LOOKS[finding.level]}>
+          <Mark level={finding.level} />
+          {href !== undefined && index === 0 ? <a href={href}>{textOf(finding)}</a> : textOf(finding)}
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+/** Shows a verdict in a table's cell: one mark for the backup, and for a replica and HA if they are set up. */
+export function Safeguards({ verdict, nowMs }: { verdict: Verdict | undefined; nowMs: number }) {
+  const { parts } = useVerdictText();
+  const textOf = useFindingText(nowMs);
+  if (verdict === undefined) return null;
+  return (
+    <span className="kv-safeguards">
+      {(["backup", "replica", "ha"] as const).map((part) => {
+        const findings = findingsOf(verdict, part);
+        if (findings[0] === undefined || ABSENT.has(findings[0].code)) return null;
+        return (
+          <span key={part} title={findings.map(textOf).join("; ")}>
+            <Mark level={LEVELS[rankOf(findings)] ?? "unknown"} /> {parts[part]}
+          </span>
+        );
+      })}
+    </span>
+  );
+}
