@@ -1,8 +1,8 @@
 """Measures what the verdicts of 2,000 guests on 32 nodes cost. Needs no lab.
 
 The guests exist only in the store. Each is under HA, and has a replica, a backup job and a backup on a shared
-storage. The figures are processor time in milliseconds. The store changes before each call, so that only what
-was parsed is cached.
+storage. The figures are processor time in milliseconds. The store changes before each call, except for the
+figures marked ``unchanged``. The verdicts keep no result, as they do in a daemon.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from kvorum.ha.model import ManagerStatus, Mode, State, Status, Usage
 from kvorum.ha.prospects import Prospects
 from kvorum.ha.protection import Gaps
 from kvorum.interface import plain, to_json
-from kvorum.protection import backup_lists
+from kvorum.protection import backup_lists, verdict_reader
 from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.protection.methods.verdicts import row_of
 from kvorum.protection.problems import find_problems
@@ -47,15 +47,15 @@ ROUNDS = 3
 
 
 class ClusterStore(MemoryStore):
-    """The store of n1, with the values of all nodes. Like the real client, it searches them in one table."""
+    """The store of n1, with the values that all nodes would publish."""
 
     def __init__(self) -> None:
         members = tuple(Member(name, n, "", True) for n, name in enumerate(NODES, 1))
         super().__init__("n1", Membership("bench", members, True, 1))
-        self.values = {(node, f"other-{number}"): b"" for node in NODES for number in range(20)}
+        self.values = dict[str, dict[str, bytes]]()
 
     def published(self, key: str) -> dict[str, bytes]:
-        return {node: value for (node, each), value in self.values.items() if each == key}
+        return dict(self.values.get(key, {}))
 
 
 async def cluster() -> ClusterStore:
@@ -86,22 +86,25 @@ async def cluster() -> ClusterStore:
     for node in NODES:
         await store.write(features.version_file_path(node), version)
         guests = [GuestRecord(vmid=v, name="", status="running") for v in HOMES if HOMES[v] == node]
-        store.values |= {
-            (node, statistics.KEY): msgspec.msgpack.encode(guests),
-            (node, storage_statistics.KEY): storage_statistics.encode(storages),
-            (node, reports.LRM): lrm,
-            (node, reports.CRM): reports.encode(reports.CrmReport(now)),
-            (node, announcement.KEY): announcement.encode(copies[v] for v in HOMES if TARGETS[v] == node),
+        own = {
+            statistics.KEY: msgspec.msgpack.encode(guests),
+            storage_statistics.KEY: storage_statistics.encode(storages),
+            reports.LRM: lrm,
+            reports.CRM: reports.encode(reports.CrmReport(now)),
+            announcement.KEY: announcement.encode(copies[v] for v in HOMES if TARGETS[v] == node),
         }
+        for key, value in own.items():
+            store.values.setdefault(key, {})[node] = value
     entries = tuple(Entry(vmid, backup_lists.owner_of(None), now - vmid) for vmid in HOMES)
     values = backup_lists.encode([BackupList("nas", now, entries)])
-    store.values |= {("n2", key): value for key, value in zip(backup_lists.KEYS, values, strict=False)}
+    store.values |= {key: {"n2": value} for key, value in zip(backup_lists.KEYS, values, strict=False)}
     return store
 
 
 async def measure() -> None:
     """Measure and print."""
     store = await cluster()
+    verdict_reader._MAX_KEPT_S = 0
     prospects, voters = Prospects(store), stored_shape(store)[0]
     verdicts = Verdicts(store, prospects)
 

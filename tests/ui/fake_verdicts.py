@@ -50,7 +50,7 @@ def _facts(world: World, vmid: int, past: Json, has_job: bool) -> Facts:
         guest["node"],
         layout_of(parse_config(vmid, "".join(f"{key}: {value}\n" for key, value in lines))),
         jobs=[_NIGHTLY] * has_job,
-        record=BackupState(last_success=past.get("last", 0), last_failure=past.get("failed", 0)),
+        record=BackupState(past.get("overdue", 0), past.get("last", 0), past.get("failed", 0)),
         replicas=[
             _replica(world, vmid, row) for row in world.replication if row["id"].startswith(f"{vmid}-")
         ],

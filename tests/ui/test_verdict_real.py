@@ -43,7 +43,7 @@ async def protect(nodes: ThreeNodes) -> None:
         await nodes.create(vmid, name=name, scsi0="local:0.01,format=qcow2")
         await nodes.replicate(vmid, node)
         await nodes.manage(vmid)
-    await nodes.call("POST", "/cluster/backup", {"vmid": 100, "storage": "shared", "schedule": "2099-01-01"})
+    await nodes.call("POST", "/cluster/backup", {"vmid": 100, "storage": "shared", "schedule": "02-29 03:00"})
     await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "shared"})
     await record_test(nodes, "ok")
 
@@ -107,6 +107,7 @@ def test_each_green_mark_ends_with_what_it_stands_for(root: Page, cluster: Serve
         expect_mark(in_table, text, level)
 
     go_to(root, "#/datacenter/coverage")
+    expect(root.get_by_role("region", name="Backup jobs")).to_contain_text("none is left: 100 web")
     expect_mark(mail, "starts on n3", "fine")
     cluster.run(nodes["n3"].kill())
     expect_mark(mail, "on n3, which is offline", "problem")

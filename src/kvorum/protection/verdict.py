@@ -10,6 +10,7 @@ backups (``BackupState``) can only make a verdict worse: a backup counts if a st
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -225,7 +226,8 @@ def _backup_state(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
         return Finding(Code.BACKUP_FAILED, Level.BROKEN, int(record.last_failure))
     # A job needs time for its first run. Until the record says when it began, it has just been added.
     since, doubt = record.covered_since or now, _doubt(facts, stock, newest)
-    has_job = any(job.runs_here for job in facts.jobs)
+    this_hour = now // 3600 * 3600  # keeps the results in the cache
+    has_job = any(job.runs_here and overdue_at(job.event, this_hour) < math.inf for job in facts.jobs)
     if has_job and record.last_success and not newest and not doubt:
         return Finding(Code.BACKUP_MISSING, Level.BROKEN)
     if is_overdue(max(since, record.last_success if doubt else min(newest, record.last_success or newest))):

@@ -90,6 +90,7 @@ BACKUPS = {
     "failing": (stock(), {"record": BackupState(1, LAST, NOW)}, "backup-failed"),
     "no job": (stock(), {"jobs": []}, "backup-no-job"),
     "another node's job": (stock(), {"jobs": [NIGHTLY._replace(runs_here=False)]}, "backup-no-job"),
+    "no further run": (stock(), {"jobs": [Job(CalendarEvent.parse("2020-01-01"))]}, "backup-no-job"),
     "nothing": (stock({}), {"jobs": []}, "backup-none"),
     "not recorded": (stock(), {"record": BackupState()}, "backup-ok"),
     "another storage is dead": (stock(dead="usb"), {}, "backup-ok"),

@@ -2,8 +2,8 @@
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
-import { useLastBackups } from "../api/backup";
 import { changeJob, removeJob, runJob, useJobs, useUncovered, type BackupJob } from "../api/backupJobs";
+import { useVerdicts } from "../api/verdicts";
 import { useRights } from "../api/rights";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
@@ -140,12 +140,16 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** The result of a job's last run. */
+/** The newest backup of a job's guests, or what is wrong with their backups. */
 export function Result({ job, guests }: { job: BackupJob; guests: readonly Guest[] }) {
   const { t, language } = useLanguage();
-  const { failed, overdue, last } = lastResult(job, guests, useLastBackups().data ?? []);
-  if (failed.length > 0) return <span className="kv-bad">{t.backupJobs.failed(labelsOf(failed))}</span>;
-  if (overdue.length > 0) return <span className="kv-late">{t.backupJobs.overdue(labelsOf(overdue))}</span>;
+  const { data, error } = useVerdicts();
+  if (error || !data) return error && t.unknown;
+  const { fault, last } = lastResult(job, guests, data);
+  if (fault) {
+    const look = fault.kind === "failed" || fault.kind === "missing" ? "kv-bad" : "kv-late";
+    return <span className={look}>{t.backupJobs[fault.kind](labelsOf(fault.guests))}</span>;
+  }
   return last === undefined ? (
     <span className="kv-quiet">{t.backupJobs.never}</span>
   ) : (

@@ -1,31 +1,36 @@
-/** The result of a backup job's last run, derived from the last backups of its guests. Pure. */
+/** Sums up the server's verdicts about the backups of a job's guests. Pure. */
 
-import type { LastBackup } from "../api/backup";
 import type { BackupJob } from "../api/backupJobs";
+import type { Finding, Verdict } from "../api/verdicts";
 import type { Guest } from "../tree/model";
 
+/** What can be wrong with a guest's backup, the worst first. */
+const FAULTS = ["failed", "missing", "overdue", "unknown"] as const;
+
 export interface LastResult {
-  /** The job's guests whose last backup failed. */
-  failed: Guest[];
-  /** The job's guests without a recent backup. */
-  overdue: Guest[];
-  /** When the newest good backup of any of the job's guests began, in Unix seconds. */
+  /** The worst fault, and the guests that have it. */
+  fault: { kind: (typeof FAULTS)[number]; guests: Guest[] } | undefined;
+  /** When the newest existing backup of any of the job's guests began, in Unix seconds. */
   last: number | undefined;
 }
+
+const findingsByGuest = new WeakMap<readonly Verdict[], Map<number, Finding | undefined>>();
 
 export function lastResult(
   job: BackupJob,
   guests: readonly Guest[],
-  backups: readonly LastBackup[],
+  verdicts: readonly Verdict[],
 ): LastResult {
-  const byId = new Map(backups.map((row) => [row.vmid, row]));
+  const byId =
+    findingsByGuest.get(verdicts) ?? new Map(verdicts.map(({ vmid, backup }) => [vmid, backup[0]]));
+  findingsByGuest.set(verdicts, byId);
   const covered = guests.filter((guest) => covers(job, guest));
-  const last = Math.max(0, ...covered.map(({ vmid }) => byId.get(vmid)?.last ?? 0));
-  return {
-    failed: covered.filter(({ vmid }) => byId.get(vmid)?.failed),
-    overdue: covered.filter(({ vmid }) => byId.get(vmid)?.overdue),
-    last: last || undefined,
-  };
+  const faults = FAULTS.map((kind) => ({
+    kind,
+    guests: covered.filter(({ vmid }) => byId.get(vmid)?.code === `backup-${kind}`),
+  }));
+  const last = Math.max(0, ...covered.map(({ vmid }) => byId.get(vmid)?.time ?? 0));
+  return { fault: faults.find((fault) => fault.guests.length > 0), last: last || undefined };
 }
 
 /** Returns whether a job includes a guest. */

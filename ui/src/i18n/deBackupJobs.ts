@@ -12,6 +12,8 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
     lastResult: "Letzte Sicherung",
     never: "noch keine",
     failed: (vms) => `fehlgeschlagen: ${vms}`,
+    missing: (vms) => `keine mehr vorhanden: ${vms}`,
+    unknown: (vms) => `unbekannt: ${vms}`,
     overdue: (vms) => `überfällig: ${vms}`,
     nextRun: "Nächster Lauf",
     restoreTest: "Wiederherstellungstest",

@@ -9,6 +9,8 @@ export const enBackupJobs = {
     lastResult: "Last backup",
     never: "none yet",
     failed: (vms: string) => `failed: ${vms}`,
+    missing: (vms: string) => `none is left: ${vms}`,
+    unknown: (vms: string) => `unknown: ${vms}`,
     overdue: (vms: string) => `overdue: ${vms}`,
     nextRun: "Next run",
     restoreTest: "Restore test",

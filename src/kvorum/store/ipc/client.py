@@ -45,7 +45,8 @@ class StoreClient(Store):
         self._membership = Membership(None, (), False, 0, "the store (pve-cluster) has not answered yet")
         self._membership_changed = asyncio.Event()
         self._watchers: set[asyncio.Queue[Change]] = set()
-        self._values: dict[tuple[str, str], tuple[bytes, float]] = {}
+        self._values: dict[str, dict[str, tuple[bytes, float]]] = {}
+        """The published values with their expiry, by key and node."""
         self._writer: asyncio.StreamWriter | None = None
         self._connected = asyncio.Event()
         self._snapshot: list[messages.Snapshot] = []
@@ -216,9 +217,7 @@ class StoreClient(Store):
 
     def published(self, key: str) -> Mapping[str, bytes]:
         now = asyncio.get_running_loop().time()
-        for name in [name for name, (_, until) in self._values.items() if until <= now]:
-            del self._values[name]
-        return {node: value for (node, k), (value, _) in self._values.items() if k == key}
+        return {node: value for node, (value, until) in self._values.get(key, {}).items() if until > now}
 
     async def watch(self, prefix: str = "") -> AsyncIterator[Change]:
         queue: asyncio.Queue[Change] = asyncio.Queue()
@@ -337,15 +336,16 @@ class StoreClient(Store):
             case messages.Holders(owners):
                 self._holders = owners
             case messages.Value(node, key, value, ttl):
-                self._values[node, key] = (value, asyncio.get_running_loop().time() + ttl)
+                self._values.setdefault(key, {})[node] = (value, asyncio.get_running_loop().time() + ttl)
             case messages.Members(membership):
                 # The server sends this message after the tree, so the mirror is complete now.
                 self._connected.set()
                 self._retry_delay_s = _RETRY_MIN
                 if membership != self._membership:
                     self._membership = membership
-                    nodes = membership.nodes
-                    self._values = {key: entry for key, entry in self._values.items() if key[0] in nodes}
+                    for by_node in self._values.values():
+                        for node in by_node.keys() - membership.nodes:
+                            del by_node[node]
                     self._membership_changed.set()
                     self._membership_changed = asyncio.Event()
             case messages.Snapshot():
