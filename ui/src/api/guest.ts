@@ -1,5 +1,6 @@
 /** The requests of a guest's tabs and of the wizard: devices, options, snapshots, consoles, new guests. */
 
+import { useQueries } from "@tanstack/react-query";
 import type { Answer, Having, Row } from "./answers";
 import { call } from "./client";
 import { callAndRefresh, refreshAll, startTask, useGuest, useLive } from "./live";
