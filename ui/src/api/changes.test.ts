@@ -78,6 +78,7 @@ const CLUSTER = [
   ["forecast"],
   ["problems"],
   ["ha"],
+  ["verdicts"],
 ];
 
 describe("the data that a change makes stale", () => {
