@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
 
 from pydantic import Field
@@ -32,6 +33,7 @@ from kvorum.replication.methods.jobs import JobId, ReplicationId, job_row
 from kvorum.replication.methods.receiving import PointRow
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.rollback import Rollback
+from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 
 LIST_S = 30.0
@@ -89,13 +91,17 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     check_rights(ctx, Request(Kind.ROLLBACK_TO_POINT, job.vmid))
     rollback = ctx.service(Rollback)
     rollback.check(job.vmid)
-    if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
-        raise ParameterError(
-            {"point": f"restore point '{p.point}' does not exist; see 'pvesr copies {job.vmid}'"}
-        )
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(ctx.service(Sender).keeping(job, p.point))
+        if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
+            raise ParameterError(
+                {"point": f"restore point '{p.point}' does not exist; see 'pvesr copies {job.vmid}'"}
+            )
+        kept = stack.pop_all()
 
     async def work(log: TaskLog) -> None:
-        await rollback.run(job, p.point, who=who, log=log)
+        with kept:
+            await rollback.run(job, p.point, who=who, log=log)
 
     return Work("replicarollback", str(job.vmid), work)
 

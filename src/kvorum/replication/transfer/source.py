@@ -125,12 +125,23 @@ class Sender:
         self._connections = Connections(folder)
         self._last_points: dict[tuple[str, str], tuple[int, str]] = {}
         """Maps (job id, target) to the last run's epoch and restore point. A failed run leaves no entry."""
+        self._kept: dict[str, str] = {}
         self.progress = defaultdict[str, Progress](Progress)
         """The progress of each job's latest run."""
 
     async def close(self) -> None:
         """Close the connections to the targets."""
         await self._connections.close()
+
+    @contextlib.contextmanager
+    def keeping(self, job: Job, point: str) -> Iterator[None]:
+        """Keep a restore point from expiring in the job's runs, also in one that has begun."""
+        self._kept[job.id] = point
+        try:
+            yield
+        finally:
+            if self._kept.get(job.id) == point:
+                del self._kept[job.id]
 
     async def run(
         self,
@@ -180,7 +191,7 @@ class Sender:
                 if verification is not None:
                     extra = not verification.has_findings
                 text = point.config.document.render()
-                keep = {"extra": True} if extra else {"beside": keep_point}
+                keep = {"extra": True} if extra else {"beside": keep_point or self._kept.get(job.id, "")}
                 complete = self.call(
                     job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
                 )
