@@ -238,6 +238,8 @@ def error_message(error: ErrorDetails) -> str:
             return f"value may only be {context.get('max_length')} characters long"
         case "string_too_short":
             return f"value must be at least {context.get('min_length')} characters long"
+        case "string_pattern_mismatch" if context.get("pattern") == r"^/[^\x00]*$":
+            return f"value '{value}' must be an absolute path, which begins with '/'"
         case "string_pattern_mismatch":
             return f"value '{value}' does not match the pattern '{context.get('pattern')}'"
         case "value_error":

@@ -24,6 +24,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.volumes import devices
+from kvorum.interface import Identity
 
 pytestmark = needs_mounts
 CT, CONFIG, DUMP = "/nodes/n1/lxc/200", "nodes/n1/lxc/200.conf", "/nodes/n1/vzdump"
@@ -170,6 +171,20 @@ async def test_a_stopped_backup_leaves_nothing(cluster: ThreeNodes) -> None:  # 
     assert not (await cluster.wait(upid)).succeeded
     await until(lambda: not leftovers(cluster.root) and "lock" not in cluster.store.read(CONFIG).text)
     await until(lambda: not list(cluster.root.glob("**/vzdump-lxc-*.tar*")))
+
+
+async def test_a_backup_says_that_its_guest_is_elsewhere_or_has_stopped(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster, start=1)
+    warnings: list[str] = []
+    await cluster.answer(Identity("root@pam"), "POST", "/nodes/n2/vzdump", {"vmid": 200}, warnings=warnings)
+    assert warnings == ["guest 200 is not backed up: it is on node 'n1'; run vzdump there"]
+
+    for number in range(16):
+        (root_of(cluster, "n1") / f"file{number}").write_bytes(os.urandom(1 << 20))
+    upid = await cluster.call("POST", DUMP, {"vmid": 200, "bwlimit": 2048})
+    await until(lambda: list(cluster.root.glob("**/*.tar.part")))
+    cluster["n1"].service(GuestManager).running(200).ended.set()
+    assert "CT 200 stopped while its files were being read" in (await cluster.wait(upid)).log
 
 
 _DAEMON = """

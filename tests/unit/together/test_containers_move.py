@@ -285,3 +285,13 @@ async def test_a_task_locks_a_stopped_container_while_it_has_a_shared_volume(
     await cluster.run("POST", f"/kvorum{CT}/fstrim")
     await cluster.call("POST", f"/kvorum{CT}/df")
     assert locks == ["mounted"] * 4 and "lock" not in config(cluster).settings
+
+
+async def test_a_container_keeps_running_if_the_target_lacks_its_folder(cluster: ThreeNodes) -> None:
+    (folder := cluster.root / "media").mkdir()
+    await create(cluster, mp0=f"{folder},mp=/media,shared=1", start=1)
+    folder.rmdir()
+    before = cluster["n1"].service(GuestManager).running(200)
+    with pytest.raises(KvorumError, match=r"would not start on node 'n2': mp0: .* does not exist"):
+        await cluster.run("POST", f"{CT}/migrate", {"target": "n2", "restart": 1})
+    assert cluster["n1"].service(GuestManager).running(200) is before

@@ -19,6 +19,7 @@ from kvorum.ha.changes import read_status
 from kvorum.ha.prospects import Prospects
 from kvorum.interface import Identity
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer.rollback import Rollback
 
 # ruff: noqa: F811
 pytestmark = needs_mounts
@@ -210,12 +211,12 @@ async def test_a_new_container_never_gets_the_replica_of_an_earlier_one(cluster:
 
 async def test_what_only_vms_can_have_is_refused_with_the_reason(cluster: ThreeNodes) -> None:
     await create(cluster)
-    with pytest.raises(KvorumError, match="no quorum driver"):
+    with pytest.raises(KvorumError, match="on two nodes at once"):
         await cluster.call("POST", "/cluster/replication", {**JOB, "mode": "sync"})
     with pytest.raises(KvorumError, match=r"Replicate the CT .*\(pct move-volume 200 rootfs STORAGE\)"):
         await cluster.manage(200)
     await cluster.replicate(200, "n2")
-    with pytest.raises(KvorumError, match="no quorum driver"):
+    with pytest.raises(KvorumError, match="on two nodes at once"):
         await cluster.call("PUT", "/cluster/replication/200-0", {"mode": "sync"})
     with pytest.raises(KvorumError, match="has no boot test"):
         await cluster.call("PUT", "/cluster/replication/200-0", {"boot-test": "daily"})
@@ -277,3 +278,26 @@ async def test_the_clusters_update_names_its_containers_and_brings_them_back(clu
     assert (await ended(cluster)).startswith("The update has ended")
     await until(lambda: (cluster.runs_on(200), cluster.runs_on(201)) == ("n1", "n1"))
     assert [task.succeeded for task in await cluster.tasks("n1", "vzmigrate")] == [True, True]
+
+
+async def test_a_run_does_not_expire_the_point_of_a_rollback_that_is_about_to_begin(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await create(cluster)
+    await cluster.call("POST", "/cluster/replication", {**JOB, "points": 2})
+    for name in ("old", "new"):
+        await power(cluster, "start")
+        write(cluster, name)
+        await cluster.run_replication(200)
+        await power(cluster, "shutdown")
+    oldest, run = (await copies(cluster))[-1]["copy"], Rollback.run
+
+    async def after_a_run(*arguments: Any, **options: Any) -> None:
+        for _ in range(2):
+            await cluster.run_replication(200)
+        await run(*arguments, **options)
+
+    monkeypatch.setattr(Rollback, "run", after_a_run)
+    await cluster.run("POST", "/kvorum/nodes/n1/replication/200-0/rollback", {"point": oldest})
+    await power(cluster, "start")
+    assert "old" in files(cluster)

@@ -33,8 +33,20 @@ export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
  * Runs a job on these nodes now, and returns the UPIDs of the tasks.
  * A node with none of the job's VMs starts no task.
  */
-export async function runJob(nodes: readonly string[], options: Parameters): Promise<string[]> {
-  const requests = nodes.map((node) => call("POST", `${nodePath(node)}/vzdump`, options));
+export async function runJob(
+  nodes: readonly string[],
+  options: Parameters,
+  nodeOf: (vmid: number) => string | undefined = () => undefined,
+): Promise<string[]> {
+  const listed = typeof options.vmid === "string" ? options.vmid.split(/[,;\s]+/) : undefined;
+  const requests = nodes.flatMap((node) => {
+    // A node warns of another node's guest. One that no online node has stays listed, to get that warning.
+    const isElsewhere = (owner?: string) => owner !== undefined && owner !== node && nodes.includes(owner);
+    const vmid = listed?.filter((id) => !isElsewhere(nodeOf(Number(id)))).join(",");
+    return vmid === ""
+      ? []
+      : [call("POST", `${nodePath(node)}/vzdump`, { ...options, ...(vmid && { vmid }) })];
+  });
   const answers = await Promise.all(requests).finally(() => void refreshAll());
   return answers.filter((answer) => answer.startsWith("UPID:"));
 }

@@ -45,6 +45,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
       const [upid] = await runJob(
         online.map(({ name }) => name),
         printRun(job),
+        (vmid) => cluster.guests.find((guest) => guest.vmid === vmid)?.node,
       );
       if (upid === undefined) throw new Error(texts.nothingToRun);
       follow(upid);

@@ -103,6 +103,7 @@ async def start_next_test(ctx: Context, storage: str, vmids: Collection[int], lo
             work = await restore_test(
                 ctx, RestoreTestParameters(node=ctx.store.node, volume=backup.volid, storage=None)
             )
-            ctx.service(TaskRunner).start(work, ctx.identity.name)
+            upid = ctx.service(TaskRunner).start(work, ctx.identity.name)
+            log.line(f"INFO: the restore test of '{backup.volid}' runs as the task {upid}")
     except KvorumError as error:
         log.warn(f"can't test any backup on storage '{storage}': {error}")

@@ -228,6 +228,10 @@ def _selected_vmids(ctx: Context, p: VzdumpParameters) -> list[int]:
     if p.vmid is not None:
         for vmid in p.vmid:
             ctx.require(f"/vms/{vmid}", "VM.Backup")
+            if not p.job_id and (owner := owner_of.get(int(vmid), node)) != node:  # a job runs on all nodes
+                ctx.warnings.append(
+                    f"guest {vmid} is not backed up: it is on node '{owner}'; run vzdump there"
+                )
         return [int(vmid) for vmid in p.vmid if owner_of.get(int(vmid), node) == node]
     local = [vmid for vmid, owner in owner_of.items() if owner == node and not is_test_vm(vmid)]
     if p.pool is not None:

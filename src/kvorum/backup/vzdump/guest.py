@@ -9,6 +9,7 @@ import time
 import uuid
 from functools import partial
 
+from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
 from kvorum.backup.vzdump import containers
 from kvorum.backup.vzdump.hold import Hold, Holds
@@ -211,6 +212,8 @@ class GuestBackups:
         except KvorumError as error:
             if point.lost_reason:  # tar knows only that a read has failed
                 raise NbdError(point.lost_reason) from error
+            if await self._points.has_stopped(point):
+                raise BackupError(f"{point.config.label} stopped while its files were being read") from error
             raise
 
     async def _run_job(self, job: Writing, point: PointInTime, progress: ProgressLines) -> Packed:

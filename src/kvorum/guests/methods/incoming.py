@@ -5,12 +5,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 
 import msgspec
 from pydantic import Field
 
 from kvorum.core.recovery import DaemonLog
+from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.obstacles import missing_files
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.request import Change, Request
@@ -90,6 +93,16 @@ async def incoming_resume(ctx: Context, p: TokenParameters) -> None:
 async def incoming_abort(ctx: Context, p: TokenParameters) -> None:
     """Cancel an incoming migration, and remove what was created for it."""
     await _incoming(ctx).abort(p.vmid, p.token)
+
+
+@method("POST", f"{_INCOMING}/files", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def incoming_files(ctx: Context, p: GuestPath) -> None:
+    """Check that this node has a container's folders and devices, before the container is shut down."""
+    file = ctx.service(GuestManager).registry.find_file(p.vmid)
+    if file is not None:
+        files = missing_files(ContainerConfig.parse(p.vmid, file.text, file.path).applied())
+        if missing := await asyncio.to_thread(next, files, ""):
+            raise GuestError(f"CT {p.vmid} would not start on node '{ctx.store.node}': {missing}")
 
 
 @method("POST", f"{_INCOMING}/start", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -32,6 +32,7 @@ async def migrate(services: Services, restarts: Restarts, options: MigrationOpti
         async with manager.gate.lead_up(options.operation):
             migration, start = Migration(services, replace(options, online=False), log), None
             await migration.check_before_shutdown()
+            await services.peers.call(target, "POST", f"/kvorum/nodes/{target}/incoming/{vmid}/files", {})
             replica = await copies.renew(vmid, target, log) if migration.copies_disks else None
             await migration.check_before_shutdown()  # time has passed
             runs = manager.running(vmid) is not None  # somebody may have stopped it meanwhile

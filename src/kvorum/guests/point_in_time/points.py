@@ -273,6 +273,11 @@ class PointsInTime(Participant):
         if point.lost_reason:
             raise active.error(f"{label}: {point.lost_reason}")
 
+    async def has_stopped(self, point: PointInTime) -> bool:
+        """Returns whether the QEMU that serves a point has ended, or does so in a moment."""
+        hosts = [active.guest for active in self._active.values() if active.point is point and active.guest]
+        return bool(hosts) and await hosts[0].process.wait(QEMU_EXIT_WAIT_S)
+
     async def interrupt(self, vmid: int, reason: str) -> None:
         """End the point that a replication reads, if there is one. Its reader gets ``Interrupted``."""
         if (active := self._active.get((vmid, running.REPLICATION))) is not None:

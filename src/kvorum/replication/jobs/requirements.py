@@ -21,7 +21,7 @@ from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import Storages
 from kvorum.store import Store
 
-NO_SYNC = "a container's volumes have no quorum driver below them, which would write to both nodes"
+NO_SYNC = "only a VM's disks can be written on two nodes at once"
 """Why a container's job can't be synchronous."""
 NO_BOOT_TEST = "a container's replica has no boot test; make a clone with 'pvesr clone-copy', and start that"
 
