@@ -8,8 +8,6 @@ from aiohttp import web
 from fake_digest import digest_of, expect_digest
 from fake_world import WORLD, Json, data, refuse
 
-_TIME = "Thu Dec 24 00:00:00 2026"
-
 
 async def status(request: web.Request) -> web.Response:
     world = request.app[WORLD]
@@ -18,15 +16,15 @@ async def status(request: web.Request) -> web.Response:
     if ha.agents and ha.resources:
         master = min(ha.agents)
         rows.append(
-            {"id": "master", "type": "master", "node": master, "status": f"{master} (active, {_TIME})"}
+            {"id": "master", "type": "master", "node": master, "status": "", "kvorum-state": "active"}
         )
     for node in world.votes if ha.agents or ha.resources else ():
         row: Json = {"id": f"lrm:{node}", "type": "lrm", "node": node}
         is_active = any(world.guests[int(sid[3:])]["node"] == node for sid in ha.resources)
-        state = "active, watchdog active" if is_active else "idle, watchdog standby"
+        state, watchdog = ("active", "active") if is_active else ("idle", "standby")
         if node in ha.in_maintenance:
-            state = "maintenance mode, watchdog standby"
-        agent_status = {"status": f"{node} ({state}, {_TIME})", "timestamp": 9}
+            state, watchdog = "maintenance", "standby"
+        agent_status = {"status": "", "kvorum-state": state, "kvorum-watchdog": watchdog, "timestamp": 9}
         rows.append(
             row | (agent_status if node in ha.agents else {"status": f"{node} (unable to read lrm status)"})
         )

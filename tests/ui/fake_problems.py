@@ -10,7 +10,7 @@ def problem(code: str, object: str, message: str, severity: str = "error", **val
     """Returns an entry of the list. ``object`` has the form ``node/pve``."""
     type, _, id = object.partition("/")
     row: Json = {"code": code, "severity": severity, "object": {"type": type, "id": id}, "nodes": ["pve"]}
-    return row | {"message": message, "remedy": "Mend it.", "values": values}
+    return row | {"message": message, "remedy": "Mend it.", "values": values, "group": f"{code}:{id}"}
 
 
 async def problems(request: web.Request) -> web.Response:
@@ -31,14 +31,18 @@ async def log(request: web.Request) -> web.Response:
         "node": "pve",
         "user": "root@pam",
     }
-    messages = request.app[WORLD].ha.log
-    return data([source | {"id": f"{uid}:pve", "uid": uid, "msg": text} for uid, text in enumerate(messages)])
+    entries = request.app[WORLD].ha.log
+    return data([source | {"id": f"{uid}:pve", "uid": uid} | entry for uid, entry in enumerate(entries)])
 
 
 async def failures(request: web.Request) -> web.Response:
     vmid = request.query.get("vmid")
     rows = [{"time": 1_773_435_604, **row} for row in request.app[WORLD].ha.failures]
     return data([row for row in rows if vmid is None or int(vmid) in row["guests"]])
+
+
+async def rescues(request: web.Request) -> web.Response:
+    return data([])
 
 
 async def create_bridge(request: web.Request) -> web.Response:
@@ -56,5 +60,6 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_post(f"{api}/cluster/problems", problems)
     app.router.add_get(f"{api}/cluster/log", log)
     app.router.add_get(f"{api}/kvorum/cluster/failures", failures)
+    app.router.add_get(f"{api}/kvorum/cluster/rescues", rescues)
     app.router.add_get(f"{api}/version", version)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/network/bridge", create_bridge)

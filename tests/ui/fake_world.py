@@ -110,8 +110,8 @@ class Ha:
     refuse: str = ""
     """When set, changes are refused with this message."""
     in_maintenance: set[str] = field(default_factory=set)
-    log: list[str] = field(default_factory=list)
-    """The messages in the cluster's log."""
+    log: list[Json] = field(default_factory=list)
+    """The messages in the cluster's log, with their causes."""
     failures: list[Json] = field(default_factory=list)
     """The history of failures, newest first."""
 

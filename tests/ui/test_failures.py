@@ -50,7 +50,11 @@ def test_problems_are_german_if_their_code_is_known(open_page: Any, logged_in: A
     ]
     panel = logged_in(open_page(locale="de-DE")).get_by_role("region", name="Probleme")
     expect(panel.get_by_role("listitem")).to_contain_text(
-        ["Die letzte Sicherung von VM 100 ist fehlgeschlagen.", "A value is missing.", "A later version"]
+        [
+            "Die letzte Sicherung von VM 100 (web) ist fehlgeschlagen.",
+            "A value is missing.",
+            "A later version",
+        ]
     )
 
 
@@ -121,7 +125,7 @@ def test_required_fencing_is_confirmed_from_any_view(page: Page, server: Any) ->
     server.world.ha.resources = {"vm:110": {"state": "fence", **waits}}
     server.world.online.discard("pve2")
     banner = page.locator(".kv-outages")
-    expect(banner).to_contain_text("110 build: waits for a fence agent to switch pve2 off")
+    expect(banner).to_contain_text("110 build: waits for a fence agent")
     banner.get_by_role("button", name="pve2 is off").click()
     press(page, "pve2 is off")
     expect(banner.get_by_role("button")).to_have_count(0)
@@ -129,13 +133,11 @@ def test_required_fencing_is_confirmed_from_any_view(page: Page, server: Any) ->
 
 
 def test_a_failover_stays_in_the_history_of_the_cluster_and_the_vm(page: Page, server: Any) -> None:
-    replica = (
-        "vm:100 continues from its replica on pve, as it was at 2026-05-04 10:15:00: "
-        "the last 145 s before node pve2 failed are lost"
-    )
+    replica = {"code": "replica-used", "values": {"vmid": 100, "node": "pve", "from": "pve2", "lost": 145}}
+    recovered = {"code": "recovery-target", "values": {"vmid": 1000, "from": "pve2", "to": "pve"}}
     server.world.ha.failures = [
-        {"kind": "ha", "guests": [100], "message": replica},
-        {"kind": "ha", "guests": [1000], "message": "vm:1000 is recovered from pve2 to pve"},
+        {"kind": "ha", "guests": [100], "message": "", "cause": replica},
+        {"kind": "ha", "guests": [1000], "message": "", "cause": recovered},
         {"kind": "lost", "guests": [100, 110], "node": "pve2", "message": ""},
         *[{"kind": "back", "guests": [], "node": "pve3", "message": ""}] * 6,
     ]
@@ -151,7 +153,7 @@ def test_a_failover_stays_in_the_history_of_the_cluster_and_the_vm(page: Page, s
     )
     visit(page, "100")
     expect(entries).to_have_text([lost, "Node pve2 was lost. VM 100 was running there."])
-    server.world.ha.log = [f"HA: {replica}"]
+    server.world.ha.log = [{"msg": "HA: vm:100 continues from its replica", "cause": replica}]
     go_to(page, "#/datacenter/log")
     expect(page.get_by_role("row", name=lost)).to_be_visible()
 
@@ -214,8 +216,8 @@ def test_a_problems_cause_and_a_switch_by_hand_are_german(
     server.world.problems = [
         problem("no-kvm", "node/pve", "No KVM.", node="pve", reason="r", remedy="r", cause="firmware")
     ]
-    text = "vm:100 was switched by hand to its replica on pve: it lacks up to 9 s of its writes on node pve2"
-    server.world.ha.failures = [{"kind": "ha", "guests": [100], "message": text}]
+    cause = {"code": "switched-to-replica", "values": {"vmid": 100, "node": "pve", "from": "pve2", "lost": 9}}
+    server.world.ha.failures = [{"kind": "ha", "guests": [100], "message": "", "cause": cause}]
     main = logged_in(open_page(locale="de-DE")).get_by_role("main")
     expect(main).to_contain_text("Aktivieren Sie VT-x")
     expect(main).to_contain_text(

@@ -20,16 +20,30 @@ class Cause(TypedDict):
     values: dict[str, str | int]
 
 
-class CodedWarning(str):
-    """The text of a warning, with its cause. Code that only prints warnings treats it as any other text."""
+class CodedText(str):
+    """A text with its cause. Code that only prints it treats it as any other text."""
 
     cause: Cause
 
     def __new__(cls, text: str, cause: Cause) -> Self:
         """Returns ``text`` with its cause."""
-        warning = super().__new__(cls, text)
-        warning.cause = cause
-        return warning
+        coded = super().__new__(cls, text)
+        coded.cause = cause
+        return coded
+
+
+class CodedWarning(CodedText):
+    """The text of a warning, with a cause from ``ErrorCode``."""
+
+
+def cause_of(text: str) -> Cause | None:
+    """Returns the cause of a ``CodedText``, or ``None`` for any other text."""
+    return text.cause if isinstance(text, CodedText) else None
+
+
+def warning_line(text: str) -> str:
+    """Returns the line of a task's log for a warning. The line keeps the warning's cause."""
+    return CodedWarning(f"WARN: {text}", text.cause) if isinstance(text, CodedWarning) else f"WARN: {text}"
 
 
 def causes_of(warnings: Iterable[str]) -> dict[str, Cause]:
@@ -173,6 +187,11 @@ class ErrorCode(Enum):
     HA_STALE_REPLICA = "Warning: no job keeps the guest's replica fresh.", "vmid", "node", "reason"
     HA_LEAVES_BEHIND = "Warning: a failover loses a part of the configuration.", "vmid", "node", "reason"
     HA_NO_MAJORITY = "Warning: if the node fails, the others have no majority.", "node", "reason"
+    HA_STARTS_WHEN_ARMED = "Warning: HA is disarmed, and starts the guest only when it is armed.", "vmid"
+    NODE_NOT_SHUT_DOWN = "Warning: the shutdown of the cluster does not reach an offline node.", "node"
+    THIRD_VOTE_REMOVED = ("Warning: two nodes remain, and each needs the other for quorum.",)
+    DISK_NOT_BACKED_UP = "Warning: a disk is on no storage, so the backup lacks it.", "drive", "file"
+    RESTORE_POINT_REMOVED = "Warning: a migration removes a restore point inside the old disks.", "snapshot"
 
     def __init__(self, meaning: str, *value_names: str) -> None:
         self.meaning = meaning

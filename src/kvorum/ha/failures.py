@@ -18,6 +18,7 @@ from collections.abc import Collection, Iterable, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.core.error_codes import Cause, cause_of
 from kvorum.core.errors import KvorumError
 from kvorum.guests import owners
 from kvorum.guests.status.statistics import read_records
@@ -28,7 +29,7 @@ from kvorum.store.edits import Edit, edit_files
 
 FILE = "failures.jsonl"
 MAX_BYTES = 128 << 10
-"""The size beyond which the oldest entries are dropped. It is enough for about 800 entries."""
+"""The size beyond which the oldest entries are dropped. It is enough for about 500 entries."""
 GRACE_S = 5.0
 """A node that returns within this time is not recorded, because a restart of Corosync is no failure."""
 WRITE_S = 1.0
@@ -55,6 +56,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     """For ``HA``: the manager's sentence."""
     lasts: bool = False
     """Whether the lost node has not returned yet."""
+    cause: Cause | None = None
+    """For ``HA``: the sentence as a code with values. Entries of Kvorum 0.3 lack it."""
 
     @property
     def sentence(self) -> str:
@@ -132,11 +135,11 @@ class FailureHistory:
         self._woken = asyncio.Event()
 
     def note_ha(self, line: str) -> None:
-        """Record a line that HA's manager writes to the cluster log."""
+        """Record a line that HA's manager writes to the cluster log, with its cause if it has one."""
         text = line.removeprefix(_HA_PREFIX)
         if text != line and not _HA_LOST.match(text):  # ``watch`` records the loss itself
             guests = tuple(int(vmid) for vmid in re.findall(r"\b(?:vm|ct):(\d+)", text))
-            self._reports.append(Entry(time.time(), HA, guests=guests, text=text))
+            self._reports.append(Entry(time.time(), HA, guests=guests, text=text, cause=cause_of(line)))
             self._woken.set()
 
     async def watch(self) -> None:

@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import time
 from collections.abc import Callable, Collection, Mapping
 
 from kvorum.cluster.fencing import Fencing
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests import running_hooks
@@ -258,7 +259,10 @@ class ManagedGuests(Participant, Fencing):
                 if is_done(action, operation.target, progress):
                     break
                 if record.disarm is not None and action is Action.START and not is_arm_pending(self._store):
-                    follower.log.warn(f"HA is disarmed, so {label} starts only when HA is armed")
+                    text = f"HA is disarmed, so {label} starts only when HA is armed"
+                    follower.log.warn(
+                        CodedWarning(text, ErrorCode.HA_STARTS_WHEN_ARMED.cause(vmid=operation.vmid))
+                    )
                     return
                 if earlier_hooks & running_hooks(operation.vmid) and time.monotonic() > hook_deadline:
                     follower.log.warn("HA carries out the request after the guest's hookscript has ended")
@@ -312,10 +316,15 @@ class GuestStates:
         self._store = store
         self._by_sid = Memo(_states)
         self._by_vmid = Memo(self._of_guests)
+        self._recovered = Memo(_recovered)
 
     def all(self) -> Mapping[int, str]:
         """Returns the states of the guests that HA manages, by their ids."""
         return self._by_vmid.of(self._store.version)
+
+    def recovered(self) -> Mapping[int, str]:
+        """Maps each guest that HA has just recovered to its failed node (``Status.recovered_from``)."""
+        return self._recovered.of(self._store.read(status_file.FILE))
 
     def of(self, sid: str) -> str | None:
         """Returns the state of a resource, or ``None`` if HA does not have it."""
@@ -330,10 +339,20 @@ class GuestStates:
         return {vmid_of(sid): state for sid, state in states.items() if not names_other_type(guests, sid)}
 
 
+@functools.lru_cache(maxsize=1)
+def _statuses(text: str) -> Mapping[str, Status]:
+    try:
+        return status_file.parse_status(text).resources
+    except ValueError:
+        return {}  # the HA status API reports this error
+
+
+def _recovered(record: File | None) -> dict[int, str]:
+    statuses = _statuses(record.text if record is not None else "")
+    return {vmid_of(sid): status.recovered_from for sid, status in statuses.items() if status.recovered_from}
+
+
 def _states(files: tuple[File | None, File | None]) -> dict[str, str]:
     configured, record = files
-    try:
-        statuses = status_file.parse_status(record.text if record is not None else "").resources
-    except ValueError:
-        statuses = {}  # the HA status API reports this error
+    statuses = _statuses(record.text if record is not None else "")
     return {sid: shown_state(resource, statuses.get(sid)) for sid, resource in _resources(configured).items()}

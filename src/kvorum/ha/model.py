@@ -294,6 +294,11 @@ class Status:
     """
     tried_replicas: tuple[str, ...] = ()
     """The nodes to which the guest has failed over because of a damaged disk, since it last ran."""
+    recovered_from: str = ""
+    """The node from which HA has just recovered the guest. HA's decisions don't depend on it.
+
+    It stays until the guest runs and that node is back, or until the resource gets another order.
+    """
 
     @property
     def is_stranded(self) -> bool:

@@ -74,6 +74,8 @@ Row = TypedDict(
         "max_relocate": NotRequired[int],
         "failback": NotRequired[bool],
         "comment": NotRequired[str],
+        "kvorum-state": NotRequired[str],
+        "kvorum-watchdog": NotRequired[Literal["active", "standby", "released"]],
         "kvorum-trouble": NotRequired[str],
         "kvorum-error": NotRequired[str],
         "kvorum-lacks": NotRequired[str],
@@ -85,7 +87,11 @@ Row = TypedDict(
         "full": NotRequired[Opaque],
     },
 )
-"""A row of the status. ``type`` says what it describes, and so which of the other fields it has."""
+"""A row of the status. ``type`` says what it describes, and so which of the other fields it has.
+
+``kvorum-state`` is a daemon's state, if it reports one: ``active``, ``idle``, ``maintenance``, ``restart`` or
+``shutdown``.
+"""
 
 _MODES = {Mode.MAINTENANCE: "maintenance mode", Mode.RESTART: "restart mode", Mode.SHUTDOWN: "shutdown mode"}
 _RESTING = frozenset({State.STOPPED, State.FREEZE, State.ERROR})
@@ -183,7 +189,10 @@ def _master(facts: Facts) -> Row:
         status += f" - {_disarmed(facts.record.disarm)}"
     if facts.scheduler != "basic":
         status += f" - {facts.scheduler} load CRS"
-    return {"id": "master", "type": "master", "node": facts.master, "status": status, "timestamp": timestamp}
+    row: Row = {"id": "master", "type": "master", "node": facts.master, "status": status}
+    if report:
+        row["kvorum-state"] = "active"
+    return {**row, "timestamp": timestamp}
 
 
 def _fencing(facts: Facts) -> Row:
@@ -223,9 +232,10 @@ def _lrm(node: str, facts: Facts) -> Row:
             row["kvorum-trouble"] = "\n".join(filter(None, troubles))
         return row
     active = report.state == "active"
-    watchdog = "released" if report.mode is Mode.DISARM else "active" if active else "standby"
+    row["kvorum-watchdog"] = "released" if report.mode is Mode.DISARM else "active" if active else "standby"
+    row["kvorum-state"] = str(report.mode) if report.mode in _MODES else "active" if active else "idle"
     state = _MODES.get(report.mode, report.state)
-    status = f"{node} ({state}, watchdog {watchdog}, {time.ctime(report.timestamp)})"
+    status = f"{node} ({state}, watchdog {row['kvorum-watchdog']}, {time.ctime(report.timestamp)})"
     if report.watchdog.problem:
         row["kvorum-trouble"] = no_watchdog_message(node, report)
     elif report.slow_reason and late is None:

@@ -64,13 +64,14 @@ def _not_running(sid: str, status: Status, wait: Wait | None, *, shall_run: bool
     if status.state is not State.RECOVERY and not needs_confirmation:
         return None
     reason = wait.sentence if wait is not None else "See 'ha-manager status'."
+    cause = {"cause": str(wait.cause)} if wait is not None else {}
     return Problem(
         "ha-waiting",
         Severity.ERROR,
         Object.guest(vmid),
         f"{label} is unavailable, because HA can't recover it from node {status.node}.",
         reason,
-        {"vmid": vmid, "node": status.node, "reason": reason},
+        {"vmid": vmid, "node": status.node, "reason": reason, **cause},
     )
 
 

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kvorum.ha.model import Event
+from kvorum.core.error_codes import Cause
+from kvorum.ha.model import Event, vmid_of
 from kvorum.store import Severity
 
 _SENTENCES: Mapping[str, str] = {
@@ -83,10 +84,22 @@ def sentence(event: Event) -> str:
         return f"{event.kind}: {', '.join(f'{key} {value}' for key, value in facts.items())}"
 
 
+def cause(event: Event) -> Cause:
+    """Returns an event as a code with values, from which clients write their own sentence."""
+    values: dict[str, str | int] = {
+        key: value if isinstance(value, int) else _format_value(value)
+        for key, value in event.facts.items()
+        if key not in ("service", "reason", "loss")  # the message has the English clauses
+    }
+    if "service" in event.facts:
+        values["vmid"] = vmid_of(str(event.facts["service"]))
+    return Cause(code=event.kind.replace("_", "-"), values=values)
+
+
 def loss_clause(lost_s: float, node: str, *, is_damaged: bool = False) -> str:
     """Returns a clause that says how many seconds of writes a failover away from ``node`` has cost.
 
-    With ``is_damaged``, only a disk has failed. Programs and the page recognize these clauses by their words.
+    With ``is_damaged``, only a disk has failed. Programs recognize these clauses by their words.
     """
     if not lost_s:
         return f"no write from before the failure on node {node} is lost"

@@ -76,6 +76,7 @@ def _resource(sid: str, data: Mapping[str, Any]) -> Status:
         damaged=bool(data.get("damaged")),
         damaged_at=float(data.get("damaged_at", 0)),
         tried_replicas=tuple(data.get("tried_replicas") or ()),
+        recovered_from=str(data.get("recovered_from", "")),
     )
 
 
@@ -99,6 +100,7 @@ def _status_to_dict(sid: str, status: Status) -> dict[str, Any]:
         "damaged": int(status.damaged),
         "damaged_at": status.damaged_at,
         "tried_replicas": list(status.tried_replicas),
+        "recovered_from": status.recovered_from,
     }
     fields = {key: value for key, value in data.items() if value or (key == "timeout" and value is not None)}
     return fields if status.seen else fields | {"seen": 0}

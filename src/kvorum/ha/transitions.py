@@ -115,6 +115,8 @@ def _note_running(round: Round, sid: str, status: Status) -> Status:
         round.log_event("relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes)
     if status.damaged_at:
         status = round.amend(sid, damaged_at=0.0)
+    if status.recovered_from and round.nodes.get(status.recovered_from) not in _AWAY:
+        status = round.amend(sid, recovered_from="")
     if status.failed_nodes or not status.running:
         avoided = tuple(sorted({*status.avoided_nodes, *status.failed_nodes} - {status.node}))
         status = round.amend(sid, running=True, failed_nodes=(), tried_replicas=(), avoided_nodes=avoided)
@@ -402,6 +404,7 @@ def _take_over(round: Round, takeover: Takeover) -> None:
         round.log_event("lock_removed", service=sid, lock=round.resources[sid].lock)
     round.takeovers.append(takeover)
     round.change(sid, wanted(round, sid), node=target)
+    round.amend(sid, recovered_from=takeover.source)
 
 
 def _why_no_target(board: Board, sid: str) -> tuple[Cause, str]:
@@ -465,6 +468,7 @@ def _why_no_failover(round: Round, sid: str, status: Status) -> str:
     return _why_no_target(round.board.wide.without(status.node), sid)[1]
 
 
+_AWAY = (NodeState.UNKNOWN, NodeState.FENCE)
 _IDLE_LOCKS = ("", "suspended")
 """The locks of a guest on which no operation is running."""
 _FREEZABLE = frozenset({State.STARTED, State.STOPPED, State.REQUEST_STOP})

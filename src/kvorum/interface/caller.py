@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple, Protocol
 
 from kvorum.core import ids
+from kvorum.core.error_codes import warning_line
 from kvorum.core.errors import HandledBy, KvorumError, ParameterError, PermissionDenied
 from kvorum.interface.declare import (
     Authority,
@@ -217,7 +218,7 @@ def _with_warnings(work: Work, warnings: Callable[[], Sequence[str]]) -> Work:
         for (
             text
         ) in warnings():  # after ``log.warn``, clients that expect the status OK would report a failure
-            log.line(f"WARN: {text}")
+            log.line(warning_line(text))
 
     return replace(work, run=run)
 

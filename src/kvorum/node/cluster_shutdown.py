@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from enum import StrEnum
 
 from kvorum.core.background import cancelled_on_exit
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import named
 from kvorum.guests import owners
@@ -99,7 +100,8 @@ class ClusterShutdown:
         store = self._store
         self._nodes = sorted(store.membership.online)
         for node in sorted(set(store.membership.nodes) - set(self._nodes)):
-            log.warn(f"Node '{node}' is offline. If it still runs, shut it down yourself.")
+            text = f"Node '{node}' is offline. If it still runs, shut it down yourself."
+            log.warn(CodedWarning(text, ErrorCode.NODE_NOT_SHUT_DOWN.cause(node=node)))
         log.progress(0.0, "cancelling backups")
         await self._on_nodes(Step.BEGIN, {node: [] for node in self._nodes}, log)
         nodes, container_ids = owners(store.guests()), containers(store.guests())

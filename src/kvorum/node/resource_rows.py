@@ -66,7 +66,7 @@ class ResourceRows:
 
     def guests(self) -> Mapping[int, bytes]:
         """Maps each VM id to the guest's JSON row, in ascending order of ids."""
-        notes = self._notes.of((self._pool_of.of(self.pools()), self._ha.all()))
+        notes = self._notes.of((self._pool_of.of(self.pools()), self._ha.all(), self._ha.recovered()))
         published, strays = self._store.published(GUESTS), self._store.published(STRAYS)
         return self._guests.of((published, strays, self._store.guests(), notes))
 
@@ -155,10 +155,11 @@ def _id_of(row: bytes) -> str:
     return row.split(b'"', 4)[3].decode()
 
 
-def _make_notes(inputs: tuple[Mapping[int, str], Mapping[int, str]]) -> dict[int, Note]:
-    pools, states = inputs
+def _make_notes(inputs: tuple[Mapping[int, str], ...]) -> dict[int, Note]:
+    pools, states, recovered = inputs
     return {
-        vmid: Note(pools.get(vmid, UNSET), states.get(vmid, UNSET)) for vmid in pools.keys() | states.keys()
+        vmid: Note(pools.get(vmid, UNSET), states.get(vmid, UNSET), recovered.get(vmid, UNSET))
+        for vmid in pools.keys() | states.keys()
     }
 
 

@@ -25,7 +25,11 @@ from kvorum.storage import StorageEntry, StorageRecord
 from kvorum.store import Membership
 
 NEXT_ID_END = 1_000_000
-_OWN_FIELDS = {"trouble": "kvorum-trouble", "crashed": "kvorum-crashed"}
+_OWN_FIELDS = {
+    "recovered_from": "kvorum-recovered-from",
+    "trouble": "kvorum-trouble",
+    "crashed": "kvorum-crashed",
+}
 
 
 class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_FIELDS):
@@ -33,7 +37,7 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_
 
     Most values come from the record that the guest's node publishes. Without such a record, the row has only
     ``id``, ``type``, ``vmid``, ``node`` and ``status``, plus ``name``, ``tags``, ``pool`` and ``hastate`` if
-    they are known.
+    they are known. ``kvorum-recovered-from`` is the failed node from which HA has just taken the guest.
     """
 
     id: str
@@ -62,6 +66,7 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_
     trouble: str | UnsetType = UNSET
     crashed: int | UnsetType = UNSET
     """When a stopped guest has crashed, in Unix seconds."""
+    recovered_from: str | UnsetType = UNSET
 
 
 class NodeRow(TypedDict):
@@ -111,6 +116,7 @@ class Note(NamedTuple):
     pool: str | UnsetType = UNSET
     hastate: str | UnsetType = UNSET
     """The state of the guest in HA."""
+    recovered_from: str | UnsetType = UNSET
 
 
 NO_NOTE = Note()
@@ -170,6 +176,7 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
         lock=record.lock or UNSET,
         pool=note.pool,
         hastate=note.hastate,
+        recovered_from=note.recovered_from,
         trouble=record.problem or UNSET,
         crashed=record.crashed or UNSET,
     )
@@ -190,7 +197,7 @@ def silent_guest_row(
     """
     return GuestRow(
         id=f"{type.api}/{vmid}", type=type.api, vmid=vmid, node=node, name=name, tags=tags, pool=note.pool,
-        hastate=note.hastate,
+        hastate=note.hastate, recovered_from=note.recovered_from,
     )  # fmt: skip
 
 

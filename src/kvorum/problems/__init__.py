@@ -5,4 +5,5 @@
 
 Any package registers checks, as ``kvorum.core.problems`` shows. ``checks`` holds the checks of the node
 itself. ``cluster`` adds the entries that no node can report about itself, such as "n3 is offline".
+``causes`` says which entries belong together, and ``acknowledgements`` which of them somebody knows about.
 """

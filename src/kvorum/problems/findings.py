@@ -10,8 +10,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import owners
 from kvorum.problems import cluster
+from kvorum.problems.causes import Surroundings
 from kvorum.problems.cluster import Finding
 from kvorum.problems.listing import Placement, Rights, listing
+from kvorum.replication.jobs.config import jobs
 from kvorum.storage import StorageEntry, read_records
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.kinds.registry import entry_of
@@ -28,6 +30,16 @@ def listed(
         lambda: owners(guests()), lambda: _storages(store), lambda vmid: GuestType.of_id(guests(), vmid)
     )
     return listing(_findings(store, reports), is_allowed, placement, only_node)
+
+
+def surroundings(store: Store) -> Surroundings:
+    """Returns what ``causes.by_cause`` must know about the cluster."""
+    absent = set(store.membership.nodes) - {store.node, *store.membership.online}
+    targets: dict[int, list[str]] = {}
+    for job in jobs(store).values() if absent else ():
+        if not (job.disabled or job.removing):
+            targets.setdefault(job.vmid, []).append(job.target)
+    return Surroundings(absent, targets)
 
 
 def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Finding]:

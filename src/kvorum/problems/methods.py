@@ -1,23 +1,42 @@
-"""The API methods that list the cluster's problems."""
+"""The API methods that list the cluster's problems, and acknowledge them."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, TypedDict
+import time
+from collections.abc import Mapping, Sequence
+from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.problems import ObjectType, Severity
-from kvorum.interface import Command, Context, LoggedIn, NodeName, Parameters, Privilege, method
-from kvorum.problems import report
-from kvorum.problems.findings import listed
+from kvorum.interface import Boolean, Command, Context, LoggedIn, NodeName, Parameters, Privilege, method
+from kvorum.problems import acknowledgements, report
+from kvorum.problems.causes import Cause, Surroundings, awaited_node, by_cause, risks_data
+from kvorum.problems.cluster import Finding
+from kvorum.problems.findings import listed, surroundings
 from kvorum.problems.runner import Runner
-from kvorum.store import Store
+from kvorum.store import Edit, Store, edit_files
 
 
 class ProblemFilter(Parameters):
     node: Annotated[NodeName | None, Field(description="List only the problems of this node.")] = None
+
+
+class AcknowledgeParameters(Parameters):
+    problem: str = Field(
+        max_length=200,
+        description="The problem's code, such as no-bridge. If several causes have this code, give the "
+        "'group' of one of them.",
+    )
+    undo: Boolean = Field(False, description="End the acknowledgement instead.")
+
+
+class AcknowledgedRow(TypedDict):
+    """When somebody acknowledged a problem, in Unix seconds. ``user`` needs Sys.Audit on /."""
+
+    time: int
+    user: NotRequired[str]
 
 
 class ObjectRow(TypedDict):
@@ -39,6 +58,15 @@ class ProblemRow(TypedDict):
     message: str
     remedy: str
     values: dict[str, str | int]
+    group: str
+    """The same text for all entries that have one cause."""
+    consequence: NotRequired[bool]
+    """Set if the entry ends by itself with the other entries of its group."""
+    awaits: NotRequired[str]
+    """The offline node without which the entry's guest has no fresh replica."""
+    risks_data: NotRequired[bool]
+    """Set if data may get lost while the problem lasts."""
+    acknowledged: NotRequired[AcknowledgedRow]
 
 
 @method("GET", "/cluster/problems", permission=LoggedIn())
@@ -65,6 +93,46 @@ async def check_problems(ctx: Context, p: ProblemFilter) -> list[ProblemRow]:
     return _rows(ctx, {**ctx.store.published(report.KEY), ctx.store.node: own}, p.node)
 
 
+@method(
+    "PUT",
+    "/kvorum/cluster/problems/acknowledgement",
+    permission=Privilege("/", "Sys.Modify"),
+    protected=True,
+    commands=(Command("pvenode acknowledge", "problem"),),
+)
+async def acknowledge(ctx: Context, p: AcknowledgeParameters) -> None:
+    """Acknowledge a problem for the whole cluster, so that the web page no longer counts it. The
+    acknowledgement ends when the problem ends or gets worse.
+    """
+    store = ctx.store
+
+    def change(edit: Edit) -> None:
+        causes = by_cause(listed(store, store.published(report.KEY), ctx.rights()), surroundings(store))
+        known = acknowledgements.parse(edit.text(acknowledgements.FILE))
+        cause = _named(p.problem, causes)
+        if not p.undo:
+            known[cause.id] = acknowledgements.acknowledged(cause, ctx.identity.name, time.time())
+        elif known.pop(cause.id, None) is None:
+            raise ParameterError({"problem": f"nobody has acknowledged '{p.problem}'"})
+        edit.write(acknowledgements.FILE, acknowledgements.render(known))
+
+    await edit_files(store, change, who=ctx.identity.name)
+
+
+def _named(name: str, causes: Sequence[Cause]) -> Cause:
+    """Returns the one cause that has this id or code. Raises ``ParameterError``."""
+    found = [cause for cause in causes if cause.entries and name in (cause.id, cause.id.partition(":")[0])]
+    if len(found) == 1:
+        return found[0]
+    if found:
+        choices = "; ".join(f"{cause.id} ({cause.entries[0].problem.message})" for cause in found)
+        raise ParameterError({"problem": f"several problems have the code '{name}'; use one of: {choices}"})
+    for cause in causes:
+        if any(each.problem.code == name for each in cause.consequences):
+            raise ParameterError({"problem": f"'{name}' only follows from {cause.id}; use that instead"})
+    raise ParameterError({"problem": f"there is no problem '{name}' now; 'pvenode problems' lists the codes"})
+
+
 def _check_node(store: Store, node: str | None) -> None:
     nodes = sorted({store.node, *store.membership.nodes})
     if node is not None and node not in nodes:
@@ -72,15 +140,41 @@ def _check_node(store: Store, node: str | None) -> None:
 
 
 def _rows(ctx: Context, reports: Mapping[str, bytes], only_node: str | None) -> list[ProblemRow]:
-    return [
-        ProblemRow(
-            code=problem.code,
-            severity=problem.severity,
-            object=ObjectRow(type=problem.object.type, id=problem.object.id),
-            nodes=list(nodes),
-            message=problem.message,
-            remedy=problem.remedy,
-            values=dict(problem.values),
-        )
-        for problem, nodes in listed(ctx.store, reports, ctx.rights(), only_node)
-    ]
+    store, around = ctx.store, surroundings(ctx.store)
+    findings = listed(store, reports, ctx.rights(), only_node)
+    known = acknowledgements.parse(Edit(store).text(acknowledgements.FILE))
+    rows: dict[Finding, ProblemRow] = {}
+    for cause in by_cause(findings, around):
+        # A user who sees only consequences can't tell what was acknowledged.
+        acknowledgement = known.get(cause.id) if cause.entries else None
+        seen = None
+        if acknowledgement is not None and acknowledgement.covers(cause):
+            seen = AcknowledgedRow(time=acknowledgement.time)
+            if ctx.allowed("/", "Sys.Audit"):
+                seen["user"] = acknowledgement.user
+        for finding in (*cause.entries, *cause.consequences):
+            rows[finding] = _row(finding, cause.id, around)
+            if seen is not None:
+                rows[finding]["acknowledged"] = seen
+        for finding in cause.consequences:
+            rows[finding]["consequence"] = True
+    return [rows[finding] for finding in findings]
+
+
+def _row(finding: Finding, group: str, around: Surroundings) -> ProblemRow:
+    problem = finding.problem
+    row = ProblemRow(
+        code=problem.code,
+        severity=problem.severity,
+        object=ObjectRow(type=problem.object.type, id=problem.object.id),
+        nodes=list(finding.nodes),
+        message=problem.message,
+        remedy=problem.remedy,
+        values=dict(problem.values),
+        group=group,
+    )
+    if node := awaited_node(problem, around):
+        row["awaits"] = node
+    if risks_data(problem):
+        row["risks_data"] = True
+    return row

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -10,15 +11,24 @@ from functools import partial
 
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.guests import GuestManager
+from kvorum.problems import acknowledgements, report
+from kvorum.problems.causes import by_cause
 from kvorum.problems.checks import clock, file_systems, host_name, packages, ports, sandbox, storages
 from kvorum.problems.checks.port_listener import PortListener
+from kvorum.problems.findings import listed, surroundings
 from kvorum.problems.runner import Runner
 from kvorum.storage import Storages
-from kvorum.store import Store
+from kvorum.store import Edit, Store, edit_files
 
+log = logging.getLogger(__name__)
+
+EXPIRY_S = 5.0
+"""How often a node looks for acknowledgements that have ended, in seconds."""
+_SILENT = frozenset({"node-offline", "node-silent"})
 _CHECK_OF_FILE = {
     "storage.cfg": "storages",
     "jobs.cfg": "packages",
@@ -56,8 +66,34 @@ async def running(store: Store, checks: Checks, runner: Runner, *, installed: bo
         tasks.append(keep_running("test port for migrations", PortListener(store).run))
         tasks.append(keep_running("checks after membership changes", lambda: _follow_members(store, checks)))
     tasks.append(keep_running("checks", runner.run))
+    tasks.append(keep_running("acknowledgements of problems", lambda: _keep_expiring(store)))
     async with cancelled_on_exit(*tasks):
         yield
+
+
+async def expire_acknowledgements(store: Store) -> None:
+    """Remove the acknowledgements whose problems have ended or got worse. Raises ``KvorumError``."""
+
+    def change(edit: Edit) -> None:
+        if not (before := acknowledgements.parse(edit.text(acknowledgements.FILE))):
+            return
+        findings = listed(store, store.published(report.KEY), lambda path, privilege: True)
+        silent = {each.problem.object.id for each in findings if each.problem.code in _SILENT}
+        after = acknowledgements.remaining(before, by_cause(findings, surroundings(store)), silent)
+        if after != before:
+            edit.write(acknowledgements.FILE, acknowledgements.render(after))
+
+    await edit_files(store, change, who="root@pam")
+
+
+async def _keep_expiring(store: Store) -> None:
+    while True:
+        await asyncio.sleep(EXPIRY_S)  # reports have no events
+        try:
+            if store.membership.quorate:
+                await expire_acknowledgements(store)
+        except KvorumError as error:
+            log.debug("can't end the acknowledgements of problems now: %s", error)
 
 
 async def _follow_files(store: Store, checks: Checks) -> None:

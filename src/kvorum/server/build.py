@@ -130,6 +130,7 @@ from kvorum.ha.gap_watch import GapWatch
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.prospects import Prospects
 from kvorum.ha.protection import Gaps
+from kvorum.ha.rescues import Rescues
 from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services, TaskLog
 from kvorum.metrics import exporter as metrics_exporter
 from kvorum.metrics.collector import Collector
@@ -617,7 +618,7 @@ def _replication(
     keeper = add(CopyKeeper, CopyKeeper(manager, receiver, promoter, inventory, last_states))
     recoveries = Recoveries(
         manager, storages, guests.unfinished, receiver, promoter, inventory, last_states, ha.max_replica_age,
-        on_switched=lambda sentence: history.note_ha(f"HA: {sentence}"),
+        on_switched=history.note_ha,
     )  # fmt: skip
     add(Recoveries, recoveries)
     failovers = add(Failovers, Failovers(manager, storages, promoter, receiver, last_states))
@@ -626,7 +627,8 @@ def _replication(
     sessions = add(Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store)))
     borrowers = add(Borrowers, Borrowers(manager, storages, points, marks, sessions))
     follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers, sessions))
-    runner = add(Runner, Runner(store, follower, points, keeper, notify))
+    on_change = partial(base.services.checks.run_soon, "replication")
+    runner = add(Runner, Runner(store, follower, points, keeper, notify, on_change))
     copies = add(
         Copies,
         ReplicaCopies(
@@ -720,6 +722,7 @@ def _ha(
     services.checks.add("ha-replica-age", partial(replica_age.find_problems, store))
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
+    services.add(Rescues, Rescues(store))
     ha_notices.register(notifications.conditions, store)
     history = services.get(FailureHistory)
 

@@ -12,6 +12,7 @@ from kvorum.metrics import cluster_files as metrics
 from kvorum.moving import cluster_files as moving
 from kvorum.node import cluster_files as node
 from kvorum.notifications import cluster_files as notifications
+from kvorum.problems import cluster_files as problems
 from kvorum.replication import cluster_files as replication
 from kvorum.rolling import cluster_files as rolling
 from kvorum.storage import cluster_files as storage
@@ -31,6 +32,7 @@ CLUSTER_FILES = ClusterFiles(
         *ha.FILES,
         *rolling.FILES,
         *notifications.FILES,
+        *problems.FILES,
         *metrics.FILES,
         *moving.FILES,
     )

@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.error_codes import Cause, cause_of
 from kvorum.core.errors import KvorumError
 from kvorum.store.api import Store
 
@@ -44,7 +45,7 @@ class Severity(IntEnum):
     INFO = 6
 
 
-class Entry(msgspec.Struct, frozen=True):
+class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     """One line of the log. The field names are those that existing clients expect."""
 
     uid: int
@@ -58,6 +59,7 @@ class Entry(msgspec.Struct, frozen=True):
     node: str
     user: str
     msg: str
+    cause: Cause | None = None
 
 
 class ClusterLog:
@@ -83,12 +85,23 @@ class ClusterLog:
         self._entries = sorted(by_uid.values(), key=lambda entry: entry.uid, reverse=True)[:MAX_LOG_ENTRIES]
 
     def note(self, user: str, message: str, severity: Severity = Severity.INFO) -> None:
-        """Add an entry. Line breaks become blanks, and a long message is truncated."""
+        """Add an entry. Line breaks become blanks, and a long message is truncated.
+
+        The entry keeps the cause of a ``CodedText``.
+        """
         newest_uid = max((entry.uid for entry in self._entries), default=0)
         text = " ".join(message.split())[:_MESSAGE_CHARACTERS]
         now = int(self._clock())
         entry = Entry(
-            newest_uid + 1, now, severity, self._tag, os.getpid(), self._store.node, user[:64], text
+            newest_uid + 1,
+            now,
+            severity,
+            self._tag,
+            os.getpid(),
+            self._store.node,
+            user[:64],
+            text,
+            cause_of(message),
         )
         self._entries = [entry, *self._entries][:MAX_LOG_ENTRIES]
         self._changed.set()

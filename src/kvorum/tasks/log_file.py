@@ -15,6 +15,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from kvorum.core.error_codes import Cause, cause_of, warning_line
 from kvorum.core.whole_lines import append, open_log
 
 log = logging.getLogger(__name__)
@@ -29,6 +30,8 @@ MAX_UNSAVED = 2000
 
 If more lines arrive, the oldest are dropped from memory and remain only in the system journal.
 """
+MAX_CAUSES = 100
+"""The most lines of one log whose causes are kept."""
 CONTINUATION = "  "
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029]")
 
@@ -57,6 +60,8 @@ class TaskLogFile:
         self.size_bytes = 0
         self.warnings = 0
         self.downtime_ms: int | None = None
+        self.causes: dict[str, Cause] = {}
+        """Maps each line that has a code to its cause."""
 
     def __enter__(self) -> Self:
         return self
@@ -82,6 +87,8 @@ class TaskLogFile:
             return
         first, *rest = text.splitlines() or [""]
         parts = [one_line(first), *(f"{CONTINUATION}{one_line(part)}" for part in rest)]
+        if (cause := cause_of(text)) is not None and len(self.causes) < MAX_CAUSES:
+            self.causes[parts[0]] = cause
         self.size_bytes += sum(len(part.encode(errors="replace")) + 1 for part in parts)
         if self.size_bytes > MAX_BYTES:
             parts.append(f"the log ends here, because it has more than {MAX_BYTES >> 20} MiB")
@@ -91,7 +98,7 @@ class TaskLogFile:
     def warn(self, text: str) -> None:
         """Append a line and count a warning."""
         self.warnings += 1
-        self.line(f"WARN: {text}")
+        self.line(warning_line(text))
 
     def progress(self, fraction: float, text: str = "") -> None:
         """Report the progress from 0 to 1."""

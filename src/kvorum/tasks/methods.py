@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from typing import Annotated, Literal, NotRequired, TypedDict
 
@@ -29,11 +30,19 @@ from kvorum.interface import (
     method,
 )
 from kvorum.store import log_entries
+from kvorum.store.cluster_log import Entry
 from kvorum.tasks.archive import Archive
 from kvorum.tasks.cluster_tasks import cluster_rows
 from kvorum.tasks.permissions import may_access_task
 from kvorum.tasks.record import Filter, TaskRecord, TaskRow, newest_first, record_of, row
 from kvorum.tasks.runner import TaskRunner
+
+_FIXED_MESSAGES = {
+    "logged-in": re.compile(r"successful auth for user '(?P<user>.+)'"),
+    "task-started": re.compile(r"starting task (?P<upid>UPID:\S+)"),
+    "task-ended": re.compile(r"end task (?P<upid>UPID:\S+) (?P<status>.*)"),
+}
+"""The messages of the cluster log whose form existing clients rely on. Their causes need not be stored."""
 
 
 def _check_upid(text: str) -> str:
@@ -92,14 +101,15 @@ class TaskLogPart(TaskPath):
 
 
 class LogLine(TypedDict):
-    """One line of a log. ``n`` starts at 1."""
+    """One line of a log. ``n`` starts at 1. A warning of a task that has just ended may have a ``cause``."""
 
     n: int
     t: str
+    cause: NotRequired[Cause]
 
 
 class LogEntry(TypedDict):
-    """One entry of the cluster log. ``pri`` is its syslog severity."""
+    """One entry of the cluster log. ``pri`` is its syslog severity. Common entries have a ``cause``."""
 
     id: str
     uid: int
@@ -110,6 +120,7 @@ class LogEntry(TypedDict):
     node: str
     user: str
     msg: str
+    cause: NotRequired[Cause]
 
 
 class TaskStatus(TypedDict):
@@ -147,20 +158,25 @@ async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
     sees_all = ctx.allowed("/", "Sys.Syslog")
     entries = log_entries(ctx.store, 10_000)
     visible = [entry for entry in entries if sees_all or entry.user == ctx.identity.name]
-    return [
-        LogEntry(
-            id=f"{entry.uid}:{entry.node}",
-            uid=entry.uid,
-            time=entry.time,
-            pri=entry.pri,
-            tag=entry.tag,
-            pid=entry.pid,
-            node=entry.node,
-            user=entry.user,
-            msg=entry.msg,
-        )
-        for entry in visible[: p.max]
-    ]
+    return [_log_row(entry) for entry in visible[: p.max]]
+
+
+def _log_row(entry: Entry) -> LogEntry:
+    log_row = LogEntry(
+        id=f"{entry.uid}:{entry.node}",
+        uid=entry.uid,
+        time=entry.time,
+        pri=entry.pri,
+        tag=entry.tag,
+        pid=entry.pid,
+        node=entry.node,
+        user=entry.user,
+        msg=entry.msg,
+    )
+    for code, pattern in _FIXED_MESSAGES.items():
+        if match := pattern.fullmatch(entry.msg):
+            return log_row | {"cause": Cause(code=code, values=dict(match.groupdict()))}
+    return log_row | {"cause": entry.cause} if entry.cause else log_row
 
 
 @method(
@@ -262,7 +278,10 @@ async def task_log(ctx: Context, p: TaskLogPart) -> Page[LogLine] | Download[Non
     lines = await ctx.service(TaskRunner).lines(p.upid)
     end = p.start + p.limit if p.limit else None
     numbered = enumerate(lines[p.start : end], p.start + 1)
-    return Page([LogLine(n=number, t=text) for number, text in numbered], len(lines))
+    rows, causes = [LogLine(n=n, t=text) for n, text in numbered], ctx.service(TaskRunner).line_causes(upid)
+    for line in (line for line in rows if line["t"] in causes):
+        line["cause"] = causes[line["t"]]
+    return Page(rows, len(lines))
 
 
 @method("DELETE", "/nodes/{node}/tasks/{upid}", permission=LoggedIn(), where=Where.NODE, protected=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NotRequired, TypedDict
 
@@ -35,6 +35,8 @@ class TaskRecord:
     """The code and values of the task's error, if that error has a code."""
     downtime_ms: int | None = field(default=None, compare=False)
     """How long the guest did not run, if the task was a migration of a running guest."""
+    line_causes: Mapping[str, Cause] = field(default_factory=dict, compare=False)
+    """The causes of the warnings in an ended task's log, by their lines. They are kept in memory only."""
 
     @property
     def succeeded(self) -> bool:

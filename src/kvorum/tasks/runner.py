@@ -6,13 +6,13 @@ import asyncio
 import logging
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.current_task import logging_to
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Conflict, DeadlineExceeded, Failure, KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import ROOT, Detached, Identity, Work
@@ -236,6 +236,10 @@ class TaskRunner:
         saved = await asyncio.to_thread(self._archive.log_lines, parsed)
         return [*(saved or ()), *self._lines_unsaved(parsed)]
 
+    def line_causes(self, upid: Upid) -> Mapping[str, Cause]:
+        """Maps the warnings in the log of a task that has just ended to their causes."""
+        return next((record.line_causes for record in self._recent if record.upid == upid), {})
+
     async def stop(self, upid: str, user: str) -> None:
         """Cancel a task and wait until it has cleaned up. Does nothing if it has ended already.
 
@@ -301,7 +305,9 @@ class TaskRunner:
                 status, failure = describe_unexpected(error), Failure.NOT_HERE
             ended = self._running[upid].record.ended(int(time.time()), status)
             downtime_ms = file.downtime_ms if ended.succeeded else None
-            record = replace(ended, failure=failure, cause=cause, downtime_ms=downtime_ms)
+            record = replace(
+                ended, failure=failure, cause=cause, downtime_ms=downtime_ms, line_causes=file.causes
+            )
             file.end(f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}")
         self._end(record)
 

@@ -7,10 +7,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit
+from kvorum.core.error_codes import CodedText
 from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
 from kvorum.ha import closing, failures
 from kvorum.ha.failures import BACK, CUT_OFF, HA, LOST, Entry, FailureHistory, parse, with_entries
-from kvorum.store import Member, Membership
+from kvorum.ha.model import Event
+from kvorum.ha.sentences import cause, sentence
+from kvorum.store import Edit, Member, Membership
 from kvorum.store.cluster_files import RemovedGuest
 from kvorum.store.memory import MemoryStore
 
@@ -89,8 +92,13 @@ async def test_a_lost_node_is_recorded_with_its_running_guests_and_an_orderly_sh
         store.set_membership(members("n1 n4 n5", nodes))
         await recorded(store, 1)
         history.note_ha("HA: node n2 is lost; waiting until its guests can no longer be running there")
-        history.note_ha("HA: vm:100 is recovered from n2 to n1")
+        event = Event("recovery_target", {"service": "vm:100", "from": "n2", "to": "n1"})
+        history.note_ha(CodedText(f"HA: {sentence(event)}", cause(event)))
         await recorded(store, 2)
+        assert parse(Edit(store).text(failures.FILE))[1].cause == {
+            "code": "recovery-target",
+            "values": {"vmid": 100, "from": "n2", "to": "n1"},
+        }
         store.set_membership(members(nodes, nodes))
         assert await recorded(store, 3) == [
             "Node n2 was lost. VMs 100, 102 were running there.",

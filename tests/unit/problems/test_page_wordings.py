@@ -1,20 +1,22 @@
-"""Tests that the codes and sentences by which the web page translates are those that the server sends."""
+"""Tests that the codes by which the web page translates are those that the server sends."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
 
-from kvorum.ha.protection import Kind
+from kvorum.ha.model import Event
+from kvorum.ha.sentences import LOGGED, cause
 from kvorum.notifications.problems import _problem
 from kvorum.notifications.states import TargetState
 
 ROOT = Path(__file__).parents[3]
 
 
-def test_the_page_knows_each_sentence_of_has_warnings() -> None:
-    known = (ROOT / "ui/src/i18n/taskWarnings.ts").read_text()
-    assert [kind for kind in Kind if kind.replace("{sid}", "vm:{vmid}") + " {reason}" not in known] == []
+def test_each_step_of_ha_that_the_page_translates_exists() -> None:
+    codes = re.findall(r'case "([a-z-]+)":', (ROOT / "ui/src/ha/model.ts").read_text())
+    logged = {cause(Event(kind))["code"] for kind in LOGGED}
+    assert set(codes) - logged == {"switched-to-replica", "switched-to-copy"}
 
 
 def test_each_german_cause_of_missing_kvm_exists() -> None:

@@ -2,83 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from unittest.mock import ANY
 
-import msgspec
 import pytest
+from problem_world import ANNA, ROOT, Cluster, rows, with_guests
 
-import kvorum
-from kvorum.access import AccessAuthority
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.problems import listing as printed
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import ParameterError
-from kvorum.core.features import NODE_RECORD_KEY, Advertised, own_advertised
+from kvorum.core.features import Advertised
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.interface import Context, Identity, Services
-from kvorum.interface.encode import plain
+from kvorum.interface import Identity
 from kvorum.problems import report
 from kvorum.problems.checks import storages
 from kvorum.problems.listing import MAX_ENTRIES
-from kvorum.problems.methods import ProblemFilter, list_problems
 from kvorum.storage import StorageRecord, Storages, statistics
-from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
-
-USERS = """user:anna@pve:1:0::::::
-user:nina@pve:1:0::::::
-user:nobody@pve:1:0::::::
-token:anna@pve!narrow:0:1::
-token:anna@pve!full:0:0::
-pool:shop::300::
-acl:1:/vms/100:anna@pve,anna@pve!narrow:PVEAuditor:
-acl:1:/vms/200:anna@pve!narrow:PVEAuditor:
-acl:1:/pool/shop:anna@pve:PVEAuditor:
-acl:1:/storage/nas:anna@pve:PVEAuditor:
-acl:1:/nodes/n2:nina@pve:PVEAuditor:
-"""
-ROOT, ANNA = Identity("root@pam"), Identity("anna@pve")
-
-
-class Cluster(MemoryStore):
-    """The store of n1 in a cluster whose nodes are all online and report no problems."""
-
-    def __init__(self, size: int = 3) -> None:
-        super().__init__("n1")
-        self.all = [f"n{number}" for number in range(1, size + 1)]
-        self.values: dict[str, dict[str, bytes]] = {}
-        self.lose()
-        for node in self.all:
-            self.runs(node, own_advertised(kvorum.__version__))
-            self.reports(node)
-
-    def published(self, key: str) -> Mapping[str, bytes]:
-        return self.values.setdefault(key, {})
-
-    def put(self, key: str, node: str, value: bytes) -> None:
-        self.values.setdefault(key, {})[node] = value
-
-    def lose(self, *offline: str, reason: str = "") -> None:
-        members = tuple(Member(name, i, "", name not in offline) for i, name in enumerate(self.all, 1))
-        self.set_membership(Membership("lab", members, not reason, 1, reason))
-
-    def runs(self, node: str, version: Advertised) -> None:
-        self.put(NODE_RECORD_KEY, node, msgspec.msgpack.encode(version))
-
-    def reports(self, node: str, *problems: Problem) -> None:
-        self.put(report.KEY, node, report.encode(node, problems))
 
 
 def fault(object: Object, code: str = "fault", severity: Severity = Severity.WARNING) -> Problem:
     return Problem(code, severity, object, "It fails.", "Mend it.", {"id": object.id})
-
-
-async def rows(store: MemoryStore, who: Identity = ROOT, node: str | None = None) -> Any:
-    context = Context(store, Services(), who, AccessAuthority(store))
-    return plain(await list_problems(context, ProblemFilter(node=node)))
 
 
 async def seen(store: MemoryStore, who: Identity = ROOT, node: str | None = None) -> list[str]:
@@ -87,12 +33,7 @@ async def seen(store: MemoryStore, who: Identity = ROOT, node: str | None = None
 
 @pytest.fixture
 async def cluster() -> Cluster:
-    store = Cluster()
-    await store.write("user.cfg", USERS)
-    await store.write("storage.cfg", "dir: nas\n\tpath /nas\n\tnodes n1,n3\n\ndir: other\n\tpath /other\n")
-    for node, vmid in (("n1", 100), ("n2", 200), ("n3", 300)):
-        await store.write(f"nodes/{node}/qemu-server/{vmid}.conf", "memory: 64\n")
-    return store
+    return await with_guests()
 
 
 async def test_a_healthy_cluster_has_no_entries(cluster: Cluster) -> None:
@@ -119,6 +60,7 @@ async def test_equal_entries_of_several_nodes_become_one(cluster: Cluster) -> No
             "message": "It fails.",
             "remedy": "Mend it.",
             "values": {"id": "nas"},
+            "group": ANY,
         }
     ]
 

@@ -153,7 +153,7 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
 
     manager = Mock(store=ctx.store, registry=Registry(ctx.store))
     keeper = CopyKeeper(manager, receiver, Mock(), Mock(has_all_names=AsyncMock(return_value=True)), Mock())
-    runner = Runner(ctx.store, sender, SimpleNamespace(forget=forget), keeper, notify)
+    runner = Runner(ctx.store, sender, SimpleNamespace(forget=forget), keeper, notify, lambda: None)
     work = asyncio.create_task(runner.run_forever())
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     output: list[str] = []
@@ -193,7 +193,7 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
     The earlier run's restore point lacks the guest's later writes, and a migration needs these writes.
     """
     sender = Sender()
-    runner = Runner(ctx.store, sender, SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(ctx.store, sender, SimpleNamespace(), AsyncMock(), AsyncMock(), lambda: None)  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
     runner.run_now("100-0")
@@ -217,7 +217,7 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
 
 async def test_a_run_ends_as_soon_as_its_target_leaves_the_cluster(ctx: Context) -> None:
     store, sender = ctx.store, Sender()
-    runner = Runner(store, sender, SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(store, sender, SimpleNamespace(), AsyncMock(), AsyncMock(), lambda: None)  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
     members_left = tuple(
@@ -238,7 +238,7 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
     store = ctx.store
     assert isinstance(store, MemoryStore)
     sender = Sender()
-    runner = Runner(store, sender, SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(store, sender, SimpleNamespace(), AsyncMock(), AsyncMock(), lambda: None)  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     published: dict[str, bytes] = {"n1": b""}
     monkeypatch.setattr(store, "published", lambda key: published if key == NODE_RECORD_KEY else {})
@@ -309,7 +309,9 @@ async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> N
         forgotten.append((vmid, tracker))
 
     forgotten: list[tuple[int, str]] = []
-    runner = Runner(ctx.store, Sender(), SimpleNamespace(forget=forget), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
+    runner = Runner(
+        ctx.store, Sender(), SimpleNamespace(forget=forget), AsyncMock(), AsyncMock(), lambda: None
+    )  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     await runner.run("100-0", lambda line: None)
     await jobs.delete(ctx, DeleteParameters(id="100-0"))

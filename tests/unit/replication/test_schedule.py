@@ -120,6 +120,20 @@ def test_a_failed_job_is_tried_at_once_when_its_target_is_back() -> None:
     assert state.jobs["100-0"].due == now + 2 + FIRST_RETRY_S and state.jobs["100-0"].failures == 11
 
 
+def test_a_job_catches_up_after_its_targets_return_unless_it_keeps_failing() -> None:
+    state, _ = step(initial_state(), Ended("100-0", error="refused"), NOON)
+    assert not state.jobs["100-0"].is_catching_up
+    state, _ = step(state, TargetBack(("100-0",)), NOON + 1)
+    assert not step(state, Ended("100-0", sync=NOON), NOON + 2)[0].jobs["100-0"].is_catching_up
+    during_runs = []
+    for now in range(100, 500, 100):
+        during_runs.append(state.jobs["100-0"].is_catching_up)
+        state, _ = step(state, Ended("100-0", error="no space"), NOON + now)
+        assert not state.jobs["100-0"].is_catching_up, "a new error counts"
+        state, _ = step(state, Tick(), NOON + now + 90)
+    assert during_runs == [True, True, True, False]
+
+
 def test_the_backoff_is_reset_if_the_target_returns_during_a_run() -> None:
     state, now = initial_state(), NOON
     for _ in range(6):

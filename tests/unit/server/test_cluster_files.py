@@ -33,6 +33,8 @@ EXAMPLES = {
     "user.cfg": f"{NOTE}user:a@pve:1:0::::::\npool:web::100,200::\n"
     "acl:1:/nodes/n1:a@pve:PVEAuditor:\nacl:1:/vms/100:a@pve:PVEAuditor:\n",
     "jobs.cfg": f"{NOTE}vzdump: a\n\tnode n1\n\tvmid 100,200\n\nvzdump: b\n\texclude 100\n",
+    "acknowledged-problems.json": '{"a:1":{"user":"u","time":1,"entries":[{"severity":"error","vmid":100},'
+    '{"severity":"error","node":"n2","about":"n1"}]}}',
     "backup-state.json": '{"100":{"since":1,"good":2},"200":{"since":1,"good":2}}',
     "replication.cfg": f"{NOTE}local: 100-0\n\tsource n1\n\ttarget n2\n\n"
     "local: 200-0\n\tsource n2\n\ttarget n1\n",

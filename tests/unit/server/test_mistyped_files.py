@@ -100,7 +100,7 @@ ALWAYS_REPORTED = ("vzdump.cron", "firewall/cluster.fw", "firewall/{vmid}.fw", "
 TEMPLATES = "notification-templates/default/{name}.hbs"
 """These files are free text with tags. They have tests of their own."""
 NOT_CHECKED = """
-corosync.conf priv/known_hosts priv/authorized_keys ceph.conf
+corosync.conf priv/known_hosts priv/authorized_keys ceph.conf acknowledged-problems.json
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
 cluster-update.json copies/{vmid} failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
 ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key

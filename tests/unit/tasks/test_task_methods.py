@@ -6,8 +6,11 @@ import msgspec
 import pytest
 
 from kvorum.access import AccessAuthority
+from kvorum.core.error_codes import Cause, CodedText, CodedWarning, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, PermissionDenied
-from kvorum.interface import Context, Identity, NoParameters, Services, TaskLog, Work
+from kvorum.interface import Context, Identity, NoParameters, Page, Services, TaskLog, Work
+from kvorum.store import cluster_log
+from kvorum.store.cluster_log import ClusterLog
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner, methods
 from kvorum.tasks.archive import Archive
@@ -67,3 +70,34 @@ async def test_a_tasks_status_gives_the_kind_of_failure(tmp_path: Path, failure:
     status = await methods.task_status(ctx, methods.TaskPath(node="n1", upid=upid))
     assert (status.get("failure"), status["exitstatus"]) == (failure, "no luck" if failure else "OK")
     assert await runner.lines(upid) == ["TASK ERROR: no luck" if failure else "TASK OK"]
+
+
+async def test_a_warning_in_a_tasks_log_keeps_its_code(tmp_path: Path) -> None:
+    cause = ErrorCode.NODE_NOT_SHUT_DOWN.cause(node="n2")
+
+    async def work(log: TaskLog) -> None:
+        log.warn(CodedWarning("n2 is offline", cause))
+        log.warn("something else")
+
+    store, services = MemoryStore("n1"), Services()
+    runner = TaskRunner(lambda: "n1", Archive(tmp_path), lambda: None, lambda *entry: None)
+    services.add(TaskRunner, runner).recover()
+    ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
+    services.add(Archive, Archive(tmp_path))
+    upid = runner.start(Work("x", "", work), "root@pam")
+    await runner.wait(upid, 60)
+    page = await methods.task_log(ctx, methods.TaskLogPart(node="n1", upid=upid, limit=2))
+    lines = [{"n": 1, "t": "WARN: n2 is offline", "cause": cause}, {"n": 2, "t": "WARN: something else"}]
+    assert page == Page(lines, 3)
+
+
+async def test_the_common_entries_of_the_cluster_log_have_codes() -> None:
+    store, fenced = MemoryStore("n1"), Cause(code="fence-ack", values={"node": "n2"})
+    log = ClusterLog(store, "pvedaemon")
+    for text in ("other", CodedText("HA: n2 is off", fenced), "end task UPID:n1:x: no space left"):
+        log.note("root@pam", text)
+    await store.publish(cluster_log.KEY, log._encode_entries())
+    ctx = Context(store, Services(), Identity("root@pam"), AccessAuthority(store))
+    ended = {"code": "task-ended", "values": {"upid": "UPID:n1:x:", "status": "no space left"}}
+    entries = await methods.cluster_log(ctx, methods.LogParameters())
+    assert [entry.get("cause") for entry in entries] == [ended, fenced, None]

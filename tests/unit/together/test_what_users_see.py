@@ -9,6 +9,7 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.guests import GuestManager
 from kvorum.ha import failures
+from kvorum.ha.changes import read_status
 
 
 async def test_a_stopped_guest_stays_stopped_while_it_migrates(
@@ -46,3 +47,22 @@ async def test_a_dead_nodes_guest_keeps_its_name_and_its_switch_by_hand_enters_t
     assert entry.guests == (100,) and entry.text.startswith(
         "vm:100 was switched by hand to its replica on n2"
     )
+    assert entry.cause is not None and entry.cause["code"] == "switched-to-replica"
+
+
+async def test_a_guest_on_shared_storage_counts_as_rescued_until_its_node_is_back(
+    three_nodes: ThreeNodes,
+) -> None:
+    path = "/kvorum/cluster/rescues"
+    await three_nodes.create(100, "n3", scsi0="shared:0.01")
+    await three_nodes.manage(100)
+    await three_nodes.call("POST", "/access/users", {"userid": "anna@pve"})
+    await three_nodes["n3"].kill()
+    await until(lambda: three_nodes.runs_on(100))
+    rescue = {"vmid": 100, "source": "n3", "node": three_nodes.node_of(100)}
+    assert await three_nodes.call("GET", path) == [rescue]
+    assert await three_nodes.call("GET", path, user="anna@pve") == []
+    await three_nodes["n3"].boot()
+    await until(lambda: not read_status(three_nodes.store).resources["vm:100"].recovered_from)
+    await three_nodes["n3"].kill()
+    assert await three_nodes.call("GET", path) == [], "a later failure has not touched the guest"

@@ -110,6 +110,7 @@ const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["storage.cfg", [["storage entries"], ["storages"]]],
   ["backup-state.json", [["last backups"]]],
   ["failures.jsonl", [["failures"]]],
+  ["acknowledged-problems.json", [["problems"]]],
   ["jobs.cfg", [["backup jobs"], ["realm-sync"]]],
   ["replication.cfg", [["replication"]]],
   ["notifications.cfg", [["notifications"]]],

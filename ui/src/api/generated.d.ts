@@ -456,6 +456,8 @@ export interface Answers {
       max_relocate?: number;
       failback?: 0 | 1;
       comment?: string;
+      "kvorum-state"?: string;
+      "kvorum-watchdog"?: "active" | "standby" | "released";
       "kvorum-trouble"?: string;
       "kvorum-error"?: string;
       "kvorum-lacks"?: string;
@@ -513,6 +515,7 @@ export interface Answers {
       node: string;
       user: string;
       msg: string;
+      cause?: { code: string; values: { [key: string]: string | number } };
     }>;
   };
   "GET /cluster/mapping": { data: Array<{ name: string; subdir: string }> };
@@ -932,6 +935,11 @@ export interface Answers {
       message: string;
       remedy: string;
       values: { [key: string]: string | number };
+      group: string;
+      consequence?: 0 | 1;
+      awaits?: string;
+      risks_data?: 0 | 1;
+      acknowledged?: { time: number; user?: string };
     }>;
   };
   "POST /cluster/problems": {
@@ -943,6 +951,11 @@ export interface Answers {
       message: string;
       remedy: string;
       values: { [key: string]: string | number };
+      group: string;
+      consequence?: 0 | 1;
+      awaits?: string;
+      risks_data?: 0 | 1;
+      acknowledged?: { time: number; user?: string };
     }>;
   };
   "GET /cluster/replication": {
@@ -1017,6 +1030,7 @@ export interface Answers {
       hastate?: string;
       "kvorum-trouble"?: string;
       "kvorum-crashed"?: number;
+      "kvorum-recovered-from"?: string;
     } | {
       id: string;
       type: "node";
@@ -1105,6 +1119,7 @@ export interface Answers {
       guests: Array<number>;
       node?: string;
       witness?: string;
+      cause?: { code: string; values: { [key: string]: string | number } };
     }>;
   };
   "GET /kvorum/cluster/fingerprint": { data: string };
@@ -1232,6 +1247,8 @@ export interface Answers {
   "POST /kvorum/cluster/notifications/targets": { data: null };
   "GET /kvorum/cluster/notifications/targets/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/notifications/targets/{}/problems": { data: null };
+  "GET /kvorum/cluster/problems": { data: Array<{ name: string; subdir: string }> };
+  "PUT /kvorum/cluster/problems/acknowledgement": { data: null };
   "GET /kvorum/cluster/protection": {
     data: Array<{
       vmid: number;
@@ -1290,6 +1307,20 @@ export interface Answers {
   "POST /kvorum/cluster/qdevice": { data: string };
   "GET /kvorum/cluster/qdevice/hostkey": { data: string };
   "GET /kvorum/cluster/removed": { data: { node: string; time: number; by: string } | null };
+  "GET /kvorum/cluster/rescues": {
+    data: Array<{
+      vmid: number;
+      source: string;
+      node: string;
+      lost?: number;
+      damaged?: 0 | 1;
+      replica?: string;
+      filling?: string;
+      percent?: number;
+      awaits?: string;
+      spare?: { id: string; target: string; like: string };
+    }>;
+  };
   "POST /kvorum/cluster/shutdown": { data: string };
   "GET /kvorum/cluster/tokens": {
     data: Array<{ id: string; by: string; expires: number; state: string }>;
@@ -1435,6 +1466,7 @@ export interface Answers {
       disks?: string;
       lacks?: string;
       note?: string;
+      remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra";
       job?: string;
       origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
       primary?: 0 | 1;
@@ -2334,6 +2366,7 @@ export interface Answers {
       pid?: number;
       duration?: number;
       error?: string;
+      catching_up?: number;
       replica_state?: "complete" | "behind" | "unusable";
       replica_text?: string;
       replica_unusable?: string;
@@ -2378,6 +2411,7 @@ export interface Answers {
       pid?: number;
       duration?: number;
       error?: string;
+      catching_up?: number;
       replica_state?: "complete" | "behind" | "unusable";
       replica_text?: string;
       replica_unusable?: string;
@@ -2551,7 +2585,14 @@ export interface Answers {
   };
   "DELETE /nodes/{}/tasks/{}": { data: null };
   "GET /nodes/{}/tasks/{}": { data: Array<{ [key: string]: string }> };
-  "GET /nodes/{}/tasks/{}/log": { data: Array<{ n: number; t: string }>; total?: number };
+  "GET /nodes/{}/tasks/{}/log": {
+    data: Array<{
+      n: number;
+      t: string;
+      cause?: { code: string; values: { [key: string]: string | number } };
+    }>;
+    total?: number;
+  };
   "GET /nodes/{}/tasks/{}/status": {
     data: {
       upid: string;
@@ -2647,6 +2688,7 @@ export interface Answers {
         hastate?: string;
         "kvorum-trouble"?: string;
         "kvorum-crashed"?: number;
+        "kvorum-recovered-from"?: string;
       } | {
         id: string;
         type: "storage";
@@ -2846,6 +2888,7 @@ export interface Events {
     hastate?: string;
     "kvorum-trouble"?: string;
     "kvorum-crashed"?: number;
+    "kvorum-recovered-from"?: string;
   } | {
     id: string;
     type: "node";

@@ -7,10 +7,7 @@ import { callAndRefresh, liveData, POLL_MS, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
 import { readWarnings, type Warning } from "./warnings";
 
-/**
- * A row of GET /cluster/ha/status/current.
- * A daemon's state has no field of its own; it is part of the text `status`.
- */
+/** A row of GET /cluster/ha/status/current. */
 export type HaRow = Having<Row<"/cluster/ha/status/current">, "type" | "status">;
 
 /**
@@ -97,6 +94,13 @@ export const useFailures = (vmid: number | undefined, enabled: boolean) =>
   });
 /** Events announce new entries. Polling is for a page that gets no events. */
 const FAILURES_POLL_MS = 60_000;
+
+/** A guest whose node has failed. While its `node` is still the `source`, it waits there. */
+export type Rescue = Row<"/kvorum/cluster/rescues">;
+
+/** Returns what has become of the guests of failed nodes. Replicas have no events, so it is polled. */
+export const useRescues = (enabled: boolean): readonly Rescue[] =>
+  useLive(["ha", "rescues"], "/kvorum/cluster/rescues", { missing: null, polled: true, enabled }).data ?? [];
 
 /** Starts the HA services on some nodes, now and at every boot. Throws one error for all nodes that fail. */
 export async function enableHaOn(nodes: readonly string[]): Promise<void> {

@@ -20,3 +20,8 @@ export async function checkProblems(): Promise<void> {
 /** Creates a bridge on a node's network card, and applies it. Returns the task's UPID. */
 export const createBridge = (node: string): Promise<string> =>
   callAndRefresh("POST", `/kvorum${nodePath(node)}/network/bridge`);
+
+/** Says for the whole cluster that the user knows about the problems of a group, or takes that back. */
+export async function acknowledge(problem: string, undo: boolean): Promise<void> {
+  await callAndRefresh("PUT", "/kvorum/cluster/problems/acknowledgement", { problem, undo: undo ? 1 : 0 });
+}

@@ -101,6 +101,11 @@ export function useGuestJobs(
 export const changeJob = (id: string, settings: Parameters) => callAndRefresh("PUT", jobPath(id), settings);
 export const addJob = (id: string, target: string, settings: Parameters) =>
   callAndRefresh("POST", "/cluster/replication", { id, target, type: "local", ...settings });
+/** Adds a job with the schedule and the rate limit of the job `like`. */
+export async function addJobLike({ id, target, like }: Record<"id" | "target" | "like", string>) {
+  const { schedule, rate } = await call("GET", jobPath(like));
+  await addJob(id, target, { schedule, rate });
+}
 export const switchJob = (id: string, enabled: boolean) =>
   callAndRefresh("PUT", jobPath(id), { disable: enabled ? 0 : 1 });
 export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id), {});

@@ -10,6 +10,7 @@ import { addWarnings, dismissWarnings, startedTasks, useWarnings } from "../api/
 import { currentLanguage } from "../i18n/current";
 import { useText } from "../i18n/text";
 import { taskState } from "../tasks/model";
+import { loadSentences } from "./sentences";
 
 const PREFIX = "WARN: ";
 
@@ -49,8 +50,9 @@ export function Warnings() {
 
 async function warningsOf({ node, upid }: TaskRow): Promise<string[]> {
   const lines = await call("GET", `${taskPath(node, upid)}/log`, { limit: 0 });
-  const texts = lines.filter((line) => line.t.startsWith(PREFIX)).map((line) => line.t.slice(PREFIX.length));
-  if (texts.length === 0) return texts;
-  const sentences = await import("../i18n/errors").catch(() => undefined);
-  return texts.map((text) => sentences?.taskWarningText(text, currentLanguage()) ?? text);
+  const warnings = lines.filter((line) => line.t.startsWith(PREFIX));
+  const sentenceFor = warnings.some(({ cause }) => cause) ? await loadSentences() : undefined;
+  return warnings.map(
+    ({ t: line, cause }) => (cause && sentenceFor?.(cause, currentLanguage())) ?? line.slice(PREFIX.length),
+  );
 }

@@ -11,7 +11,7 @@ import type { GuestConfig, GuestStatus } from "../api/types";
 import { Picture } from "../console/Picture";
 import { ReadFailure } from "../errors/Failure";
 import { Failures } from "../ha/Failures";
-import { stateLabel } from "../ha/model";
+import { isRecoveredByHa, stateLabel } from "../ha/model";
 import { Graphs } from "../graphs/Graphs";
 import { DeviceFacts } from "../hardware/DeviceFacts";
 import { useText, WordsFor } from "../i18n/text";
@@ -58,9 +58,6 @@ const BackupTab = laterView(async () => (await import("../backup/BackupTab")).de
 const ReplicationTab = laterView(async () => (await import("../replication/ReplicationTab")).default);
 const Recovery = laterView(async () => (await import("../replication/Recovery")).Recovery);
 
-/** The states in which HA itself is about to start the guest of a lost node. */
-const HA_RECOVERS = new Set(["started", "fence"]);
-
 /** The privileges that allow changes in each tab. Any one of them is enough. */
 const EDIT_PRIVILEGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
   hardware: HARDWARE_RIGHTS,
@@ -90,10 +87,12 @@ export function GuestView({ guest, cluster, tab = "summary" }: Props) {
 function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> }) {
   const t = useText();
   const reachable = !isOffline(cluster, listedGuest.node);
-  const status = useGuestStatus(listedGuest, reachable);
+  // During a failover, the guest's new node only knows a locked or stopped guest.
+  const isLive = reachable && listedGuest.state !== "starting";
+  const status = useGuestStatus(listedGuest, isLive);
   const config = useGuestConfig(listedGuest, reachable);
   // An answer from before the failure of a node says nothing about the present.
-  const liveStatus = !reachable || status.isPlaceholderData || status.isError ? undefined : status.data;
+  const liveStatus = !isLive || status.isPlaceholderData || status.isError ? undefined : status.data;
   const guest = withLiveState(listedGuest, liveStatus);
   const backedUp = liveStatus?.["kvorum-backup-progress"];
   const nodeNames = (offline: boolean) =>
@@ -128,12 +127,14 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
           {guest.name}
         </h1>
         <StateText state={shownState(guest)} text={guestState(guest, t, backedUp)} />
-        <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>
+        {guest.state !== "starting" && (
+          <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>
+        )}
         {address && <span className="kv-mono">{address}</span>}
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
-      {status.error && reachable && <ReadFailure error={status.error} />}
-      {!reachable && guest.state !== "template" && !HA_RECOVERS.has(guest.resource.hastate ?? "") && (
+      {status.error && isLive && <ReadFailure error={status.error} />}
+      {!reachable && guest.state !== "template" && !isRecoveredByHa(guest) && (
         <Recovery guest={guest} cluster={cluster} />
       )}
       <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} type={guest.type} />
@@ -317,7 +318,7 @@ function Details({
     [t.fact.machine, [status?.["running-machine"], status?.["running-qemu"]].filter(Boolean).join(", QEMU ")],
     [t.fact.process, status?.pid],
   ];
-  const hasFacts = facts.some(([, value]) => value);
+  const hasFacts = facts.some(([, value]) => Boolean(value));
   if (notes === "" && !hasFacts) return null;
   return (
     <div className="kv-stack">

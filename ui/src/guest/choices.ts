@@ -32,13 +32,16 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   const running = guest.state !== "stopped" && !isTemplate;
   const hibernated = isHibernated(guest);
   const startAction = hibernated || guest.state === "paused" ? "resume" : "start";
-  const choice = (action: GuestAction, possible: boolean) => ({
-    action,
-    possible,
-    primary: action === startAction && !running,
-    inMenu: MENU_ACTIONS.has(action) || (!possible && action !== "migrate"),
-    privilege: privilegeFor(action),
-  });
+  const choice = (action: GuestAction, fitsState: boolean) => {
+    const possible = fitsState && (guest.state !== "starting" || WHILE_STARTING.has(action));
+    return {
+      action,
+      possible,
+      primary: action === startAction && !running,
+      inMenu: MENU_ACTIONS.has(action) || (!possible && action !== "migrate"),
+      privilege: privilegeFor(action),
+    };
+  };
   const needsPeer = (action: GuestAction) =>
     action === "migrate" || (action === "ha" && guest.resource.hastate === undefined);
   return [
@@ -77,6 +80,9 @@ export function needsConfirmation(action: GuestAction): action is ConfirmedActio
 
 /** Returns whether the action can destroy data. */
 export const isDangerous = (action: GuestAction): boolean => ["stop", "reset", "remove"].includes(action);
+
+/** The actions that can tell HA to leave a guest off, while HA starts it after a failover. */
+const WHILE_STARTING: ReadonlySet<GuestAction> = new Set(["stop", "ha"]);
 
 /** The actions that a container lacks. */
 const VM_ACTIONS: ReadonlySet<GuestAction> = new Set(["reset", "hibernate"]);

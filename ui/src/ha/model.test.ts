@@ -24,14 +24,16 @@ const QUORUM: HaRow = { type: "quorum", node: "n1", status: "OK", quorate: 1 };
 const MASTER: HaRow = {
   type: "master",
   node: "n1",
-  status: "n1 (active, Thu Dec 24 00:00:00 2026)",
+  status: "",
+  "kvorum-state": "active",
   timestamp: 9,
 };
-const DEAD: HaRow = { ...MASTER, status: "n1 (old timestamp - dead?, Thu Dec 24 00:00:00 2026)" };
+const DEAD: HaRow = { type: "master", node: "n1", status: "", timestamp: 9 };
 const agent = (node: string, state: string): HaRow => ({
   type: "lrm",
   node,
-  status: `${node} (${state}, watchdog standby, Thu Dec 24 00:00:00 2026)`,
+  status: "",
+  "kvorum-state": state,
   timestamp: 9,
 });
 const silent = (node: string): HaRow => ({
@@ -55,7 +57,7 @@ const GUESTS = [guest(100, "web"), guest(101, "database")];
 test("each node's agent has a state, even if the agent does not report", () => {
   const states = (rows: HaRow[]) => readHa(rows, NODES).agents.map(({ state }) => state);
   expect(states(ALL)).toEqual(["active", "idle", "offline"]);
-  expect(states([QUORUM, MASTER, agent("n1", "maintenance mode"), silent("n2")])).toEqual([
+  expect(states([QUORUM, MASTER, agent("n1", "maintenance"), silent("n2")])).toEqual([
     "maintenance",
     "missing",
     "offline",

@@ -9,10 +9,10 @@ import type {
   HaResource,
   HaRow,
   HaRule,
-  LogEntry,
   NodeOutlook,
   PastFailure,
 } from "../api/ha";
+import type { Cause } from "../api/client";
 import type { Dictionary } from "../i18n/en";
 import { duration } from "../i18n/units";
 import { labelOf, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
@@ -62,13 +62,11 @@ export interface HaStatus {
   managed: ManagedGuest[];
 }
 
-const AGENT = /\((active|idle|maintenance|restart|shutdown)\b/;
-
 export function readHa(rows: readonly HaRow[], nodes: readonly Pick<Node, "name" | "state">[]): HaStatus {
   const master = rows.find(({ type }) => type === "master");
   return {
     quorate: Boolean(rows.find(({ type }) => type === "quorum")?.quorate),
-    master: master && { node: master.node ?? "", alive: master.status.includes("(active") },
+    master: master && { node: master.node ?? "", alive: master["kvorum-state"] === "active" },
     disarmed: rows.some((row) => row["armed-state"]?.startsWith("disarm")),
     agents: nodes.map(({ name, state }) => {
       const report = rows.find(
@@ -77,7 +75,7 @@ export function readHa(rows: readonly HaRow[], nodes: readonly Pick<Node, "name"
       if (state === "offline") return { node: name, state };
       return {
         node: name,
-        state: report ? ((AGENT.exec(report.status)?.[1] ?? "idle") as Agent["state"]) : "missing",
+        state: report ? ((report["kvorum-state"] ?? "idle") as Agent["state"]) : "missing",
       };
     }),
     managed: rows.filter(({ type }) => type === "service").map(readManaged),
@@ -208,7 +206,7 @@ export function armedNodes(rows: readonly HaRow[] | undefined, nodes: readonly N
     const report = rows?.find(
       (row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined,
     );
-    if (report) return report.status.includes("watchdog active");
+    if (report) return report["kvorum-watchdog"] === "active";
     return guests.some((guest) => guest.state === "running" && guest.resource.hastate === "started");
   });
 }
@@ -220,15 +218,12 @@ export function withoutQuorumText(armed: readonly Node[], t: Dictionary): string
   return t.quorum.resets(armed.map(({ name }) => name).join(", "), armed.length, labelsOf(running));
 }
 
+/** Returns whether HA itself is about to start the guest of a lost node. */
+export const isRecoveredByHa = ({ resource }: Guest): boolean =>
+  ["started", "starting", "fence"].includes(resource.hastate ?? "");
+
 export const usesHa = ({ guests }: Pick<Cluster, "guests">): boolean =>
   guests.some(({ resource }) => resource.hastate !== undefined);
-
-/** Returns HA's entries in the cluster's log as sentences. */
-export function failuresIn(log: readonly LogEntry[], t: Dictionary): LogEntry[] {
-  return log
-    .filter(({ msg }) => msg.startsWith("HA: "))
-    .map((entry) => ({ ...entry, msg: logSentence(entry.msg.slice("HA: ".length), t) }));
-}
 
 const MAX_NAMED = 12;
 
@@ -237,7 +232,7 @@ export function failureText(entry: PastFailure, t: Dictionary, vmid?: number): s
   const { kind, message, node = "", witness = "" } = entry;
   const { log } = t.outage;
   if (kind === "back") return log.back(node);
-  if (kind !== "lost" && kind !== "cut-off") return logSentence(message, t);
+  if (kind !== "lost" && kind !== "cut-off") return (entry.cause && stepText(entry.cause, t)) ?? message;
   const loss = kind === "lost" ? log.lost(node) : log.cutOff(witness, node);
   const guests = vmid === undefined ? entry.guests : [vmid];
   const more = guests.length > MAX_NAMED ? [`… (+${guests.length - MAX_NAMED})`] : [];
@@ -245,36 +240,33 @@ export function failureText(entry: PastFailure, t: Dictionary, vmid?: number): s
   return guests.length === 0 ? loss : `${loss} ${log.ran(named, guests.length)}`;
 }
 
-/** Translates the common messages of HA's manager. Other messages stay as they are. */
-function logSentence(message: string, { outage: { log } }: Dictionary): string {
-  const patterns: [RegExp, (...parts: string[]) => string][] = [
-    [/^node (\S+) is lost;/, log.lost],
-    [/^node (\S+) is off or has lost its lease/, log.fenced],
-    [/^(?:vm|ct):(\d+) is recovered from (\S+) to (\S+)$/, log.recovered],
-    [/^(?:vm|ct):(\d+) can't start on (\S+), because a disk is missing or damaged$/, log.damaged],
-    [/^(?:vm|ct):(\d+) goes to (\S+) although that node is in maintenance/, log.lastResort],
-    [
-      /^(?:vm|ct):(\d+) continues from its replica on (\S+), .* no write .* on node (\S+) is lost$/,
-      log.lossless,
-    ],
-    [
-      /^(?:vm|ct):(\d+) continues from its replica on (\S+), .* the last (\d+) s before (?:a disk on )?node (\S+) failed/,
-      (vmid = "", node = "", lost = "", former = "") =>
-        log.replica(vmid, node, duration(Number(lost)), former),
-    ],
-    [
-      /^(?:vm|ct):(\d+) was switched by hand to (its replica|a copy of its disks) on ([^\s:]+)(?:: it lacks up to (\d+) s of its writes on node (\S+))?$/,
-      (vmid = "", copy = "", node = "", lost = "", former = "") =>
-        [log.switched(vmid, node, copy === "its replica"), lost && log.lacks(duration(Number(lost)), former)]
-          .filter(Boolean)
-          .join(" "),
-    ],
-  ];
-  for (const [pattern, sentence] of patterns) {
-    const match = pattern.exec(message);
-    if (match) return sentence(...match.slice(1));
+/** Returns the sentence for one of HA's common steps, or undefined for any other code. */
+export function stepText({ code, values }: Cause, { outage: { log } }: Dictionary): string | undefined {
+  const [vmid = "", node = "", from = "", to = ""] = ["vmid", "node", "from", "to"].map((name) =>
+    String(values[name] ?? ""),
+  );
+  const lost = values.lost ? duration(Number(values.lost)) : undefined;
+  switch (code) {
+    case "fence-begin":
+      return log.lost(node);
+    case "fence-ack":
+      return log.fenced(node);
+    case "recovery-target":
+      return log.recovered(vmid, from, to);
+    case "disk-damaged":
+      return log.damaged(vmid, node);
+    case "last-resort":
+      return log.lastResort(vmid, node);
+    case "replica-used":
+      return lost ? log.replica(vmid, node, lost, from) : log.lossless(vmid, node, from);
+    case "switched-to-replica":
+    case "switched-to-copy": {
+      const switched = log.switched(vmid, node, code === "switched-to-replica");
+      return lost ? `${switched} ${log.lacks(lost, from)}` : switched;
+    }
+    default:
+      return undefined;
   }
-  return message;
 }
 
 function causeText(cause: string, t: Dictionary): string {

@@ -236,6 +236,7 @@ export const de: Dictionary = {
   },
   state: {
     running: "läuft",
+    starting: "startet",
     stopped: "gestoppt",
     crashed: "abgestürzt",
     paused: "angehalten",

@@ -182,6 +182,15 @@ export const deErrors: ErrorText = {
       "Fällt {node} aus, startet VM {vmid} von einem Replikat, das kein Job mehr aktuell hält. Grund: {reason}",
     "ha-leaves-behind":
       "Fällt {node} aus, startet VM {vmid} ohne einen Teil ihrer Konfiguration. Grund: {reason}",
+    "ha-starts-when-armed":
+      "HA ist deaktiviert (disarmed). VM {vmid} startet erst, wenn Sie HA wieder aktivieren.",
+    "node-not-shut-down": "Knoten {node} ist offline. Falls er noch läuft, fahren Sie ihn selbst herunter.",
+    "third-vote-removed":
+      "Es bleiben zwei Knoten ohne dritte Stimme. Fällt einer aus, sind keine Änderungen mehr möglich.",
+    "disk-not-backed-up":
+      "Die Festplatte {drive} ({file}) liegt auf keinem Storage und fehlt daher in der Sicherung.",
+    "restore-point-removed":
+      "Der Snapshot {snapshot}, ein Wiederherstellungspunkt in den alten Festplatten, geht verloren.",
     "ha-no-majority":
       "Fällt {node} aus, startet HA keine VMs, weil die übrigen Knoten keine Mehrheit haben. Grund: {reason}",
     "backup-damaged": "Die Sicherung ist beschädigt oder unvollständig. Wählen Sie eine andere.",

@@ -13,6 +13,16 @@ export const deProblems: Shape<typeof enProblems> = {
     show: "Ansehen",
     showAll: (count) => `Alle ${count} anzeigen`,
     affected: (nodes) => `Betroffen: ${nodes}.`,
+    onlyKnown: "Keine neuen Probleme",
+    likewise: (subjects) => `Ebenso: ${subjects}.`,
+    entries: (count) => `Alle ${count} Einträge`,
+    noReplica: (guests, node) => `Ohne aktuelles Replikat, bis ${node} zurück ist: ${guests}.`,
+    risksData: "Daten in Gefahr",
+    know: "Ist bekannt",
+    unknow: "Wieder anzeigen",
+    known: (count) => (count === 1 ? "1 bekanntes Problem" : `${count} bekannte Probleme`),
+    knownBy: (user, time) =>
+      `Bekannt seit ${time}${user && ` (${user})`}. Wird es schlimmer, erscheint es wieder.`,
     bridge: "Bridge erstellen",
     bridgeAsk: (node) => `Bridge auf ${node} erstellen?`,
     bridgeText:
@@ -41,25 +51,25 @@ export const deProblems: Shape<typeof enProblems> = {
     "move-unconfirmed":
       "Die Gäste, die von {old} auf Knoten {node} umgezogen sind ({count}), sind noch gesperrt. Ihre Jobs und HA sind aus.|Stellen Sie sicher, dass der alte Server sie nicht mehr betreibt. Führen Sie dann auf {node} „pvenode move-in confirm“ aus.",
     "guest-crashed":
-      "Gast {vmid} ist abgestürzt.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+      "{guest} ist abgestürzt.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-crashed/killed":
-      "Gast {vmid} ist abgestürzt: Sein Prozess wurde hart beendet, vielleicht vom Kernel wegen Speichermangels.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+      "{guest} ist abgestürzt: Der Prozess wurde hart beendet, vielleicht vom Kernel wegen Speichermangels.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-crashed/signal":
-      "Gast {vmid} ist abgestürzt: Signal {number} hat seinen Prozess beendet.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+      "{guest} ist abgestürzt: Signal {number} hat den Prozess beendet.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-crashed/exit":
-      "Gast {vmid} ist abgestürzt: Sein Prozess endete mit Status {number}.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+      "{guest} ist abgestürzt: Der Prozess endete mit Status {number}.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-crashed/reboot-failed":
-      "Gast {vmid} ist abgestürzt: Sein Neustart ist fehlgeschlagen.|Starten Sie ihn. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+      "{guest} ist abgestürzt: Der Neustart ist fehlgeschlagen.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-cannot-start":
-      "Gast {vmid} kann nicht starten: {reason}.|Stellen Sie das Fehlende bereit, oder ändern Sie die Einstellung des Gasts. Details: {remedy}.",
+      "{guest} kann nicht starten: {reason}.|Stellen Sie das Fehlende bereit, oder ändern Sie die Einstellung des Gasts. Details: {remedy}.",
     "mapping-unusable":
       "Das Mapping {mapping} funktioniert auf Knoten {node} nicht: {reason}.|Prüfen Sie das Gerät und den Eintrag unter Einstellungen → Mappings. Details: {remedy}.",
     "device-unavailable":
-      "VM {vmid} kann mit {key} nicht starten: {reason}.|Prüfen Sie das Gerät, oder entfernen Sie es aus der VM. Details: {remedy}.",
+      "{guest} kann mit {key} nicht starten: {reason}.|Prüfen Sie das Gerät, oder entfernen Sie es aus der VM. Details: {remedy}.",
     "device-missing":
-      "VM {vmid} läuft ohne {key}: {reason}.|Schließen Sie das Gerät an, oder entfernen Sie es aus der VM. Die VM bekommt es, sobald es frei ist. Details: {remedy}.",
+      "{guest} läuft ohne {key}: {reason}.|Schließen Sie das Gerät an, oder entfernen Sie es aus der VM. Die VM bekommt es, sobald es frei ist. Details: {remedy}.",
     "device-not-returned":
-      "Ein PCI-Gerät der gestoppten VM {vmid} ist noch nicht an Knoten {node} zurückgegeben: {reason}.|Kvorum versucht es weiter. Bleibt das Gerät weg, starten Sie den Knoten neu.",
+      "Ein PCI-Gerät der gestoppten {guest} ist noch nicht an Knoten {node} zurückgegeben: {reason}.|Kvorum versucht es weiter. Bleibt das Gerät weg, starten Sie den Knoten neu.",
     "update-failed":
       "Die letzte Installation von Updates auf Knoten {node} ist fehlgeschlagen: {reason}.|Lesen Sie das Log ihres Tasks, beheben Sie die Ursache, und installieren Sie die Updates erneut.",
     "update-refresh-failing":
@@ -110,11 +120,11 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} braucht im Netz {network} genau eine Adresse, hat aber {count}.|Ändern Sie seine Adressen oder die Cluster-Option „{option}“.",
     "no-kvm": "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: {reason}.|Abhilfe: {remedy}.",
     "guest-without-kvm":
-      "VM {vmid} wurde ohne KVM gestartet und läuft etwa zehnmal langsamer als möglich.|Starten Sie die VM neu.",
+      "{guest} wurde ohne KVM gestartet und läuft etwa zehnmal langsamer als möglich.|Starten Sie die VM neu.",
     "no-bridge":
       "Knoten {node} hat keine Bridge. Seine Gäste erreichen das Netzwerk nicht.|Erstellen Sie eine Bridge.",
     "guest-bridge-missing":
-      "Gast {vmid} verwendet die Bridge {bridge}, die es auf {node} nicht gibt.|Erstellen Sie die Bridge, oder geben Sie dem Gast eine andere.",
+      "{guest} verwendet die Bridge {bridge}, die es auf {node} nicht gibt.|Erstellen Sie die Bridge, oder geben Sie dem Gast eine andere.",
     "bridge-port-missing":
       "Die Bridge {bridge} auf {node} ist nicht mit ihrem Port {port} verbunden.|Prüfen Sie, ob „ip link“ {port} zeigt, und wenden Sie die Netzwerkkonfiguration erneut an.",
     "bridge-unplugged":
@@ -154,21 +164,21 @@ export const deProblems: Shape<typeof enProblems> = {
     "file-system-inodes":
       "Das Dateisystem {path} von Knoten {node} hat {percent} % seiner Inodes belegt.|Löschen Sie unnötige Dateien. 'du -x --inodes {path}' zeigt, wie viele in jedem Verzeichnis liegen. Ohne freie Inodes lässt sich keine Datei anlegen.",
     "storage-full":
-      "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots oder ungenutzte Festplatten. 'qm disk leftovers' zeigt, was Failover hinterlassen haben. Ist er voll, halten die VMs an.",
+      "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots, Kopien oder ungenutzte Festplatten. Ist er voll, halten die VMs an.",
     "container-volume-full":
-      "Das Volume {key} von CT {vmid} ist zu {percent} % voll.|Löschen Sie Dateien im Container, oder vergrößern Sie es: pct resize {vmid} {key} +4G",
+      "Das Volume {key} von {guest} ist zu {percent} % voll.|Löschen Sie Dateien im Container, oder vergrößern Sie das Volume unter Ressourcen.",
     "container-volume-errors":
-      "Das Dateisystem auf dem Volume {volume} von CT {vmid} hatte einen Fehler und ist jetzt schreibgeschützt.|Prüfen Sie, ob der Storage voll oder ausgefallen ist. 'pct reboot {vmid}' repariert danach das Dateisystem.",
+      "Das Dateisystem auf dem Volume {volume} von {guest} hatte einen Fehler und ist jetzt schreibgeschützt.|Prüfen Sie, ob der Storage voll oder ausgefallen ist. Ein Neustart repariert danach das Dateisystem.",
     "container-volume-hangs":
-      "Das Volume {volume} von CT {vmid} antwortet nicht.|Prüfen Sie den Storage. 'pct stop {vmid}' verwirft, was der Container noch nicht geschrieben hat.",
+      "Das Volume {volume} von {guest} antwortet nicht.|Prüfen Sie den Storage. Ein Stopp verwirft, was der Container noch nicht geschrieben hat.",
     "container-volumes-lost":
-      "CT {vmid} hat seine Volumes verloren: {reason}.|Prüfen Sie den Storage. Führen Sie danach 'pct stop {vmid}' oder 'pct unmount {vmid}' aus.",
+      "{guest} hat seine Volumes verloren: {reason}.|Prüfen Sie den Storage. Führen Sie danach 'pct stop {vmid}' oder 'pct unmount {vmid}' aus.",
     "backup-failed":
-      "Die letzte Sicherung von VM {vmid} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
+      "Die letzte Sicherung von {guest} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
     "backup-overdue":
-      "VM {vmid} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
+      "{guest} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
     "backup-missing":
-      "Von VM {vmid} ist trotz Sicherungsjob keine Sicherung mehr vorhanden.|Sichern Sie die VM jetzt, und klären Sie, was ihre Sicherungen entfernt hat.",
+      "Von {guest} ist trotz Sicherungsjob keine Sicherung mehr vorhanden.|Sichern Sie die VM jetzt, und klären Sie, was ihre Sicherungen entfernt hat.",
     "backup-package-missing":
       "Dem Sicherungsjob {job} fehlt das Paket lzop.|Führen Sie „apt install lzop“ aus, oder stellen Sie den Job auf zstd um.",
     "cluster-update-stopped":
@@ -178,29 +188,28 @@ export const deProblems: Shape<typeof enProblems> = {
     "cluster-update-unreadable":
       "Die Datei /etc/pve/cluster-update.json ist beschädigt oder stammt von einer neueren Version.|Verwenden Sie einen Knoten mit der neuesten Version von Kvorum, oder löschen Sie die Datei.",
     "ha-error":
-      "HA hat VM {vmid} nach einem Fehler aufgegeben: {reason}.|Beheben Sie die Ursache. Fordern Sie dann „disabled“ an, und danach „started“.",
-    "ha-waiting": "VM {vmid} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
-    "ha-unprotected":
-      "Fällt Knoten {node} aus, kann HA VM {vmid} auf keinem anderen Knoten starten.|{reason}",
+      "HA hat {guest} nach einem Fehler aufgegeben: {reason}.|Beheben Sie die Ursache. Fordern Sie dann „disabled“ an, und danach „started“.",
+    "ha-waiting": "{guest} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
+    "ha-unprotected": "Fällt Knoten {node} aus, kann HA {guest} auf keinem anderen Knoten starten.|{reason}",
     "ha-replica-age":
-      "VM {vmid} wird zu selten repliziert, um die Altersgrenze von HA einzuhalten.|Verkürzen Sie den Zeitplan des Jobs, oder erhöhen Sie max_replica_age.",
+      "{guest} wird zu selten repliziert, um die Altersgrenze von HA einzuhalten.|Verkürzen Sie den Zeitplan des Jobs, oder erhöhen Sie max_replica_age.",
     "ha-no-room":
-      "Fällt Knoten {node} aus, hat kein anderer Knoten genug Arbeitsspeicher für VM {vmid}.|Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
+      "Fällt Knoten {node} aus, hat kein anderer Knoten genug Arbeitsspeicher für {guest}.|Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
     "ha-old-replica":
-      "Fällt Knoten {node} aus, startet VM {vmid} aus einem Replikat, das kein Job aktuell hält.|Aktivieren Sie einen Replikationsjob für die VM, oder legen Sie einen an.",
-    "ha-immovable": "VM {vmid} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|{reason}",
+      "Fällt Knoten {node} aus, startet {guest} aus einem Replikat, das kein Job aktuell hält.|Aktivieren Sie einen Replikationsjob für die VM, oder legen Sie einen an.",
+    "ha-immovable": "{guest} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|{reason}",
     "ha-no-majority":
       "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und Knoten mit HA-VMs werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
     "replication-failed":
-      "Die Replikation von VM {vmid} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
+      "Die Replikation von {guest} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
     "replica-outdated":
-      "VM {vmid} hat auf {target} kein aktuelles Replikat.|Starten Sie den Job {job} jetzt, und lesen Sie sein Protokoll.",
+      "{guest} hat auf {target} kein aktuelles Replikat.|Starten Sie den Job {job} jetzt, und lesen Sie sein Protokoll.",
     "replica-not-in-sync":
-      "VM {vmid} ist mit ihrem Replikat auf {target} nicht synchron: {reason}.|So lange würde ein Failover Daten verlieren. Das Replikat holt auf, sobald die Ursache behoben ist.",
+      "{guest} ist mit ihrem Replikat auf {target} nicht synchron: {reason}.|So lange würde ein Failover Daten verlieren. Das Replikat holt auf, sobald die Ursache behoben ist.",
     "replica-not-removed":
       "Knoten {target} kann das Replikat des Jobs {job} nicht entfernen: {reason}.|Beheben Sie die Ursache. Der Knoten versucht es dann von selbst erneut.",
     "replica-unannounced":
-      "HA kann das Replikat von VM {vmid} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
+      "HA kann das Replikat von {guest} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
     "notification-undelivered":
       "Benachrichtigungen an das Ziel {target} kommen nicht an: {reason}.|Korrigieren oder deaktivieren Sie das Ziel. Ein Test versucht es sofort.",
     "metric-server-failing":
@@ -244,13 +253,13 @@ export const deProblems: Shape<typeof enProblems> = {
     "nfs-mount-unsafe":
       "Knoten {node} hat den Storage {storage} mit {options} eingehängt. Ein zweiter Schreiber oder ein langsamer Server kann die Festplatten seiner VMs beschädigen.|Entfernen Sie nolock, local_lock, soft und softerr aus den Optionen des Storage. Fahren Sie dann auf {node} alle VMs herunter, die ihn nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist.",
     "spice-package-missing":
-      "VM {vmid} kann nicht starten: Sie hat eine SPICE-Anzeige, aber QEMU auf {node} fehlt SPICE.|Führen Sie dort „apt install {packages}“ und „systemctl restart pvedaemon“ aus, oder stellen Sie die Anzeige der VM auf Standard-VGA um.",
+      "{guest} kann nicht starten: Sie hat eine SPICE-Anzeige, aber QEMU auf {node} fehlt SPICE.|Führen Sie dort „apt install {packages}“ und „systemctl restart pvedaemon“ aus, oder stellen Sie die Anzeige der VM auf Standard-VGA um.",
     "check-failed":
       "Die Prüfung „{check}“ ist auf {node} fehlgeschlagen, daher kann diese Liste unvollständig sein: {reason}.|Suchen Sie die Ursache dort mit „journalctl -u pvedaemon“.",
     "report-too-long":
       "Knoten {node} hat mehr Probleme, als er melden kann. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme des Knotens. Danach erscheinen die übrigen.",
     "guest-storage-unusable":
-      "Gast {vmid} kann keine Festplatten öffnen, weil die Storage-Konfiguration ungültig ist.|Wenden Sie sich an den Administrator des Clusters. Falls der Gast läuft, stoppen Sie ihn bis dahin nicht.",
+      "{guest} kann keine Festplatten öffnen, weil die Storage-Konfiguration ungültig ist.|Wenden Sie sich an den Administrator des Clusters. Falls der Gast läuft, stoppen Sie ihn bis dahin nicht.",
     "fence-agent-unusable":
       "Knoten {node} kann {fenced} mit dem Fence-Agent {agent} nicht ausschalten.|{reason}",
     "tpm-package-missing":
@@ -260,11 +269,11 @@ export const deProblems: Shape<typeof enProblems> = {
     "list-too-long":
       "Es gibt mehr Probleme, als diese Liste fasst. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme. „pvenode problems --node KNOTEN“ zeigt die eines einzelnen Knotens.",
     "guest-unchecked":
-      "Gast {vmid} hat vielleicht Probleme, die sein Knoten {node} nicht meldet.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator des Knotens.",
+      "{guest} hat vielleicht Probleme, die sein Knoten {node} nicht meldet.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator des Knotens.",
     "storage-unchecked":
       "Storage {storage} hat vielleicht Probleme, die einige Knoten nicht melden.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator dieser Knoten.",
     "guest-unreachable":
-      "Gast {vmid} lässt sich nicht verwalten: Sein Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
+      "{guest} lässt sich nicht verwalten: Sein Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
     "read-only/no-quorum":
       "Knoten {node} hat kein Quorum. Er kann nichts ändern und keine Gäste starten.|Starten Sie die fehlenden Knoten, oder prüfen Sie das Netzwerk zu ihnen.",
     "no-kvm/not-nested":
@@ -293,12 +302,22 @@ export const deProblems: Shape<typeof enProblems> = {
       "Benachrichtigungen an das Ziel {target} kommen nicht an, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
     "backup-mail-undelivered/no-sendmail":
       "Die Mails von Backups an „mailto“ kommen nicht an, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus.",
+    "ha-waiting/replica":
+      "{guest} ist nicht verfügbar: Kein Knoten, der online ist, hat ein vollständiges Replikat.|Starten Sie {node} wieder, oder starten Sie den Gast in seiner Ansicht aus einer anderen Kopie.",
+    "ha-waiting/too-old":
+      "{guest} ist nicht verfügbar: Das Replikat ist älter, als HA es verwenden darf.|Starten Sie {node} wieder. Oder starten Sie den Gast in seiner Ansicht aus dem Replikat; die neueren Daten fehlen dann.",
+    "ha-waiting/intact":
+      "{guest} ist nicht verfügbar: {node} wurde heruntergefahren und hat neuere Daten als das Replikat.|Starten Sie {node} wieder. Oder starten Sie den Gast in seiner Ansicht aus dem Replikat; die neueren Daten fehlen dann.",
+    "ha-waiting/fence-agent":
+      "{guest} ist nicht verfügbar: Kein Fence-Agent hat {node} ausgeschaltet.|Schalten Sie {node} selbst aus, und bestätigen Sie das im Banner.",
+    "ha-waiting/unprotected":
+      "{guest} ist nicht verfügbar und läuft vielleicht noch auf {node}, weil kein Watchdog aktiv war.|Schalten Sie {node} selbst aus, und bestätigen Sie das im Banner.",
     "ha-unprotected/alone":
-      "Fällt Knoten {node} aus, kann HA VM {vmid} nicht starten: Kein anderer Knoten ist online und führt HA aus.|Starten Sie einen anderen Knoten oder dessen HA-Dienste.",
+      "Fällt Knoten {node} aus, kann HA {guest} nicht starten: Kein anderer Knoten ist online und führt HA aus.|Starten Sie einen anderen Knoten oder dessen HA-Dienste.",
     "ha-unprotected/rules":
-      "Fällt Knoten {node} aus, kann HA VM {vmid} nicht starten: Ihre Regel erlaubt keinen anderen verfügbaren Knoten.|Lockern Sie die Regel, oder starten Sie einen ihrer Knoten.",
+      "Fällt Knoten {node} aus, kann HA {guest} nicht starten: Ihre Regel erlaubt keinen anderen verfügbaren Knoten.|Lockern Sie die Regel, oder starten Sie einen ihrer Knoten.",
     "ha-unprotected/replica":
-      "Fällt Knoten {node} aus, kann HA VM {vmid} nicht starten: Kein anderer Knoten hat ein nutzbares Replikat.|Replizieren Sie die VM, oder prüfen Sie ihre Replikationsjobs. Details: {reason}",
+      "Fällt Knoten {node} aus, kann HA {guest} nicht starten: Kein anderer Knoten hat ein nutzbares Replikat.|Replizieren Sie die VM, oder prüfen Sie ihre Replikationsjobs. Details: {reason}",
   },
   outage: {
     title: (nodes, count) =>
@@ -307,6 +326,24 @@ export const deProblems: Shape<typeof enProblems> = {
     down: (node) => `nicht verfügbar, bis ${node} zurück ist`,
     watched: "HA übernimmt, sobald der Knoten als ausgefallen gilt",
     waits: (reason) => `wartet auf ${reason}`,
+    starting: (node) => `startet auf ${node}`,
+    fromReplica: (node) => `Aus dem Replikat auf ${node} starten`,
+    failover: "HA stellt Gäste wieder her.",
+    back: (nodes) => `Der Ausfall auf ${nodes} ist vorbei.`,
+    diskFailed: (nodes) => `Auf ${nodes} ist eine Festplatte ausgefallen.`,
+    rescued: {
+      runs: (node) => `läuft wieder, jetzt auf ${node}.`,
+      moved: (node) => `liegt jetzt auf ${node}.`,
+      lost: (time) => `Datenverlust: höchstens ${time}.`,
+      lostNothing: "Nichts Geschriebenes ging verloren.",
+      awaits: (node) => `Ein Replikat gibt es erst wieder, wenn ${node} zurück ist.`,
+      replica: (node) => `Ein Replikat liegt auf ${node}.`,
+      filling: (node) => `Das Replikat auf ${node} wird angelegt.`,
+      catchingUp: (node, percent) => `Das Replikat auf ${node} holt auf, ${percent} %.`,
+      noReplica: "Es gibt kein Replikat.",
+      replicate: (nodes, count) =>
+        count === 1 ? `Nach ${nodes} replizieren` : `Diese ${count} Gäste nach ${nodes} replizieren`,
+    },
     history: "Ausfälle und Failover",
     older: "Ältere Einträge anzeigen",
     log: {

@@ -97,7 +97,6 @@ export const deProtection: ProtectionText = {
     found: (node, time) => `${node} hat eine Kopie der Disks dieser VM, Stand ${time}.`,
     noCopy:
       "Kein erreichbarer Knoten hat ein Replikat dieser VM. Gibt es eine Sicherung, stellen Sie sie unter Storage wieder her.",
-    fromReplica: (node) => `Aus dem Replikat auf ${node} starten`,
     fromCopy: (node) => `Aus der Kopie auf ${node} starten`,
     title: (name, node) => `${name} auf ${node} starten?`,
     submit: (node) => `Auf ${node} starten`,
@@ -108,15 +107,15 @@ export const deProtection: ProtectionText = {
     losesSnapshots: "Die VM verliert die Snapshots, die dieser Kopie fehlen.",
     lacks: (disks) => `Der Kopie fehlen diese Disks: ${disks}.`,
     notes: {
-      "the VM's present disks": "Das sind die aktuellen Disks der VM.",
-      "from before a failover, a restore or a change of disks":
+      present: "Das sind die aktuellen Disks der VM.",
+      outdated:
         "Die Kopie entstand vor einem Failover, einer Wiederherstellung oder einem Wechsel der Disks.",
-      "of an earlier VM with this id": "Die Kopie gehört zu einer früheren VM mit dieser ID.",
-      "the VM no longer exists": "Die VM gibt es nicht mehr.",
-      "kept until the next run": "Der nächste Lauf ersetzt diese Kopie.",
-      "in sync; only a clone uses its last restore point":
+      foreign: "Die Kopie gehört zu einer früheren VM mit dieser ID.",
+      orphaned: "Die VM gibt es nicht mehr.",
+      extra: "Der nächste Lauf ersetzt diese Kopie.",
+      "in-sync":
         "Das Replikat ist synchron. Nur ein Klon verwendet stattdessen den letzten Wiederherstellungspunkt.",
-      "no job updates it": "Kein Job hält diese Kopie aktuell.",
+      neglected: "Kein Job hält diese Kopie aktuell.",
     },
     isOff: (nodes, count) => `${nodes} ${count === 1 ? "ist" : "sind"} ausgeschaltet`,
     isOffText:

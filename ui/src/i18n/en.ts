@@ -230,6 +230,7 @@ export const en = {
   },
   state: {
     running: "running",
+    starting: "starting",
     stopped: "stopped",
     crashed: "crashed",
     paused: "paused",

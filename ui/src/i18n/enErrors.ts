@@ -146,6 +146,12 @@ export const enErrors = {
     "ha-no-room": "If {node} fails, VM {vmid} may not fit on another node. {reason}",
     "ha-stale-replica": "If {node} fails, VM {vmid} starts from a replica that no job keeps fresh. {reason}",
     "ha-leaves-behind": "If {node} fails, VM {vmid} starts without a part of its configuration. {reason}",
+    "ha-starts-when-armed": "HA is disarmed, so VM {vmid} starts only when HA is armed.",
+    "node-not-shut-down": "Node {node} is offline. If it still runs, shut it down yourself.",
+    "third-vote-removed":
+      "Two nodes without a third vote remain. If one of them fails, nothing can be changed.",
+    "disk-not-backed-up": "The disk {drive} ({file}) is not on a storage, so the backup lacks it.",
+    "restore-point-removed": "The snapshot {snapshot}, a restore point inside the old disks, is removed.",
     "ha-no-majority":
       "If {node} fails, HA can't start VMs, because the other nodes have no majority. {reason}",
   },

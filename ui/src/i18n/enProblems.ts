@@ -11,6 +11,16 @@ export const enProblems = {
     show: "Show",
     showAll: (count: number) => `Show all ${count}`,
     affected: (nodes: string) => `Affected: ${nodes}.`,
+    onlyKnown: "No new problems",
+    likewise: (subjects: string) => `Likewise: ${subjects}.`,
+    entries: (count: number) => `All ${count} entries`,
+    noReplica: (guests: string, node: string) => `Without a fresh replica until ${node} is back: ${guests}.`,
+    risksData: "Data at risk",
+    know: "I know",
+    unknow: "Show again",
+    known: (count: number) => (count === 1 ? "1 known problem" : `${count} known problems`),
+    knownBy: (user: string, time: string) =>
+      `Known since ${time}${user && ` (${user})`}. It shows again if it gets worse.`,
     bridge: "Create bridge",
     bridgeAsk: (node: string) => `Create a bridge on ${node}?`,
     bridgeText:
@@ -31,9 +41,95 @@ export const enProblems = {
   /**
    * Maps a problem's code to "MESSAGE|REMEDY", with {name} for each of its values.
    * An entry "CODE/CAUSE" takes precedence for a problem with that value `cause`.
-   * English has no entries, because the server's sentences are English.
+   * {guest} is the guest `vmid` with its name. An empty half keeps the server's sentence.
+   * So English has only the sentences that name a guest, or a command for which the page has a control.
    */
-  problemTexts: {} as Readonly<Record<string, string>>,
+  problemTexts: {
+    "read-only/no-quorum": "|Start the missing nodes, or check the network to them.",
+    "node-offline":
+      "|Start {node}, or check its network. If it is lost for good, remove it from the cluster.",
+    "link-down":
+      "|Check the cable, switch and addresses of this link, and that the firewalls allow UDP ports 5405 to 5412.",
+    "link-loss": "|Check the cable, switch and load of this link.",
+    "link-slow": "|Keep backups and migrations off this network.",
+    "check-failed": "|Look for the cause in the node's journal.",
+    "no-bridge": "|Create a bridge on the node's network card.",
+    "bridge-port-missing": "|Check that the node has {port}, and apply its network configuration again.",
+    "storage-unavailable": "|Check the storage's disk, server and settings, or disable the storage.",
+    "storage-full":
+      "|Remove old backups, snapshots, copies or unused disks, or enlarge the storage. Guests pause when their storage is full.",
+    "update-failed": "|Read the log of its task, mend the cause, and install the updates again.",
+    "update-proxmox-repository": "|Remove Proxmox's entries from {files}, and check for updates again.",
+    "update-refresh-failing":
+      "|Check the node's repositories and its way to them, and check for updates again.",
+    "update-old-qemu": "|Migrate or reboot these VMs. The node's tab Updates lists them.",
+    "cluster-update-stopped": "|Mend the cause. Then resume the update, or abort it.",
+    "cluster-update-paused": "|Resume the update, or abort it.",
+    "notification-undelivered": "|Correct or disable the target. Its button Test tries it at once.",
+    "notification-target-paused": "|Correct its login. If the login is right, test the target.",
+    "backup-failed":
+      "The last backup of {guest} failed.|Read the log of its task, and check the job's storage. Then back it up again.",
+    "backup-overdue": "{guest} has no recent backup, although it has a backup job.|",
+    "backup-missing": "No backup of {guest} is left, although it has a backup job.|",
+    "guest-crashed":
+      "{guest} has crashed.|Start it. To leave it off, stop it. The cluster log has the details.",
+    "guest-crashed/killed":
+      "{guest} has crashed: its process was killed, perhaps by the kernel for lack of memory.|Start it. To leave it off, stop it. The cluster log has the details.",
+    "guest-crashed/signal":
+      "{guest} has crashed: signal {number} has ended its process.|Start it. To leave it off, stop it. The cluster log has the details.",
+    "guest-crashed/exit":
+      "{guest} has crashed: its process has ended with status {number}.|Start it. To leave it off, stop it. The cluster log has the details.",
+    "guest-crashed/reboot-failed":
+      "{guest} has crashed: its reboot has failed.|Start it. To leave it off, stop it. The cluster log has the details.",
+    "guest-cannot-start": "{guest} can't start: {reason}.|",
+    "guest-without-kvm":
+      "{guest} was booted without KVM, and runs about ten times slower than it could.|Reboot it.",
+    "guest-bridge-missing":
+      "{guest} uses the bridge {bridge}, which does not exist on its node {node}.|Create the bridge, or give the guest another one.",
+    "guest-unreachable": "{guest} can't be managed, because its node {node} is offline or read-only.|",
+    "guest-unchecked": "{guest} may have problems that its node {node} does not report.|",
+    "guest-storage-unusable": "{guest} can't open disks, because the storages' configuration is invalid.|",
+    "device-missing": "{guest} runs without {key}: {reason}.|",
+    "device-unavailable": "{guest} can't start with {key}: {reason}.|",
+    "device-not-returned": "A PCI device of the stopped {guest} is not back with node {node}: {reason}.|",
+    "spice-package-missing":
+      "{guest} can't start, because it has a SPICE display and QEMU on node {node} lacks SPICE.|Give it another display under Hardware. Or run 'apt install {packages}' and 'systemctl restart pvedaemon' on {node}.",
+    "container-volume-hangs":
+      "The volume {volume} of {guest} does not answer.|Check its storage. Stop gives up what the container has not written yet.",
+    "container-volume-errors":
+      "The file system on the volume {volume} of {guest} has had an error, and is now read-only.|Check whether its storage is full or has failed. A reboot then repairs it.",
+    "container-volume-full":
+      "The volume {key} of {guest} is {percent} % full.|Delete files in the container, or enlarge the volume under Resources.",
+    "container-volumes-lost": "{guest} has lost its volumes: {reason}.|",
+    "replication-failed":
+      "The replication of {guest} to node {target} failed: {reason}.|Mend the cause. The job tries again by itself.",
+    "replica-outdated": "{guest} has no recent replica on node {target}: {reason}.|Run the job now.",
+    "replica-not-in-sync": "{guest} is not in sync with its replica on node {target}: {reason}.|",
+    "replica-unannounced":
+      "HA can't use the replica of {guest}, because node {target} has more replicas than it can announce.|",
+    "ha-error":
+      "HA has given up on {guest} after an error: {reason}.|Mend the cause. Then request “disabled” from HA, and after that “started”.",
+    "ha-waiting": "{guest} is unavailable, because HA can't recover it from node {node}.|",
+    "ha-waiting/replica":
+      "{guest} is unavailable: no node that is online has a complete replica of it.|Start {node} again, or start the guest from another copy in its view.",
+    "ha-waiting/too-old":
+      "{guest} is unavailable: its replica is older than HA may use.|Start {node} again. Or start the guest from the replica in its view, and lose the newer data.",
+    "ha-waiting/intact":
+      "{guest} is unavailable: {node} was shut down, and has newer data than the replica.|Start {node} again. Or start the guest from the replica in its view, and lose the newer data.",
+    "ha-waiting/fence-agent":
+      "{guest} is unavailable: no fence agent has switched {node} off.|Switch {node} off yourself, and confirm that in the banner.",
+    "ha-waiting/unprotected":
+      "{guest} is unavailable: no watchdog protected it, so it may still run on {node}.|Switch {node} off yourself, and confirm that in the banner.",
+    "ha-unprotected": "If node {node} fails, HA can't start {guest} on another node.|",
+    "ha-unprotected/replica":
+      "If node {node} fails, HA can't start {guest}, because no other node has a usable replica.|Protect the guest with a replica, or check its replication jobs.",
+    "ha-old-replica":
+      "If node {node} fails, {guest} starts from a replica that no job keeps fresh.|Enable, mend or add a replication job.",
+    "ha-no-room": "If node {node} fails, no other node has enough free memory for {guest}.|",
+    "ha-immovable": "{guest} can't migrate, so a maintenance does not move it off node {node}.|",
+    "ha-replica-age":
+      "{guest} is replicated too rarely for HA's limit on the age of its replica.|Shorten the job's schedule, or raise the limit.",
+  } as Readonly<Record<string, string>>,
   outage: {
     title: (nodes: string, count: number) =>
       count === 1 ? `Node ${nodes} is offline.` : `The nodes ${nodes} are offline.`,
@@ -41,6 +137,24 @@ export const enProblems = {
     down: (node: string) => `unavailable until ${node} is back`,
     watched: "under HA, which takes over once the node counts as lost",
     waits: (reason: string) => `waits for ${reason}`,
+    starting: (node: string) => `starting on ${node}`,
+    fromReplica: (node: string) => `Start from the replica on ${node}`,
+    failover: "HA is recovering guests.",
+    back: (nodes: string) => `The failure on ${nodes} is over.`,
+    diskFailed: (nodes: string) => `A disk on ${nodes} has failed.`,
+    rescued: {
+      runs: (node: string) => `runs on ${node} again.`,
+      moved: (node: string) => `is on ${node} now.`,
+      lost: (time: string) => `It lost up to ${time}.`,
+      lostNothing: "It lost nothing that it had written.",
+      awaits: (node: string) => `It has no replica until ${node} is back.`,
+      replica: (node: string) => `It has a replica on ${node}.`,
+      filling: (node: string) => `Its replica on ${node} is being made.`,
+      catchingUp: (node: string, percent: number) => `Its replica on ${node} is catching up, ${percent} %.`,
+      noReplica: "It has no replica.",
+      replicate: (nodes: string, count: number) =>
+        count === 1 ? `Replicate to ${nodes}` : `Replicate these ${count} guests to ${nodes}`,
+    },
     history: "Failures and failovers",
     older: "Show older entries",
     log: {

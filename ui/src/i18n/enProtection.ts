@@ -93,7 +93,6 @@ export const enProtection = {
     found: (node: string, time: string) => `${node} has a copy of this VM's disks, as of ${time}.`,
     noCopy:
       "No node that is online has a replica of this VM. If it has a backup, restore that under Storage.",
-    fromReplica: (node: string) => `Start from the replica on ${node}`,
     fromCopy: (node: string) => `Start from the copy on ${node}`,
     title: (name: string, node: string) => `Start ${name} on ${node}?`,
     submit: (node: string) => `Start on ${node}`,
@@ -103,17 +102,15 @@ export const enProtection = {
       `The VM starts with its data as of ${time}. What it wrote later stays on ${node}, as another copy.`,
     losesSnapshots: "The VM loses the snapshots that this copy lacks.",
     lacks: (disks: string) => `The copy lacks these disks: ${disks}.`,
-    /** The server's notes about a copy, as sentences. */
+    /** The server's remarks about a copy, by their codes. */
     notes: {
-      "the VM's present disks": "These are the VM's present disks.",
-      "from before a failover, a restore or a change of disks":
-        "The copy is from before a failover, a restore or a change of disks.",
-      "of an earlier VM with this id": "The copy belongs to an earlier VM with this ID.",
-      "the VM no longer exists": "The VM no longer exists.",
-      "kept until the next run": "The next run replaces this copy.",
-      "in sync; only a clone uses its last restore point":
-        "The replica is in sync. Only a clone uses its last restore point instead.",
-      "no job updates it": "No job updates this copy.",
+      present: "These are the VM's present disks.",
+      outdated: "The copy is from before a failover, a restore or a change of disks.",
+      foreign: "The copy belongs to an earlier VM with this ID.",
+      orphaned: "The VM no longer exists.",
+      extra: "The next run replaces this copy.",
+      "in-sync": "The replica is in sync. Only a clone uses its last restore point instead.",
+      neglected: "No job updates this copy.",
     } as Labels,
     isOff: (nodes: string, count: number) => `${nodes} ${count === 1 ? "is" : "are"} switched off`,
     isOffText: "A node that is only cut off may still run the VM. The VM would then run twice.",

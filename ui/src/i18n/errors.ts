@@ -4,7 +4,6 @@ import type { Cause } from "../api/client";
 import { deErrors } from "./deErrors";
 import { enErrors } from "./enErrors";
 import { fill } from "./fill";
-import { causeOfWarning, germanWarning } from "./taskWarnings";
 import type { Language } from "./text";
 
 export type ErrorText = typeof enErrors;
@@ -17,11 +16,4 @@ export const isKnown = (code: string): code is ErrorCode => Object.hasOwn(enErro
 /** Returns the page's sentences for an error. Returns undefined if the code is unknown or lacks a value. */
 export function sentenceFor({ code, values }: Cause, language: Language): string | undefined {
   return isKnown(code) ? fill(ERROR_TEXTS[language].sentences[code], values) : undefined;
-}
-
-/** Returns the page's sentence for a warning in a task's log, or the warning itself if there is none. */
-export function taskWarningText(text: string, language: Language): string {
-  const cause = causeOfWarning(text);
-  if (cause) return sentenceFor(cause, language) ?? text;
-  return language === "de" ? (germanWarning(text) ?? text) : text;
 }

@@ -59,6 +59,12 @@ export function duration(seconds: number): string {
   return minutes > 0 ? `${minutes}m ${twoDigits(rest)}s` : `${rest}s`;
 }
 
+/** Formats an upper bound of time in words, rounded up: 61 seconds become "2 minutes". */
+export function atMost(seconds: number, language: Language): string {
+  const [unit, length] = seconds < 60 ? ["second", 1] : seconds <= 7200 ? ["minute", 60] : ["hour", 3600];
+  return Math.ceil(seconds / length).toLocaleString(language, { style: "unit", unit, unitDisplay: "long" });
+}
+
 /** Formats Unix seconds as a time of day. The date is added unless it is today. */
 export function moment(seconds: number, language: Language, now: Date): string {
   const date = new Date(seconds * 1000);

@@ -3,7 +3,6 @@
 import { useClusterLogRows } from "../api/logs";
 import { useRights } from "../api/rights";
 import { ReadFailure } from "../errors/Failure";
-import { failuresIn } from "../ha/model";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
 import { moment } from "../i18n/units";
@@ -19,8 +18,7 @@ export function ClusterLogTab() {
   const { logs } = a;
   const seesAll = useRights()("/", "Sys.Syslog");
   const { data, error, isPending, dataUpdatedAt } = useClusterLogRows();
-  const translated = new Map(failuresIn(data ?? [], t).map(({ id, msg }) => [id, msg]));
-  const rows = data?.map((row) => ({ ...row, msg: translated.get(row.id) ?? readable(row.msg, t, a) }));
+  const rows = data?.map((row) => ({ ...row, msg: readable(row, t, a) }));
   return (
     <Panel title={t.tab.log}>
       {error && <ReadFailure error={error} />}

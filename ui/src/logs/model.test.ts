@@ -5,12 +5,13 @@ import { readable } from "./model";
 
 const UPID = "UPID:n1:00005264:458D6500:6B30E35E:qmstart:100:root@pam:";
 
-test.each([
-  [`starting task ${UPID}`, "Started: Start VM 100"],
-  [`end task ${UPID} no space left`, "Ended: Start VM 100 (no space left)"],
-  ["successful auth for user 'anna@pve'", "anna@pve logged in"],
-  ["end task UPID:broken", "end task UPID:broken"],
-  ["something else", "something else"],
-])("%j reads %j", (message, text) => {
-  expect(readable(message, en, enAdmin)).toBe(text);
+test.each<[string, Record<string, string>, string]>([
+  ["task-started", { upid: UPID }, "Started: Start VM 100"],
+  ["task-ended", { upid: UPID, status: "no space left" }, "Ended: Start VM 100 (no space left)"],
+  ["logged-in", { user: "anna@pve" }, "anna@pve logged in"],
+  ["fence-begin", { node: "n2" }, "Node n2 was lost."],
+  ["task-ended", { upid: "UPID:broken" }, "the message"],
+  ["of-a-later-version", {}, "the message"],
+])("%s with %j reads %j", (code, values, text) => {
+  expect(readable({ msg: "the message", cause: { code, values } }, en, enAdmin)).toBe(text);
 });

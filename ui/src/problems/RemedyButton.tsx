@@ -24,7 +24,14 @@ export interface Offer {
   run: () => unknown;
 }
 
-export function RemedyButton({ remedy, cluster }: { remedy: Remedy; cluster: Cluster }) {
+interface Props {
+  remedy: Remedy;
+  cluster: Cluster;
+  /** The node or guest that the button is for, if its row is about several. */
+  subject?: string | undefined;
+}
+
+export function RemedyButton({ remedy, cluster, subject }: Props) {
   const t = useText();
   const may = useRights();
   const { name, right, question, run } = useOffer(remedy, cluster);
@@ -44,7 +51,7 @@ export function RemedyButton({ remedy, cluster }: { remedy: Remedy; cluster: Clu
         </span>
       )}
       <Act
-        name={name}
+        name={subject ? `${name} (${subject})` : name}
         refused={cluster.quorate ? lacks : t.quorum.actionRefused}
         onClick={question ? () => setAsking(true) : submit}
       />

@@ -19,7 +19,7 @@ const CODES = table.split("\n").flatMap((row) => row.split("|")[1]?.match(/(?<=`
 const cluster = readCluster([], [{ id: "qemu/100", type: "qemu", node: "n1", vmid: 100, status: "running" }]);
 const problem = (code: string, type: Problem["object"]["type"], id = "", values = {}): Problem => ({
   ...{ code, severity: "error", object: { type, id } },
-  ...{ message: "", remedy: "", nodes: ["n2"], values },
+  ...{ message: "", remedy: "", nodes: ["n2"], values, group: code },
 });
 
 test("every code of the manual leads to a view, except those that are listed here", () => {

@@ -1,14 +1,17 @@
 /** Builds the list "what needs me": the server's problems, those of HA, and their remedies. Pure. */
 
-import type { Problem, Severity } from "../api/problems";
+import type { Problem as Row, Severity } from "../api/problems";
 import type { GuestAction } from "../guest/choices";
 import { missingDaemons, nodesToEnable, riskOf, splitList, vmidOf, type HaStatus } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import { fill } from "../i18n/fill";
 import type { Route, Tab } from "../shell/route";
-import { isOffline, labelOf, type Cluster } from "../tree/model";
+import { isNamed, isOffline, isVm, labelOf, type Cluster, type Guest } from "../tree/model";
 
-const SEVERITIES: readonly Severity[] = ["error", "warning", "notice"];
+/** An entry of the list. One that `isDerived` by the page is unknown to the server, and can't be acknowledged. */
+export type Problem = Row & { isDerived?: boolean };
+
+export const SEVERITIES: readonly Severity[] = ["error", "warning", "notice"];
 /** The server's entries about a guest that replace those from HA's status. Kvorum 0.2 reports none. */
 const HA_CODES = new Set(["ha-error", "ha-waiting", "ha-unprotected", "ha-no-room"]);
 
@@ -21,20 +24,29 @@ export function allProblems(
 ): Problem[] {
   const reported = new Set(rows.filter(({ code }) => HA_CODES.has(code)).map(({ object }) => object.id));
   const derived = (ha ? haProblems(ha, cluster, t) : []).filter(({ object }) => !reported.has(object.id));
-  const problems = [...rows.map((row) => translated(row, t)), ...derived];
+  const guests = new Map(rows.length > 0 ? cluster.guests.map((guest) => [guest.vmid, guest]) : []);
+  const problems = [...rows.map((row) => translated(row, guests, t)), ...derived];
   return problems.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
 }
 
 /** Fills the dictionary's sentences with the values. Keeps the server's sentences if anything is missing. */
-function translated(row: Problem, t: Dictionary): Problem {
+function translated(row: Problem, guests: ReadonlyMap<number, Guest>, t: Dictionary): Problem {
   const key = [`${row.code}/${row.values.cause ?? ""}`, row.code].find((each) =>
     Object.hasOwn(t.problemTexts, each),
   );
   const texts = key === undefined ? undefined : t.problemTexts[key];
   if (texts === undefined) return row;
-  const [message, remedy] = texts.split("|").map((text) => fill(text, row.values));
+  const vmid = row.values.vmid;
+  const named = vmid === undefined ? {} : { guest: nameOf(Number(vmid), guests.get(Number(vmid))) };
+  const [message, remedy] = texts.split("|").map((text) => fill(text, { ...row.values, ...named }));
   if (message === undefined || remedy === undefined) return row;
-  return { ...row, message, remedy };
+  return { ...row, message: message || row.message, remedy: remedy || row.remedy };
+}
+
+/** Returns a guest's name for a sentence, such as "VM 100 (web)". */
+function nameOf(vmid: number, guest: Guest | undefined): string {
+  const id = `${guest && !isVm(guest) ? "CT" : "VM"} ${vmid}`;
+  return guest && isNamed(guest) ? `${id} (${guest.name})` : id;
 }
 
 /** Returns the problems in HA's status. */
@@ -52,7 +64,8 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
       vmid === undefined
         ? ({ type: "cluster", id: "" } as const)
         : ({ type: "guest", id: String(vmid) } as const);
-    problems.push({ code, severity, object, message, remedy, nodes: [], values });
+    const group = `${code}/${object.id}`;
+    problems.push({ code, severity, object, message, remedy, nodes: [], values, group, isDerived: true });
   };
   const missing = ha.quorate ? missingDaemons(ha, t) : undefined;
   if (missing !== undefined)
@@ -61,12 +74,13 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
     });
   if (ha.disarmed) add("ha-disarmed", "warning", undefined, t.problems.disarmed, t.problems.arm);
   const guests = new Map(cluster.guests.map((guest) => [guest.vmid, guest]));
+  const hasFailure = cluster.nodes.some(({ state }) => state === "offline");
   for (const managed of ha.managed) {
     const guest = guests.get(vmidOf(managed.sid));
     if (guest === undefined) continue;
-    // A forecast for the failure of a node is pointless once the node has failed.
-    const risk = isOffline(cluster, guest.node) ? undefined : riskOf(managed, t);
-    const lacksReplica = managed.failover !== undefined || managed.shortage === "replica";
+    // The banner tells of a failure and of what it has left, so a forecast would only repeat it.
+    const risk = hasFailure || managed.failover ? undefined : riskOf(managed, t);
+    const lacksReplica = managed.shortage === "replica";
     if (managed.state === "error")
       add("ha-error", "error", guest.vmid, t.problems.haError(labelOf(guest)), t.problems.haErrorRemedy);
     else if (risk !== undefined && lacksReplica)
@@ -120,7 +134,10 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
       : { kind: "replicate", node: guest.node, job: String(values.job) };
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
   if (code === "guest-crashed") return { kind: "guest", vmid: guest.vmid, action: "start" };
-  if (code === "guest-without-kvm") return { kind: "guest", vmid: guest.vmid, action: "reboot" };
+  if (code === "guest-without-kvm" || code === "container-volume-errors")
+    return { kind: "guest", vmid: guest.vmid, action: "reboot" };
+  if (code === "container-volume-hangs" || (code === "container-volumes-lost" && guest.state === "running"))
+    return { kind: "guest", vmid: guest.vmid, action: "stop" };
   return code === "ha-error" || code === "ha-replica-age"
     ? { kind: "guest", vmid: guest.vmid, action: "ha" }
     : undefined;
@@ -159,6 +176,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/bridge|^migration-network-/, { guest: "hardware", node: "network" }],
   [/^ha-(immovable|unprotected)$/, { guest: "hardware" }],
   [/^(ha-error|guest-crashed)$/, { guest: "tasks" }],
+  [/^ha-waiting$/, { guest: "summary" }],
   [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
   [/^(read-only|node-offline)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
   [/^cluster-update-/, { datacenter: "updates" }],
@@ -206,7 +224,3 @@ export function placeOf({ code, object, nodes, values }: Problem, cluster: Clust
   if (views?.datacenter) return { view: "datacenter", tab: views.datacenter };
   return object.type === "node" ? { view: "node", node: object.id } : undefined;
 }
-
-/** Returns the problems that need the user. Notices don't count. */
-export const urgent = (problems: readonly Problem[]): Problem[] =>
-  problems.filter(({ severity }) => severity !== "notice");

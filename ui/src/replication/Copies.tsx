@@ -131,11 +131,11 @@ function OriginCell({ row }: { row: CopyRow }) {
   const { copies: p, recover } = useProtectionText();
   const disks = missingDisks(row);
   const origin = p.origins[row.origin ?? "job"];
-  const note = row.primary || row.note === "no job updates it" ? undefined : row.note;
+  const note = row.primary || row.remark === "neglected" ? undefined : row.note;
   return (
     <td>
       {row.primary ? <strong>{origin}</strong> : origin}
-      {note && <div className="kv-quiet">{recover.notes[note] ?? note}</div>}
+      {note && <div className="kv-quiet">{recover.notes[row.remark ?? ""] ?? note}</div>}
       {disks.length > 0 && <div className="kv-bad">{p.lacks(disks.join(", "))}</div>}
       {row.lacks?.includes("snapshots") && <div className="kv-quiet">{p.lacksSnapshots}</div>}
     </td>

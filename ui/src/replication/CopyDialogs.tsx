@@ -85,8 +85,8 @@ export function RecoverDialog({ vmid, guest, rows, copies, first, onClose }: Rec
         </p>
       )}
       {disks.length > 0 && <Alert isInline variant="warning" title={p.lacks(disks.join(", "))} />}
-      {guest && copy.note && copy.note !== "kept until the next run" && !isInSync(copy) && (
-        <Alert isInline variant="warning" title={p.notes[copy.note] ?? copy.note} />
+      {guest && copy.remark && copy.remark !== "extra" && !isInSync(copy) && (
+        <Alert isInline variant="warning" title={p.notes[copy.remark] ?? copy.note} />
       )}
       {home !== undefined && job !== undefined && (
         <CheckField id="stays" label={p.stays(home)} checked={stays} onChange={setStays} />

@@ -12,6 +12,19 @@ import type { Cluster, Guest } from "../tree/model";
 import { RecoverDialog } from "./CopyDialogs";
 import { actionsOf, lackingPrivilege } from "./copyModel";
 
+/** The dialog alone, for the banner. It offers the newest copy first. */
+export function RecoveryDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
+  const { recover: p } = useProtectionText();
+  const { data, error } = useCopies(guest.vmid);
+  const copies = data?.filter((row) => actionsOf(row).includes("start")) ?? [];
+  const first = copies[0];
+  if (data && first)
+    return <RecoverDialog {...{ guest, copies, first, onClose }} vmid={guest.vmid} rows={data} />;
+  return data === undefined && !error ? null : (
+    <Alert isInline variant="warning" title={error?.message ?? p.noCopy} />
+  );
+}
+
 export function Recovery({ guest, cluster }: { guest: Guest; cluster: Cluster }) {
   const { t, language } = useLanguage();
   const { recover: p } = useProtectionText();
@@ -34,7 +47,7 @@ export function Recovery({ guest, cluster }: { guest: Guest; cluster: Cluster })
       <p className="kv-spaced">
         <Act
           primary
-          name={newest.kind === "replica" ? p.fromReplica(newest.node) : p.fromCopy(newest.node)}
+          name={newest.kind === "replica" ? t.outage.fromReplica(newest.node) : p.fromCopy(newest.node)}
           refused={cluster.quorate ? lacking && t.rights.lacks(lacking) : t.quorum.actionRefused}
           onClick={() => setOpen(true)}
         />

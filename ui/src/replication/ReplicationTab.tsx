@@ -153,7 +153,7 @@ export function JobStateCell({ row, now }: { row: ReplicationRow; now: number })
   const state = stateOf(row, now);
   const sync = syncText(row, t, language);
   // A synchronous job's runs only make restore points, so "OK" would say nothing about a failover.
-  const showsRuns = sync === undefined || !["ok", "running", "waiting"].includes(state);
+  const showsRuns = sync === undefined || !["ok", "running", "waiting", "catching-up"].includes(state);
   const complete = row.sync_state === "in-sync" ? t.replication.sync.losesNothing : t.replication.complete;
   const behind = isOutOfSync(row) ? t.replication.sync.loses : t.replication.behind;
   const reasons: Readonly<Partial<Record<string, string>>> = t.replication.unusable;
@@ -163,14 +163,19 @@ export function JobStateCell({ row, now }: { row: ReplicationRow; now: number })
       {state === "failed" ? (
         <span className="kv-bad">{row.error}</span>
       ) : (
-        showsRuns && t.replication.states[state]
+        showsRuns &&
+        (state === "catching-up"
+          ? t.replication.sync.catchingUp(row.catching_up ?? 0)
+          : t.replication.states[state])
       )}
       {row.replica_state === "complete" && <div className="kv-quiet">{complete}</div>}
       {row.replica_state === "behind" && (
         <div className="kv-quiet">{behind(duration(row.replica_behind ?? 0))}</div>
       )}
       {row.replica_unusable && (
-        <div className="kv-bad">{reasons[row.replica_unusable] ?? row.replica_unusable}</div>
+        <div className={state === "catching-up" || state === "offline" ? "kv-quiet" : "kv-bad"}>
+          {reasons[row.replica_unusable] ?? row.replica_unusable}
+        </div>
       )}
     </td>
   );

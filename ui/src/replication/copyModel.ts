@@ -4,19 +4,20 @@ import type { CopyRow } from "../api/replication";
 
 export type Action = "start" | "clone" | "delete";
 
-/** The note of a copy that the server refuses to start. */
-const FOREIGN = "of an earlier VM with this id";
-
 export const keyOf = ({ node, copy, job }: CopyRow): string => `${node}/${job}/${copy}`;
 
 export const missingDisks = ({ lacks = "" }: CopyRow): string[] =>
   lacks.split(" ").filter((key) => key !== "" && key !== "snapshots");
 
 /** Returns the actions that the server accepts for a copy. */
-export function actionsOf({ copy, kind, origin, primary, note }: CopyRow): Action[] {
+export function actionsOf({ copy, kind, origin, primary, remark }: CopyRow): Action[] {
   if (copy === undefined) return [];
   const isNeeded = Boolean(primary) || (kind === "replica" && origin === "job");
-  return [...(note === FOREIGN ? [] : ["start" as const]), "clone", ...(isNeeded ? [] : ["delete" as const])];
+  return [
+    ...(remark === "foreign" ? [] : ["start" as const]),
+    "clone",
+    ...(isNeeded ? [] : ["delete" as const]),
+  ];
 }
 
 /** Returns a privilege on the VM that an action needs and the user lacks. `may` accepts any of its arguments. */
@@ -45,4 +46,4 @@ export const suspects = (rows: readonly CopyRow[], node: string): string[] =>
   hasItsDisks(rows, node) ? [] : rows.filter(({ kind }) => kind === "unknown").map((row) => row.node);
 
 /** Returns whether a copy is a replica that has every write of its guest. */
-export const isInSync = (row: CopyRow | undefined): boolean => row?.note?.startsWith("in sync;") ?? false;
+export const isInSync = (row: CopyRow | undefined): boolean => row?.remark === "in-sync";

@@ -29,3 +29,8 @@ test("a job that reports no runs has the restore point of its replica", () => {
   expect(newestPoint({ last_sync: 1000, replica_time: 900 })).toBe(1000);
   expect(newestPoint({ last_sync: 0 })).toBeUndefined();
 });
+
+test("the error from the time of a target's absence does not count while the job catches up", () => {
+  const job = { id: "100-0", target: "n2", pid: 7, fail_count: 3, error: "Connection refused" };
+  expect(stateOf({ ...job, catching_up: 0 }, 1100)).toBe("catching-up");
+});

@@ -9,13 +9,23 @@ import { moment } from "../i18n/units";
 const GRACE_S = 30;
 
 export type JobState =
-  "removing" | "disabled" | "offline" | "running" | "failed" | "unusable" | "overdue" | "ok" | "waiting";
+  | "removing"
+  | "disabled"
+  | "offline"
+  | "catching-up"
+  | "running"
+  | "failed"
+  | "unusable"
+  | "overdue"
+  | "ok"
+  | "waiting";
 
 /** Returns the state of a job. `now` is in Unix seconds. */
 export function stateOf(row: ReplicationRow, now: number): JobState {
   if (row.remove_job !== undefined) return "removing";
   if (row.disable) return "disabled";
   if (row.replica_unusable === "target-off") return "offline";
+  if (row.catching_up !== undefined) return "catching-up";
   const isOverdue = row.replica_neglect === "overdue";
   const isAboutReplica =
     !row.fail_count && (isOverdue || row.replica_state === "unusable" || row.sync_state === "alone");

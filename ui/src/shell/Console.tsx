@@ -74,7 +74,7 @@ export function Console({ user }: { user: string }) {
               <div className="kv-shade" onClick={closeTree} aria-hidden="true" />
               <main className="kv-main" id="main" tabIndex={-1}>
                 <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
-                <Outages cluster={cluster} />
+                <Outages cluster={cluster} route={route} />
                 <ActionError />
                 <Warnings />
                 {loaded ? (

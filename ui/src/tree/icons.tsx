@@ -52,6 +52,7 @@ export function StorageIcon({ storage }: { storage: Storage }) {
  * `backedUp` is the backup's progress from 0 to 1.
  */
 export function guestState(guest: Guest, t: Dictionary, backedUp?: number): string {
+  if (guest.state === "starting") return t.outage.starting(guest.node);
   if (isHibernated(guest)) return t.state.hibernated;
   if (guest.lock === "backup") {
     const text = t.state.inBackup(t.state[shownState(guest)]);

@@ -5,7 +5,8 @@ import type { ClusterStatusRow, Resource } from "../api/types";
 import { splitTags } from "../guest/tagList";
 import { collator } from "../shell/listing";
 
-export type GuestState = "running" | "stopped" | "paused" | "suspended" | "template" | "unknown";
+/** A guest is `starting` from the moment when HA takes it from a failed node until it runs. */
+export type GuestState = "running" | "starting" | "stopped" | "paused" | "suspended" | "template" | "unknown";
 export type NodeState = "online" | "offline" | "unknown";
 
 export interface Guest {
@@ -163,14 +164,16 @@ function unlistedNode(name: string, resource: Resource | undefined): Node {
 function readGuest(resource: Resource): Guest[] {
   const { type } = resource;
   if ((type !== "qemu" && type !== "lxc") || resource.vmid === undefined || !resource.node) return [];
+  const isStarting =
+    "kvorum-recovered-from" in resource && resource.hastate === "starting" && resource.status !== "running";
   return [
     {
       type,
       vmid: resource.vmid,
       name: resource.name ?? `${type === "lxc" ? "CT" : "VM"} ${resource.vmid}`,
       node: resource.node,
-      state: guestState(resource),
-      lock: resource.lock,
+      state: isStarting ? "starting" : guestState(resource),
+      lock: isStarting ? undefined : resource.lock,
       resource,
     },
   ];

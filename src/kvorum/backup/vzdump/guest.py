@@ -21,6 +21,7 @@ from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
 from kvorum.backup.worker.jobs import Packed, Writing
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
@@ -318,7 +319,8 @@ def _log_disks(config: GuestConfig, log: InfoLog) -> None:
         if disk.is_cdrom or is_cloudinit(disk) or disk.file == "none":
             continue
         if disk.volume is None:
-            log.warn(f"exclude disk '{key}' '{disk.file}': it is not on a storage, so it can't be backed up")
+            text = f"exclude disk '{key}' '{disk.file}': it is not on a storage, so it can't be backed up"
+            log.warn(CodedWarning(text, ErrorCode.DISK_NOT_BACKED_UP.cause(drive=key, file=disk.file)))
         elif _is_included(key, disk):
             log.line(f"include disk '{key}' '{disk.file}' {render_size(disk.size_bytes or 0)}")
         else:

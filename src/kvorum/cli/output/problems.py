@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import textwrap
+import time
 from collections import Counter
 
 from kvorum.cli.arguments import Presentation
@@ -32,6 +33,9 @@ def _paragraph(row: dict[str, object]) -> str:
         lines.append(_wrap(f"{title}: {', '.join(nodes)}", _INDENT))
     # Not wrapped, so that a command can be copied in one piece.
     lines.append(f"{_INDENT}Remedy: {row['remedy']}")
+    if isinstance(known := row.get("acknowledged"), dict):
+        who = f" by {known['user']}" if "user" in known else ""
+        lines.append(f"{_INDENT}Acknowledged{who} at {time.strftime('%F %T', time.localtime(known['time']))}")
     return "\n".join(lines) + "\n"
 
 

@@ -34,6 +34,7 @@ from kvorum.cluster.qdevice.qnetd import QnetdHost
 from kvorum.cluster.qdevice.removal import remove
 from kvorum.cluster.qdevice.secure_shell import PORT, SecureShell, changed_key, host_key
 from kvorum.cluster.qdevice.setup import HOST_KEY_FILE, Host, setup
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.interface import (
     Boolean,
@@ -281,7 +282,8 @@ async def remove_device(ctx: Context, p: Removal) -> Work:
         await remove(changer, log.line, force=p.force)
         _, new_config = configured(ctx.store)
         if len(new_config.nodes) == 2:
-            log.warn("two nodes without a third vote remain: if one of them fails, nothing can be changed")
+            text = "two nodes without a third vote remain: if one of them fails, nothing can be changed"
+            log.warn(CodedWarning(text, ErrorCode.THIRD_VOTE_REMOVED.cause()))
         log.line(f"removed the QDevice: {new_config.total_votes} votes, quorum {new_config.quorum}")
 
     return Work("qdeviceremove", "", run)

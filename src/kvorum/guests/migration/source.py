@@ -24,7 +24,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.current_task import report_downtime
-from kvorum.core.error_codes import Cause, ErrorCode
+from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.core.guest_types import GuestType
 from kvorum.core.waiting import until_done
@@ -415,7 +415,8 @@ class Migration:
             self._request = msgspec.structs.replace(request, seeds=plan.seeds, bitmap=plan.bitmap)
         kept |= tree.snapshots(self._parsed(request.config)).keys()
         for name in sorted(tree.snapshots(config).keys() - kept):
-            self._log.warn(f"snapshot '{name}', a restore point inside the disks on this node, is removed")
+            text = f"snapshot '{name}', a restore point inside the disks on this node, is removed"
+            self._log.warn(CodedWarning(text, ErrorCode.RESTORE_POINT_REMOVED.cause(snapshot=name)))
 
     async def _record_commit(self) -> None:
         """Record on disk what a restarted node needs to finish the migration, if the commit has happened."""

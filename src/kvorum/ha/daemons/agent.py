@@ -19,6 +19,7 @@ from typing import Protocol
 import msgspec
 import psutil
 
+from kvorum.core.error_codes import CodedText
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.features import DAMAGED_DISKS
 from kvorum.core.guest_types import GuestType
@@ -192,7 +193,8 @@ class GuestAgent(Participant):
                     if _with_new_expiry(before, message) != message:
                         self._changed.set()
                 elif isinstance(message, LogText):
-                    self._cluster_log(message.text, Severity(message.severity))
+                    text = CodedText(message.text, message.cause) if message.cause else message.text
+                    self._cluster_log(text, Severity(message.severity))
         finally:
             self._changed.set()
 

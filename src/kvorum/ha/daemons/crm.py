@@ -37,7 +37,7 @@ from kvorum.ha.model import Event, Mode, Node, NodeState, State, vmid_of
 from kvorum.ha.orders import Order, parse_order
 from kvorum.ha.reports import CrmReport, Lost, LrmReport
 from kvorum.ha.round import Decisions, Facts
-from kvorum.ha.sentences import LOGGED, sentence
+from kvorum.ha.sentences import LOGGED, cause, sentence
 from kvorum.ha.status_file import FILE, render_status
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Wait
@@ -268,7 +268,7 @@ class Crm:
         """Write an event to the journal. An important event is also sent to the cluster's log."""
         self._on_event(event)
         if self._link is not None and event.kind in LOGGED:
-            self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind]))
+            self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind], cause(event)))
 
     def _read_state(self, file: File | None) -> StoredState:
         """Read the HA state from the store.

@@ -19,6 +19,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from kvorum.core.error_codes import Cause
 from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.daemons.wire import WireBeat
@@ -93,6 +94,7 @@ class LogText(msgspec.Struct, frozen=True, tag="told"):
 
     text: str
     severity: int
+    cause: Cause | None = None
 
 
 Message: TypeAlias = Need | Subscribe | Grant | SeenHeartbeat | Counting | LogText

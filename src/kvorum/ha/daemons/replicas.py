@@ -250,6 +250,8 @@ def replica_used(sid: str, record: Failover) -> Event:
         "node": record.target,
         "point": time.strftime("%F %T", time.localtime(record.at)),
         "loss": loss_clause(record.lost_s, record.source, is_damaged=record.damaged),
+        "from": record.source,
+        "lost": record.lost_whole_s,
     }
     return Event("replica_used", facts)
 

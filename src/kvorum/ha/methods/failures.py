@@ -1,4 +1,4 @@
-"""The API method that lists the lost nodes and the failovers of the past."""
+"""The API methods that list the lost nodes and the failovers, of the past and of the present."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.core.error_codes import Cause
 from kvorum.ha import failures
 from kvorum.ha.methods.models import AUDIT
-from kvorum.interface import Context, Parameters, Vmid, method
+from kvorum.ha.rescues import Rescue, Rescues
+from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, Vmid, method
 
 
 class FailuresQuestion(Parameters):
@@ -31,6 +33,8 @@ class PastFailure(TypedDict):
     """The node that was lost, or is back."""
     witness: NotRequired[str]
     """For ``cut-off``: the node that had no quorum, and so can't know which side has failed."""
+    cause: NotRequired[Cause]
+    """For ``ha``: a code for HA's step, such as ``replica-used``, with its names and numbers."""
 
 
 @method("GET", "/kvorum/cluster/failures", permission=AUDIT)
@@ -44,10 +48,22 @@ async def past_failures(ctx: Context, p: FailuresQuestion) -> list[PastFailure]:
     return [_row(entry) for entry in matching[: p.limit]]
 
 
+@method("GET", "/kvorum/cluster/rescues", permission=LoggedIn(), protected=True)
+async def rescues(ctx: Context, p: NoParameters) -> list[Rescue]:
+    """List the guests that were rescued from a failed node, with what they have lost and whether they have a
+    replica again. The guests of an offline node are listed if they can start from a replica. You see the
+    guests that you may audit.
+    """
+    is_allowed = ctx.rights()
+    return [each for each in ctx.service(Rescues).all() if is_allowed(f"/vms/{each['vmid']}", "VM.Audit")]
+
+
 def _row(entry: failures.Entry) -> PastFailure:
     row = PastFailure(time=int(entry.time), kind=entry.kind, message=entry.sentence, guests=[*entry.guests])
     if entry.node:
         row["node"] = entry.node
     if entry.witness:
         row["witness"] = entry.witness
+    if entry.cause:
+        row["cause"] = entry.cause
     return row

@@ -84,6 +84,11 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
         return self.lost_at or self.at + self.lost_s
 
     @property
+    def lost_whole_s(self) -> int:
+        """``lost_s`` as users read it. It is 0 only if nothing is lost."""
+        return max(1, round(self.lost_s)) if self.lost_s else 0
+
+    @property
     def last_state(self) -> str:
         """The name of the last state that the lost node keeps."""
         return last_state_name(self.last_heartbeat)

@@ -19,6 +19,7 @@ from dataclasses import replace
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.error_codes import Cause, CodedText
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
@@ -324,13 +325,17 @@ class Recoveries:
         await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
 
 
-def _history_sentence(type: GuestType, copy: KeptCopy, record: Failover, source: str) -> str:
-    """Returns the entry for the history of failovers. The web page translates it by its wording."""
-    what = "its replica" if copy.kind == "replica" else "a copy of its disks"
-    sentence = f"{type.prefix}:{record.vmid} was switched by hand to {what} on {copy.node}"
+def _history_sentence(type: GuestType, copy: KeptCopy, record: Failover, source: str) -> CodedText:
+    """Returns the entry for the history of failovers."""
+    is_replica = copy.kind == "replica"
+    what = "its replica" if is_replica else "a copy of its disks"
+    sentence = f"HA: {type.prefix}:{record.vmid} was switched by hand to {what} on {copy.node}"
+    values: dict[str, str | int] = {"vmid": record.vmid, "node": copy.node}
     if source and record.lost_s:
-        return f"{sentence}: it lacks up to {max(record.lost_s, 1):.0f} s of its writes on node {source}"
-    return sentence
+        sentence += f": it lacks up to {record.lost_whole_s} s of its writes on node {source}"
+        values |= {"from": source, "lost": record.lost_whole_s}
+    code = "switched-to-replica" if is_replica else "switched-to-copy"
+    return CodedText(sentence, Cause(code=code, values=values))
 
 
 def _check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:

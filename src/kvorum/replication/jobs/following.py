@@ -169,6 +169,10 @@ class Follower:
         self._was_usable[job.id] = self._is_usable(job)
         return sent
 
+    def percent(self, job: str) -> int:
+        """Returns how far a job's latest run is."""
+        return self._sender.progress[job].percent
+
     async def _expire_snapshots(self, job: Job, log: TaskLog) -> None:
         """Let a new restore point displace one that a migration has turned into a snapshot."""
         try:

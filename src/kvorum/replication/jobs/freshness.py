@@ -111,6 +111,8 @@ class Freshness:
     """The session in which the replica is in sync, unless it is marked."""
     sync: Report | None = None
     """The state of a synchronous job."""
+    catching_up: int | None = None
+    """How far the job is, in percent, while it makes up for its target's absence. ``error`` is then old."""
     type: GuestType = GuestType.VM
 
     @property
@@ -186,6 +188,8 @@ class Guest:
     reports: Mapping[str, Report] = field(default_factory=dict)
     """What the guest's node says about its synchronous jobs that are not in sync."""
     type: GuestType = GuestType.VM
+    catching_up: Mapping[str, int] = field(default_factory=dict)
+    """See ``Freshness.catching_up``, by job."""
 
 
 def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
@@ -195,7 +199,8 @@ def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
         state = replace(_replica(guest, job.id, job.target), error=guest.errors.get(job.id, ""))
         neglect, text = _neglect(job, state, now)
         sync = _sync(guest, job, state) if job.is_sync and not job.removing else None
-        states.append(replace(state, neglect=neglect, neglect_text=text, sync=sync))
+        percent = guest.catching_up.get(job.id) if job.target in guest.online else None
+        states.append(replace(state, neglect=neglect, neglect_text=text, sync=sync, catching_up=percent))
     targets = {job.id: job.target for job in guest.jobs}
     for node, copies in sorted(guest.copies.items()):
         for id in (copy.job for copy in copies if node not in (targets.get(copy.job), guest.node)):

@@ -6,6 +6,7 @@ Any node can do so, also after the guest's node has died: the targets announce t
 
 from __future__ import annotations
 
+import contextlib
 import time
 import zlib
 from collections.abc import Collection, Mapping, Sequence
@@ -32,6 +33,8 @@ MARKS = "replicated"
 """The store's folder for the ``Mark`` of each guest."""
 ERRORS_KEY = "replication-errors"
 """The key under which a node publishes the errors of its failing jobs."""
+CATCH_UP_KEY = "replication-catch-up"
+"""The key under which a node publishes the percentage of each job that is catching up."""
 ERROR_CHARACTERS = 300
 
 _Published = tuple[tuple[str, bytes], ...]
@@ -53,6 +56,7 @@ class FreshnessReader:
         self._disks: MemoEach[int, _Inputs, _Disks] = MemoEach(_disks)
         self._copies = Memo(_copies_by_guest)
         self._errors = Memo(_decode_errors)
+        self._catch_ups = Memo(_decode_catch_ups)
         self._jobs = Memo(_jobs_by_guest)
         self._paths: Memo[int, Mapping[str, str]] = Memo(self._read_paths)
 
@@ -73,6 +77,7 @@ class FreshnessReader:
         if not (replicated := [vmid for vmid in vmids if vmid in all_jobs or vmid in copies]):
             return found
         by_node, online = self._errors.of(self._published(ERRORS_KEY)), store.membership.online
+        catch_ups = self._catch_ups.of(self._published(CATCH_UP_KEY))
         has_refusals = bool(store.published(announcement.REFUSALS_KEY))
         for vmid in replicated:
             guest_jobs, (node, disks, type) = all_jobs.get(vmid, []), self._source(vmid)
@@ -86,6 +91,7 @@ class FreshnessReader:
                 read_mark(store, vmid), errors, online,
                 announcement.refusals(store, vmid) if has_refusals else {}, primary.stored(store, vmid),
                 reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {}, type,
+                catch_ups.get(node, {}),
             )  # fmt: skip
             found[vmid] = judge(guest, now)
         return found
@@ -152,6 +158,14 @@ def _decode_errors(published: _Published) -> dict[str, dict[str, str]]:
         except (msgspec.MsgspecError, zlib.error):
             continue  # a later version may use another format
     return errors
+
+
+def _decode_catch_ups(published: _Published) -> dict[str, dict[str, int]]:
+    percents = {}
+    for node, data in published:
+        with contextlib.suppress(msgspec.MsgspecError):
+            percents[node] = msgspec.msgpack.decode(data, type=dict[str, int])
+    return percents
 
 
 def _copies_by_guest(published: _Published) -> dict[int, dict[str, list[Announced]]]:

@@ -32,6 +32,8 @@ async def find_problems(
     )
     problems += [_not_removed(state) for state in removed if state and state.removal_fails]
     for state in _enabled(store, reader, [store.node]):
+        if state.catching_up is not None:
+            continue
         if state.neglect is Neglect.FAILING:
             problems.append(_failed(state))
         elif state.neglect in NO_RUNS or (_lacks_replica(state) and not is_due(state.job)):

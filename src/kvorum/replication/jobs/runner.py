@@ -9,6 +9,8 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
+import msgspec
+
 from kvorum import notifications
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
@@ -23,7 +25,7 @@ from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs import notice, schedule
 from kvorum.replication.jobs.config import FILE, Job, jobs, without
 from kvorum.replication.jobs.following import Follower
-from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
+from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs.schedule import (
     Changed,
     Configured,
@@ -95,8 +97,13 @@ class Runner:
         points: PointsInTime,
         keeper: CopyKeeper,
         notify: Callable[[notifications.Event], Awaitable[None]],
+        on_change: Callable[[], None],
     ) -> None:
-        """``notify`` sends the notification about a job that keeps failing."""
+        """``notify`` sends the notification about a job that keeps failing.
+
+        ``on_change`` is called when a job has begun or ceased to fail, or to catch up.
+        """
+        self._on_change = on_change
         self._keeper = keeper
         self._notify = notify
         self._store = store
@@ -120,6 +127,8 @@ class Runner:
         self._unsettled: dict[str, str] = {}
         """Why this node could not remove or correct each of these jobs at its last try."""
         self._errors = Publication(store, ERRORS_KEY, encode_errors)
+        self._catch_ups = Publication[int](store, CATCH_UP_KEY, msgspec.msgpack.encode)
+        self._last_told: object = None
 
     def status(self, id: str) -> dict[str, object]:
         """Returns a job's status fields for the API; empty if the job doesn't run on this node."""
@@ -131,6 +140,7 @@ class Runner:
             "duration": round(job.duration, 3),
         }  # fmt: skip
         row |= {"error": job.error} if job.error else {}
+        row |= {"catching_up": self._percent(id)} if job.is_catching_up else {}
         if job.last_sync and (warnings := self._warnings.get(id)):
             row["kvorum-trouble"] = "\n".join(f"job {id}: {text}" for text in warnings)
         # A running job reports its start as the next run, so that a hanging run shows up as overdue.
@@ -268,11 +278,21 @@ class Runner:
             self._handle_event(Changed(ids))
 
     async def _publish_errors(self) -> None:
-        """Tell all nodes which jobs fail, and which replicas can't be removed."""
+        """Tell all nodes which jobs fail or catch up, and which replicas can't be removed."""
         errors = {id: job.error for id, job in self._state.jobs.items() if job.failures and job.error}
         removed = (id for id, job in jobs(self._store).items() if job.removing and id in self._unsettled)
         errors |= {id: self._unsettled[id] for id in removed}
+        # This round's changes take a moment to come back from the store, so the next round reports them.
+        if (told := (set(self._errors.entries), set(self._catch_ups.entries))) != self._last_told:
+            self._last_told = told
+            self._on_change()
         await self._errors.update(errors)
+        await self._catch_ups.update(
+            {id: self._percent(id) for id, job in self._state.jobs.items() if job.is_catching_up}
+        )
+
+    def _percent(self, id: str) -> int:
+        return self._follower.percent(id) if self._state.jobs[id].running else 0
 
     def _retry_returned_targets(self) -> None:
         """Retry failed jobs at once if their target node has come back.

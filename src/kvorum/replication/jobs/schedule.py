@@ -24,6 +24,7 @@ from kvorum.tasks.schedule import next_run
 FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0
 MAX_AT_ONCE = 4
+CATCH_UP_RUNS = 3
 AFTER_REQUEST_S = 1.0
 """The minimum pause between a requested run and the next scheduled run.
 
@@ -61,6 +62,16 @@ class Job:
     retries: int = 0
     """The number of failures in a row since the target last came online. It determines the retry delay."""
     error: str = ""
+    target_returned: bool = False
+    """Whether the target has come back since the failures in a row began."""
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether ``error`` is out of date, because the job makes up for its target's absence.
+
+        A node's first answers after its boot may be refusals, so a few further runs count too.
+        """
+        return self.target_returned and (self.retries < CATCH_UP_RUNS if self.running else not self.retries)
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +226,7 @@ def _changed(job: Job, now: float) -> Job:
 
 
 def _target_back(job: Job, now: float) -> Job:
-    job = replace(job, retries=0)
+    job = replace(job, retries=0, target_returned=job.failures > 0)
     return replace(job, due=now) if job.failures and not job.running else job
 
 
@@ -225,7 +236,9 @@ def _ended(job: Job, event: Ended, now: float) -> Job:
         if job.on_request and not job.requested and job.due is not None:
             job = replace(job, due=max(job.due, now + AFTER_REQUEST_S))
         duration = max(0.0, now - job.last_try)
-        return replace(job, failures=0, retries=0, last_sync=event.sync, duration=duration)
+        return replace(
+            job, failures=0, retries=0, target_returned=False, last_sync=event.sync, duration=duration
+        )
     if not event.busy:
         job = replace(job, failures=job.failures + 1, retries=job.retries + 1)
     pause = FIRST_RETRY_S if event.busy else _retry_delay(job)

@@ -124,6 +124,7 @@ class DeleteParameters(CopyParameters):
 
 
 Origin = Literal["primary", "job", "former-job", "set-aside", "failover", "left"]
+Remark = Literal["present", "foreign", "orphaned", "outdated", "neglected", "in-sync", "extra"]
 
 
 class CopyRow(TypedDict):
@@ -141,6 +142,8 @@ class CopyRow(TypedDict):
     disks: NotRequired[str]
     lacks: NotRequired[str]
     note: NotRequired[str]
+    remark: NotRequired[Remark]
+    """A code for ``note``."""
     job: NotRequired[str]
     origin: NotRequired[Origin]
     primary: NotRequired[bool]
@@ -205,19 +208,20 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
     row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(lacks), "origin": origin}
     if origin == "primary":
-        row |= {"primary": True, "note": f"the {survey.type.noun}'s present disks"}
+        row |= {"primary": True, "remark": "present", "note": f"the {survey.type.noun}'s present disks"}
     elif copy.is_foreign:
-        row["note"] = f"of an earlier {survey.type.noun} with this id"
+        row |= {"remark": "foreign", "note": f"of an earlier {survey.type.noun} with this id"}
     elif not survey.owner:
-        row["note"] = "the VM no longer exists"
+        row |= {"remark": "orphaned", "note": "the VM no longer exists"}
     elif copy.is_outdated:
-        row["note"] = "from before a failover, a restore or a change of disks"
+        row |= {"remark": "outdated", "note": "from before a failover, a restore or a change of disks"}
     elif origin in ("former-job", "set-aside"):
-        row["note"] = "no job updates it"
+        row |= {"remark": "neglected", "note": "no job updates it"}
     elif copy.session:
-        row |= {"time": int(survey.now), "note": "in sync; only a clone uses its last restore point"}
+        row |= {"remark": "in-sync", "note": "in sync; only a clone uses its last restore point"}
+        row["time"] = int(survey.now)
     elif copy.is_extra:
-        row["note"] = "kept until the next run"
+        row |= {"remark": "extra", "note": "kept until the next run"}
     if copy.size:
         row["size"] = copy.size
     if origin != "primary" and risk(survey, copy):

@@ -89,6 +89,7 @@ StatusRow = Annotated[
             "pid": int | None,
             "duration": float | None,
             "error": str | None,
+            "catching_up": int | None,
             "replica_state": Literal["complete", "behind", "unusable"] | None,
             "replica_text": str | None,
             "replica_unusable": str | None,
@@ -107,7 +108,10 @@ StatusRow = Annotated[
         CreateParameters,
     ),
 ]
-"""A job with its runs and its replica. Times are in Unix seconds, and 0 means never."""
+"""A job with its runs and its replica. Times are in Unix seconds, and 0 means never.
+
+``catching_up`` is a percentage. It is set after the return of the target, while ``error`` is out of date.
+"""
 
 
 @method(

@@ -173,7 +173,7 @@ class VirtualFiles:
     def _clusterlog(self) -> bytes:
         values = self._driver.values.current().items()
         logs = {node: value for (node, key), (value, _) in values if key == cluster_log.KEY}
-        return _json({"data": [msgspec.structs.asdict(entry) for entry in cluster_log.merged(logs)]})
+        return _json({"data": msgspec.to_builtins(cluster_log.merged(logs))})
 
     def _rrd(self) -> bytes:
         """Returns the content of ``.rrd``: the lines that the nodes have published under the key ``rrd``."""

@@ -1,0 +1,118 @@
+"""Sorts the entries of the list of problems by their causes. Does no I/O.
+
+    for cause in by_cause(findings, Surroundings(absent={"n2"}, targets={100: {"n2"}})):
+        print(cause.id, [each.problem.message for each in cause.entries], len(cause.consequences))
+
+Entries share a cause if they say the same about several nodes or guests, such as "has no bridge". An entry is
+a *consequence* if it ends by itself with another problem, such as a failed replication to an offline node.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Collection, Iterable, Mapping, Set
+from dataclasses import dataclass, field
+
+from kvorum.core.problems import ObjectType, Problem, Severity
+from kvorum.problems.cluster import Finding
+
+_PARTICULARS = frozenset(
+    {"node", "vmid", "job", "address", "addresses", "name", "guests", "command", "remedy"}
+    | {"percent", "free", "seconds", "days", "count", "time"}
+)
+"""The values that differ between the entries of one cause, or that change while a problem lasts."""
+_OWN_CAUSE = re.compile(r"(disk|link|file-system|thin-pool|lvm|container-volume|clocks?)-(?!health|unsync).*")
+"""The codes about one part of one node or guest. Two failing disks have two causes."""
+_DATA_AT_RISK = re.compile(
+    r"backup-(failed|overdue|missing|package-missing)"
+    r"|replication-failed|replica-(outdated|not-in-sync|unannounced)"
+    r"|ha-(unprotected|old-replica)|disk-(failing|silent|damaged|pool-degraded)|storage-full"
+    r"|thin-pool-(broken|filling|metadata)|ceph-pool-filling|container-volume-errors|(nfs|smb)-mount-unsafe"
+)
+_OF_TARGET = frozenset({"replication-failed", "replica-outdated", "replica-not-in-sync"})
+"""The codes whose value ``target`` is the node of a replica."""
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """The facts about the cluster that tell a consequence from a cause."""
+
+    absent: Set[str] = frozenset()
+    """The nodes that are offline."""
+    targets: Mapping[int, Collection[str]] = field(default_factory=dict)
+    """The targets of each guest's enabled replication jobs."""
+
+
+@dataclass(slots=True)
+class Cause:
+    """One thing to mend. A user who may not see its ``entries`` may still see some ``consequences``."""
+
+    id: str
+    """The code of its entries, a colon, and a word that stays the same while the problem lasts."""
+    entries: list[Finding] = field(default_factory=list)
+    consequences: list[Finding] = field(default_factory=list)
+
+
+def risks_data(problem: Problem) -> bool:
+    """Returns whether data may get lost while a problem lasts."""
+    return problem.severity is not Severity.NOTICE and _DATA_AT_RISK.fullmatch(problem.code) is not None
+
+
+def awaited_node(problem: Problem, around: Surroundings) -> str:
+    """Returns the offline node without which a guest has no fresh replica, or "" for any other problem."""
+    values = problem.values
+    if problem.code in _OF_TARGET:
+        return str(values["target"]) if values.get("target") in around.absent else ""
+    lacks_replica = problem.code == "ha-unprotected" and values.get("cause") == "replica"
+    if (lacks_replica or problem.code == "ha-old-replica") and isinstance(vmid := values.get("vmid"), int):
+        return min(around.absent & set(around.targets.get(vmid, ())), default="")
+    return ""
+
+
+def by_cause(findings: Iterable[Finding], around: Surroundings) -> list[Cause]:
+    """Returns the causes in the order of their first entries. Each finding belongs to exactly one."""
+    findings = list(findings)
+    bridgeless = {f.problem.object.id: _id(f.problem) for f in findings if f.problem.code == "no-bridge"}
+    causes: dict[str, Cause] = {}
+    for finding in findings:
+        leading = _leading_cause(finding.problem, around, bridgeless)
+        id = leading or _id(finding.problem)
+        cause = causes.setdefault(id, Cause(id))
+        (cause.consequences if leading else cause.entries).append(finding)
+    return list(causes.values())
+
+
+def _leading_cause(problem: Problem, around: Surroundings, bridgeless: Mapping[str, str]) -> str:
+    """Returns the id of the cause from which a problem follows, or "" if it has a cause of its own."""
+    code, object, values = problem.code, problem.object, problem.values
+    if node := awaited_node(problem, around):
+        return _offline_id(node)
+    if code == "corosync-unreachable" and object.id in around.absent:
+        return _offline_id(object.id)
+    lacks_nodes = code == "ha-no-majority" or (code == "ha-unprotected" and values.get("cause") == "alone")
+    if lacks_nodes and around.absent:
+        return _offline_id(min(around.absent))
+    if code == "guest-bridge-missing" and values.get("bridge") == "vmbr0":
+        return bridgeless.get(str(values.get("node")), "")
+    return ""
+
+
+def _offline_id(node: str) -> str:
+    return f"node-offline:{node}"
+
+
+def _id(problem: Problem) -> str:
+    code, object = problem.code, problem.object
+    if code == "node-offline":
+        return _offline_id(object.id)
+    common = {name: value for name, value in problem.values.items() if name not in _PARTICULARS}
+    if code == "replica-not-in-sync":  # its reason has a duration
+        common.pop("reason", None)
+    elif "reason" in common:
+        own = {object.id, *(str(problem.values.get(name, "")) for name in ("node", "vmid"))} - {""}
+        words = re.split(r"[^\w-]+", str(common["reason"]))
+        common["reason"] = " ".join(word for word in words if word not in own)
+    place = object.id if object.type is ObjectType.STORAGE or _OWN_CAUSE.fullmatch(code) else ""
+    digest = hashlib.sha256(repr((place, sorted(common.items()))).encode()).hexdigest()
+    return f"{code}:{digest[:8]}"

@@ -1,0 +1,15 @@
+"""Declares the file in /etc/pve that holds the acknowledgements of problems."""
+
+from functools import partial
+
+from kvorum.problems.acknowledgements import FILE, without
+from kvorum.store.cluster_files import ClusterFile, rename_in_json
+
+FILES = (
+    ClusterFile(
+        FILE,
+        rename_node=partial(rename_in_json, fields=("node", "about")),
+        remove_node=lambda text, node: without(text, nodes=[node.name]),
+        remove_guest=lambda text, guest: without(text, vmids=[guest.vmid]),
+    ),
+)

@@ -1,0 +1,63 @@
+/** Makes one row of all problems that have one cause, as the server has grouped them. Pure. */
+
+import type { Severity } from "../api/problems";
+import { SEVERITIES, type Problem } from "./model";
+
+export interface Cause {
+  /** The server's `group`. */
+  id: string;
+  /** The problems that say the same about several nodes or guests. Empty if the user sees only consequences. */
+  entries: Problem[];
+  /** The problems that end by themselves with the entries. */
+  consequences: Problem[];
+  severity: Severity;
+  risksData: boolean;
+  acknowledged: Problem["acknowledged"];
+  /** Whether the row shows all that an acknowledgement would cover. */
+  isWhole: boolean;
+}
+
+/** Returns the causes: risks to data first, and then by severity. */
+export function causesOf(problems: readonly Problem[]): Cause[] {
+  const groups = new Map<string, Problem[]>();
+  for (const problem of problems) {
+    const members = groups.get(problem.group);
+    if (members) members.push(problem);
+    else groups.set(problem.group, [problem]);
+  }
+  const rank = ({ severity }: Cause) => SEVERITIES.indexOf(severity);
+  return [...groups]
+    .map(([id, members]) => causeOf(id, members))
+    .sort((a, b) => Number(b.risksData) - Number(a.risksData) || rank(a) - rank(b));
+}
+
+function causeOf(id: string, members: readonly Problem[]): Cause {
+  const entries = members.filter(({ consequence }) => !consequence);
+  return {
+    id,
+    entries,
+    consequences: members.filter(({ consequence }) => consequence),
+    // A consequence alone asks for no repair, so it is never an error.
+    severity: worstOf(entries) ?? "warning",
+    risksData: members.some(({ risks_data }) => risks_data),
+    acknowledged: members[0]?.acknowledged,
+    isWhole: entries.length > 0 && !entries.some(({ isDerived }) => isDerived),
+  };
+}
+
+/** Returns the causes with only those problems that `keeps` accepts. */
+export function narrowed(causes: readonly Cause[], keeps: (problem: Problem) => boolean): Cause[] {
+  return causes.flatMap((whole) => {
+    const members = [...whole.entries, ...whole.consequences].filter(keeps);
+    if (members.length === 0) return [];
+    const part = causeOf(whole.id, members);
+    return [{ ...part, isWhole: part.isWhole && part.entries.length === whole.entries.length }];
+  });
+}
+
+/** Returns the causes that need the user. Notices and acknowledged problems don't count. */
+export const urgent = (causes: readonly Cause[]): Cause[] =>
+  causes.filter(({ severity, acknowledged }) => severity !== "notice" && !acknowledged);
+
+export const worstOf = (items: readonly { severity: Severity }[]): Severity | undefined =>
+  SEVERITIES.find((each) => items.some(({ severity }) => severity === each));
