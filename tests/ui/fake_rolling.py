@@ -15,7 +15,11 @@ async def plan(request: web.Request) -> web.Response:
         {"vmid": 100, "ha": True, "fate": "moves", "target": "pve2", "copied": 0},
         {"vmid": 101, "ha": False, "fate": "moves", "target": "pve3", "copied": 8 * GIB},
     ]
-    idle = {"code": "up-to-date", "message": "pve3 has no updates.", "values": {"node": "pve3"}}
+    idle = {
+        "code": "none-listed",
+        "message": "It is unknown whether pve3 has updates.",
+        "values": {"node": "pve3"},
+    }
     values = {"node": "pve2", "vmid": "110", "reason": REASON}
     obstacle = {"code": "immovable", "message": f"VM 110 can't leave pve2: {REASON}.", "values": values}
     nodes = [
@@ -23,6 +27,7 @@ async def plan(request: web.Request) -> web.Response:
         {"node": "pve", "updates": 12, "reboot": "yes", "quorate": True, "guests": moving},
         {"node": "pve3", "updates": 0, "reboot": "no", "quorate": True, "guests": [], "skipped": idle},
     ]
+    nodes[-1]["updates_unknown"] = True
     return data({"nodes": nodes, "obstacles": [obstacle] * blocks, "warnings": [], "digest": "d1"})
 
 

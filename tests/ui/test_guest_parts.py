@@ -72,7 +72,7 @@ def test_a_disk_goes_to_another_storage(page: Page, server: Any) -> None:
     page.get_by_label("Delete the old volume").check()
     press(page, "Move")
     expect(row(page, "scsi0")).to_contain_text("local:100/")
-    options = {"disk": "scsi0", "storage": "local", "delete": "1"}
+    options = {"disk": "scsi0", "storage": "local", "format": "qcow2", "delete": "1"}
     assert last_request(server) == ("POST", "/nodes/pve/qemu/100/move_disk", options)
 
 

@@ -34,6 +34,40 @@ class TestConsole:
             screen.get_by_role("link", name="Screenshot").click()
         assert download.value.suggested_filename == "vm-100.png"
 
+    def test_a_paste_names_what_it_cannot_type_and_keeps_the_rest_after_a_stop(
+        self, page: Page, server: Any
+    ) -> None:
+        visit(page, "100/console")
+        page.get_by_role("button", name="Paste text").click()
+        form, keys = page.get_by_role("form", name="Paste text"), server.world.consoles.keys
+        form.get_by_role("textbox").fill("Grüße")
+        expect(form).to_contain_text("This layout has no key for ü (U+00FC), ß (U+00DF).")
+        expect(form.get_by_role("button", name="Type it")).to_be_disabled()
+        form.get_by_role("textbox").fill("a" * 5000)
+        form.get_by_role("button", name="Type it").click()
+        expect(page.get_by_role("progressbar", name="Typing")).to_be_visible()
+        page.locator(".kv-paste").get_by_role("button", name="Stop").click()
+        rest = form.get_by_role("textbox").input_value()
+        expect(form.get_by_role("alert")).to_contain_text(f"Stopped after {5000 - len(rest)} of 5000")
+        wait_until(page, lambda: keys == [(ord("a"), True), (ord("a"), False)] * (5000 - len(rest)))
+        form.get_by_role("button", name="Type it").click()
+        server.world.consoles.close_with = "VM 100 is off"
+        expect(form.get_by_role("button", name="Type it")).to_be_disabled()
+
+    def test_a_terminal_takes_pasted_text_also_in_its_own_window(self, page: Page, server: Any) -> None:
+        visit(page, "100/console")
+        page.get_by_role("button", name="Serial port 0").click()
+        with page.expect_popup() as popup:
+            page.get_by_role("region", name="Terminal of 100 web").get_by_role(
+                "button", name="Own window"
+            ).click()
+        with popup.value as window:
+            expect(window.get_by_role("region", name="Terminal of 100 web")).to_be_visible()
+            window.get_by_role("button", name="Paste text").click()
+            window.get_by_label("Text", exact=True).fill("grüße 😀\n" * 40)
+            window.get_by_role("button", name="Type it").click()
+            wait_until(window, lambda: server.world.consoles.typed == "grüße 😀\r" * 40)
+
     def test_a_closed_console_shows_the_reason_and_can_be_reopened(self, page: Page, server: Any) -> None:
         visit(page, "100/console")
         screen = page.get_by_role("region", name="Display of 100 web")
@@ -175,6 +209,24 @@ class TestOptions:
         changes = [form for verb, _, form in server.world.requests if verb == "PUT"]
         assert changes == [{"name": "shop"}, {"onboot": "1"}, {"boot": "order=net0;scsi0"}]
 
+    def test_the_start_order_is_a_form(self, page: Page, server: Any) -> None:
+        details(server).settings["startup"] = "2,down=60"
+        visit(page, "100/options")
+        expect(row(page, "Start order")).to_contain_text("position 2, 60 s to shut down")
+        page.get_by_role("button", name="Edit: Start order").click()
+        page.get_by_label("Pause after its start").fill("soon")
+        press(page, "OK")
+        expect(page.get_by_label("Pause after its start")).to_be_focused()
+        page.get_by_label("Pause after its start").fill("30")
+        press(page, "OK")
+        expect(row(page, "Start order")).to_contain_text("position 2, 30 s pause after its start, 60 s")
+        assert details(server).settings["startup"] == "order=2,up=30,down=60"
+        page.get_by_role("button", name="Edit: Start order").click()
+        for field in page.get_by_role("dialog").get_by_role("textbox").all():
+            field.clear()
+        press(page, "OK")
+        wait_until(page, lambda: "startup" not in details(server).settings)
+
     def test_the_device_layout_is_chosen(self, page: Page, server: Any) -> None:
         visit(page, "100/options")
         expect(row(page, "Device layout")).to_contain_text("Kvorum")
@@ -283,9 +335,9 @@ class TestBackup:
             "/nodes/pve/vzdump",
             {**form, "notes-template": "before the upgrade"},
         )
-        backup.get_by_role("button", name="Protect").click()
+        backup.get_by_role("button", name="Pin the backup").click()
         expect(backup.get_by_role("button", name="Delete")).to_have_count(0)
-        backup.get_by_role("button", name="Unprotect").click()
+        backup.get_by_role("button", name="Unpin").click()
 
         expect(backup).to_contain_text("None yet")
         backup.get_by_role("button", name="Test").click()

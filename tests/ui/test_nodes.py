@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
-from guest_steps import last_request, press, visit
+from fake_containers import add_container
+from guest_steps import last_request, press, visit, wait_until
 from page_steps import go_to
 from playwright.sync_api import Page, expect
 
@@ -38,6 +40,26 @@ def test_a_maintenance_begins_and_ends(page: Page, server: Any) -> None:
     toolbar.get_by_role("button", name="End maintenance").click()
     press(page, "End maintenance")
     expect(states).to_have_text(["online"])
+
+
+def test_a_maintenance_offers_to_move_the_guests_outside_ha(page: Page, server: Any) -> None:
+    world, dialog = server.world, page.get_by_role("dialog")
+    world.ha.resources = {"vm:110": {"state": "started"}}
+    world.guests[101]["findings"] = {"local_resources": ["hostpci0"]}
+    add_container(world)
+    go_to(page, "#/node/pve")
+    expect(page.get_by_role("main")).to_contain_text("dns")
+    page.get_by_role("toolbar").get_by_role("button", name="Maintenance").click()
+    immovable = dialog.get_by_role("region", name="These guests can't move")
+    expect(immovable).to_contain_text(re.compile("101 database.*hostpci0"))
+    dialog.get_by_label("Also move the VMs outside HA").check()
+    expect(dialog.locator("dd")).to_have_text(["100 web", "101 database, 130 dns"])
+    dialog.get_by_label("Also move the containers outside HA. They restart.").check()
+    press(page, "Begin maintenance")
+    expect(page.locator(".kv-head .kv-state")).to_have_text(["online", "maintenance"])
+    wait_until(
+        page, lambda: [vmid for vmid, guest in world.guests.items() if guest["node"] == "pve"] == [101]
+    )
 
 
 def test_graphs_show_the_newest_values_and_say_when_there_are_none(page: Page, server: Any) -> None:

@@ -16,6 +16,7 @@ def test_the_plan_is_shown_and_the_update_is_started_paused_and_cancelled(page: 
     main, start = page.locator("#main"), page.get_by_role("button", name="Update the cluster")
     expect(main).to_contain_text("100 web: HA moves it to pve2")
     expect(main).to_contain_text("VM 110 can't leave pve2: usb0 is a device")
+    expect(main.get_by_role("row", name="whether pve3").get_by_role("cell").first).to_have_text("unknown")
     expect(start).to_have_attribute("aria-disabled", "true")
     page.get_by_label("If a guest can't move").select_option("shutdown")
     expect(main).to_contain_text("110 build: is off during a reboot")

@@ -337,7 +337,7 @@ def test_an_ova_becomes_a_guest_and_the_activity_shows_it(root: Page, api: Api, 
     expect(root.locator("#main h1")).to_contain_text("web")
     expect(task_notice(root)).to_contain_text("OK")
     config = api("GET", f"/nodes/{api('GET', '/nodes')[0]['node']}/qemu/100/config")
-    assert config["cores"] == 2
+    assert config["cores"] == 2 and ".qcow2" in config[config["boot"].removeprefix("order=")]
     assert config[config["boot"].removeprefix("order=")].startswith("local:100/")
     open_section(root, "Activity", "Cluster log")
     expect(root.get_by_role("region", name="Cluster log")).to_contain_text("Ended: Create VM 100 (OK)")

@@ -160,7 +160,7 @@ def test_a_backup_shows_its_notes_its_protection_and_its_last_test(
     server.world.volumes.append({**row, "notes": "before the upgrade", "verification": result})
     page.reload()
     backup = content.get_by_role("row", name=name)
-    expect(backup).to_contain_text("before the upgrade · Protected · Restore test: Failed 2")
+    expect(backup).to_contain_text("before the upgrade · Pinned · Restore test: Failed 2")
     expect(backup.get_by_role("button")).to_have_text(["Restore"])
 
 

@@ -96,7 +96,7 @@ def test_a_windows_vm_is_imported_from_a_folder_and_moved_to_virtio(
     root: Page, cluster: ServedCluster
 ) -> None:
     folder = cluster.nodes.root / "nas"
-    write_vm(folder / "import/dc/dc.vmx", WINDOWS)
+    write_vm(folder / "import/dc/dc.vmx", {**WINDOWS, "firmware": "efi"})
     nas = {"storage": "nas", "type": "dir", "path": str(folder), "content": "import"}
     cluster.run(cluster.nodes.call("POST", "/storage", nas))
     go_to(root, "#/storage/n1/nas")
@@ -108,10 +108,11 @@ def test_a_windows_vm_is_imported_from_a_folder_and_moved_to_virtio(
     dialog.get_by_label("VM ID").fill("100")
     finish(root, "Import")
     wait_for_imports(cluster)
+    cluster.run(cluster.nodes.run("POST", f"{cluster.nodes.vm(100)}/snapshot", {"snapname": "imported"}))
     go_to(root, "#/guest/100/hardware")
     root.get_by_role("button", name="Prepare for virtio").click()
     finish(root, "Prepare")
     root.get_by_role("button", name="Switch to virtio").click()
     finish(root, "Switch")
     expect(root.get_by_role("button", name="virtio")).to_have_count(0)
-    assert [*cluster.nodes.config(100).disks] == ["scsi0"] and audit.findings == []
+    assert [*cluster.nodes.config(100).disks] == ["efidisk0", "scsi0"] and audit.findings == []

@@ -89,11 +89,12 @@ async def test_a_vm_is_imported_to_the_mapped_storages_and_bridges(world: World,
     assert [volume.volid for volume in await world.node.storages.content("local")] == [SOURCE]
     await world.run(SOURCE, dryrun=True)
     assert "scsihw: pvscsi" in world.log.lines and world.is_empty
-    maps = {"storage-map": "scsi0:1=other", "bridge-map": "a%2Cb=vmbr1:20"}
+    maps = {"storage-map": "scsi0:1=other", "format-map": "other=qcow2", "bridge-map": "a%2Cb=vmbr1:20"}
     await world.run(SOURCE, cores=1, **maps)
     settings = world.settings()
     assert (world.content("scsi0"), world.content("scsi1")) == (first, second)
-    assert settings["scsi1"].startswith("other:100/vm-100-disk-0.") and settings["cores"] == "1"
+    assert world.image("scsi0").suffix == ".raw"
+    assert settings["scsi1"].startswith("other:100/vm-100-disk-0.qcow2") and settings["cores"] == "1"
     assert settings["net0"] == f"vmxnet3={MAC},bridge=vmbr0" and "lock" not in settings
     assert settings["net1"].endswith(",bridge=vmbr1,link_down=1,tag=20")
     assert world.image("scsi0").stat().st_blocks * 512 < 3 * MIB
@@ -227,6 +228,8 @@ async def test_a_bad_request_creates_nothing(world: World, vmx: Path) -> None:
     write_vm(vmx)
     for options, message in (
         ({"storage-map": "ds9=other"}, "has no 'ds9'; it has: 'local', 'scsi0:0'"),
+        ({"format-map": "local=vhd"}, "'vhd' is no format"),
+        ({"format-map": "nas=raw"}, "has no 'nas'; it has: 'local'"),
         ({"bridge-map": "DMZ"}, "NAME=VALUE"),
         ({"bridge": "vmbr0:9999"}, "tag=9999"),
         ({"scsi0": "local:1"}, "an imported disk gets this place"),

@@ -11,6 +11,7 @@ from rolling_world import GIB, Vm, World
 from kvorum.cluster.quorum import Device, Rules
 from kvorum.core.errors import KvorumError
 from kvorum.rolling.facts import Ha, state_of_lists
+from kvorum.rolling.methods import _node_row
 from kvorum.rolling.plan import Plan, holds_without, make_plan, named_vms
 from kvorum.rolling.record import Immovable, Options, Reboot
 
@@ -151,6 +152,8 @@ def test_lists_that_may_lack_updates_are_no_proof_of_none(
     plan = world.plan()
     assert [one.code for one in plan.warnings] == [f"lists-{lists}"] * bool(lists)
     assert (skipped := plan.nodes[-1].skipped) and (skipped.code == "up-to-date") == (not lists)
+    unknown = [_node_row(plan, node).get("updates_unknown", False) for node in plan.nodes]
+    assert unknown == [False, False, bool(lists)]
 
 
 def test_an_unfinished_installation_is_the_reason_for_a_turn_without_updates() -> None:

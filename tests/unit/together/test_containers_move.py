@@ -192,6 +192,7 @@ async def test_a_running_container_migrates_by_a_restart(cluster: ThreeNodes, ki
         task = await cluster.run("POST", f"/nodes/{source}/lxc/200/migrate", {"target": target, "restart": 1})
         assert cluster[target].service(GuestManager).running(200) and not mounted(cluster, source)
         assert await note(cluster, target) == text and "WARN" not in task.log, task.log
+        assert (await cluster.call("GET", f"/nodes/{source}/tasks/{task.upid}/status"))["downtime_ms"] > 0
         if kind == "replica":
             last_run = task.log.partition("shutting CT 200 down")[2]
             assert "(changes)" in last_run and "copying rootfs" not in last_run, task.log

@@ -7,7 +7,7 @@ import { guestPath } from "../api/paths";
 import { useGuestActions } from "../guest/GuestActions";
 import { useText } from "../i18n/text";
 import { labelOf, type Guest } from "../tree/model";
-import { consolesOf, hasSpice } from "./consoles";
+import { consolesOf } from "./consoles";
 import { DisplayConsole } from "./DisplayConsole";
 import { TerminalConsole } from "./TerminalConsole";
 
@@ -16,12 +16,16 @@ interface Props {
   config: GuestConfig | undefined;
   /** Why the user may not start the guest; undefined if they may. */
   refused: string | undefined;
+  /** The console to begin with, such as `serial0`. */
+  initial?: string | undefined;
+  /** Whether the console has its own window already. */
+  isAlone?: boolean;
 }
 
-export default function ConsoleTab({ guest, config, refused }: Props) {
+export default function ConsoleTab({ guest, config, refused, initial, isAlone = false }: Props) {
   const t = useText();
   const { begin } = useGuestActions();
-  const [picked, setPicked] = useState<string>();
+  const [picked, setPicked] = useState(initial);
   if (guest.state === "stopped" || guest.state === "template") {
     return (
       <div className="kv-empty">
@@ -35,7 +39,9 @@ export default function ConsoleTab({ guest, config, refused }: Props) {
     );
   }
   const name = labelOf(guest);
-  if (guest.type === "lxc") return <TerminalConsole key={guest.node} path={guestPath(guest)} label={name} />;
+  const placeOf = (consoleName?: string) => (isAlone ? undefined : { vmid: guest.vmid, name: consoleName });
+  if (guest.type === "lxc")
+    return <TerminalConsole key={guest.node} path={guestPath(guest)} label={name} place={placeOf()} />;
   if (config === undefined) return null;
   const consoles = consolesOf(config);
   const active = consoles.find((name) => name === picked) ?? consoles[0];
@@ -60,13 +66,16 @@ export default function ConsoleTab({ guest, config, refused }: Props) {
           node={guest.node}
           vmid={guest.vmid}
           name={name}
-          spice={hasSpice(config)}
+          config={config}
+          isPaused={guest.state === "paused"}
+          place={placeOf()}
         />
       ) : (
         <TerminalConsole
           key={`${guest.node} ${active}`}
           path={guestPath(guest)}
           serial={active}
+          place={placeOf(active)}
           label={name}
         />
       )}

@@ -4,10 +4,14 @@ import { useCallback, useRef } from "react";
 import { Button, DropdownItem } from "@patternfly/react-core";
 import type RFB from "@novnc/novnc";
 import { vmPath } from "../api/paths";
+import type { GuestConfig } from "../api/types";
 import { useText } from "../i18n/text";
 import { Menu } from "../shell/Menu";
 import { loadDisplay } from "./clients";
+import { hasSpice } from "./consoles";
+import { DisplayPaste } from "./DisplayPaste";
 import { KEYS, keysymOf } from "./keys";
+import type { ConsolePlace } from "./ownWindow";
 import { Screen } from "./Screen";
 import { SpiceFile } from "./SpiceFile";
 import { requestDisplay, openSocket } from "./socket";
@@ -21,11 +25,13 @@ interface Props {
   node: string;
   vmid: number;
   name: string;
-  /** Whether the display is also available by SPICE. */
-  spice: boolean;
+  config: GuestConfig;
+  /** A paused VM drops the keys that it gets. */
+  isPaused: boolean;
+  place: ConsolePlace | undefined;
 }
 
-export function DisplayConsole({ node, vmid, name, spice }: Props) {
+export function DisplayConsole({ node, vmid, name, config, isPaused, place }: Props) {
   const t = useText();
   const keyboardInput = useRef<HTMLInputElement>(null);
   const path = vmPath(node, vmid);
@@ -68,7 +74,23 @@ export function DisplayConsole({ node, vmid, name, spice }: Props) {
     for (const character of text) session.current?.rfb.sendKey(keysymOf(character), null);
   };
   return (
-    <Screen {...connection} onReconnect={reconnect} kind="display" label={t.console.displayOf(name)}>
+    <Screen
+      {...connection}
+      onReconnect={reconnect}
+      kind="display"
+      label={t.console.displayOf(name)}
+      place={place}
+      onFocus={() => session.current?.rfb.focus()}
+      paste={(onClose) => (
+        <DisplayPaste
+          vmid={vmid}
+          config={config}
+          sendKey={(keysym, code, down) => session.current?.rfb.sendKey(keysym, code, down)}
+          isReady={connection.state.kind === "open" && !isPaused}
+          onClose={onClose}
+        />
+      )}
+    >
       <input
         className="kv-sr"
         ref={keyboardInput}
@@ -101,7 +123,7 @@ export function DisplayConsole({ node, vmid, name, spice }: Props) {
         {t.console.combination(COMBINATIONS[0])}
       </Button>
       <MoreKeys disabled={connection.state.kind !== "open"} onPress={press} />
-      {spice && <SpiceFile path={path} vmid={vmid} />}
+      {hasSpice(config) && <SpiceFile path={path} vmid={vmid} />}
       <Button
         component="a"
         size="sm"

@@ -1,9 +1,10 @@
 /** The frame of a console: its buttons, its screen, and its state. */
 
-import { useRef, type ReactNode, type RefObject } from "react";
+import { useRef, useState, type ReactNode, type RefObject } from "react";
 import { Button } from "@patternfly/react-core";
 import { ErrorHelp } from "../errors/Failure";
 import { useText } from "../i18n/text";
+import { openOwnWindow, type ConsolePlace } from "./ownWindow";
 import type { State } from "./useConsole";
 import "./console.css";
 
@@ -13,13 +14,24 @@ interface Props {
   onReconnect: () => void;
   label: string;
   kind: "display" | "terminal";
+  /** Where the button for a window of its own leads. Without it, there is no such button. */
+  place: ConsolePlace | undefined;
+  /** Returns the form that pastes text. */
+  paste: (onClose: () => void) => ReactNode;
+  /** Gives the keyboard back to the console. */
+  onFocus: () => void;
   /** The buttons for this kind of console. */
   children?: ReactNode;
 }
 
-export function Screen({ screen, state, onReconnect, label, kind, children }: Props) {
+export function Screen({ screen, state, onReconnect, label, kind, place, paste, onFocus, children }: Props) {
   const t = useText();
   const frame = useRef<HTMLElement>(null);
+  const [isPasting, setPasting] = useState(false);
+  const endPasting = () => {
+    setPasting(false);
+    onFocus();
+  };
   const toggleFullscreen = () => {
     if (document.fullscreenElement) void document.exitFullscreen();
     else void frame.current?.requestFullscreen();
@@ -31,7 +43,21 @@ export function Screen({ screen, state, onReconnect, label, kind, children }: Pr
           {t.console.states[state.kind]}
         </span>
         <span className="kv-grow" />
+        <Button
+          size="sm"
+          variant="secondary"
+          aria-expanded={isPasting}
+          isDisabled={state.kind !== "open"}
+          onClick={() => setPasting(true)}
+        >
+          {t.console.paste.title}
+        </Button>
         {children}
+        {place && (
+          <Button className="kv-pointer" size="sm" variant="secondary" onClick={() => openOwnWindow(place)}>
+            {t.console.ownWindow}
+          </Button>
+        )}
         {document.fullscreenEnabled && (
           <Button size="sm" variant="secondary" onClick={toggleFullscreen}>
             {t.console.fullScreen}
@@ -47,6 +73,7 @@ export function Screen({ screen, state, onReconnect, label, kind, children }: Pr
             <Button onClick={onReconnect}>{t.console.again}</Button>
           </div>
         )}
+        {isPasting && paste(endPasting)}
       </div>
     </section>
   );

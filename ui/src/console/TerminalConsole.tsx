@@ -4,26 +4,36 @@ import { useCallback } from "react";
 import type { GuestPath, NodePath } from "../api/paths";
 import { useText } from "../i18n/text";
 import { loadTerminal } from "./clients";
+import type { ConsolePlace } from "./ownWindow";
+import { Paste } from "./Paste";
 import { Screen } from "./Screen";
 import { requestTerminal, keysFrame, openSocket } from "./socket";
+import { terminalTypist } from "./typing";
 import { useConsole, type Open, type Session } from "./useConsole";
 
 /** The interval between keepalive messages. Without them, proxies close an idle connection. */
 const KEEPALIVE_MS = 30_000;
 const OK = "OK";
 
+interface TerminalSession extends Session {
+  paste: (text: string) => void;
+  focus: () => void;
+}
+
 /** The terminal. `path` is the API path of a guest or a node. For a VM, `serial` names the port. */
 export function TerminalConsole({
   path,
   serial,
   label,
+  place,
 }: {
   path: GuestPath | NodePath;
   serial?: string;
   label: string;
+  place?: ConsolePlace | undefined;
 }) {
   const t = useText();
-  const open = useCallback<Open<Session>>(
+  const open = useCallback<Open<TerminalSession>>(
     async (screen, onEnded, onOpened) => {
       const [{ Terminal, FitAddon, withStyleSubstitutes, strictDocument }, offer] = await Promise.all([
         loadTerminal(),
@@ -67,6 +77,8 @@ export function TerminalConsole({
         onEnded(reason);
       });
       return {
+        paste: (text) => terminal.paste(text),
+        focus: () => terminal.focus(),
         close: () => {
           clearInterval(keepaliveTimer);
           observer.disconnect();
@@ -77,7 +89,7 @@ export function TerminalConsole({
     },
     [path, serial],
   );
-  const { screen, state, reconnect } = useConsole(open);
+  const { screen, session, state, reconnect } = useConsole(open);
   return (
     <Screen
       screen={screen}
@@ -85,6 +97,16 @@ export function TerminalConsole({
       onReconnect={reconnect}
       kind="terminal"
       label={t.console.terminalOf(label)}
+      place={place}
+      onFocus={() => session.current?.focus()}
+      paste={(onClose) => (
+        <Paste
+          typist={terminalTypist((text) => session.current?.paste(text))}
+          isReady={state.kind === "open"}
+          refusal={t.console.paste.controls}
+          onClose={onClose}
+        />
+      )}
     />
   );
 }

@@ -7,16 +7,25 @@ import { Menu } from "../shell/Menu";
 import { useIsPhone } from "../shell/phone";
 import { hrefOf } from "../shell/route";
 import type { Cluster, Guest } from "../tree/model";
-import { choicesFor, forPhone, isDangerous, type Choice } from "./choices";
+import { choicesFor, forPhone, isDangerous, needsConfirmation, runsAtOnce, type Choice } from "./choices";
 import { useGuestActions } from "./GuestActions";
 import { useRefusal, type Refusal } from "./refusal";
 
-export function ActionButtons({ guest, cluster }: { guest: Guest; cluster: Cluster }) {
+interface Props {
+  guest: Guest;
+  cluster: Cluster;
+  /** Offers only the actions that change the power state, as a console's own window does. */
+  onlyPower?: boolean;
+}
+
+export function ActionButtons({ guest, cluster, onlyPower = false }: Props) {
   const t = useText();
   const { begin } = useGuestActions();
   const refusal = useRefusal(guest, cluster);
-  const hasConsole = useRights()(`/vms/${guest.vmid}`, "VM.Console");
-  const allChoices = choicesFor(guest, cluster);
+  const hasConsole = useRights()(`/vms/${guest.vmid}`, "VM.Console") && !onlyPower;
+  const allChoices = choicesFor(guest, cluster).filter(
+    ({ action }) => !onlyPower || runsAtOnce(action) || needsConfirmation(action),
+  );
   const choices = useIsPhone() ? forPhone(allChoices) : allChoices;
   return (
     <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>

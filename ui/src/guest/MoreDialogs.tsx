@@ -3,6 +3,7 @@
 import { useEffect, useState } from "react";
 import { cloneGuest, destroyGuest, makeTemplate, nextId, useSnapshots } from "../api/guest";
 import { useResources } from "../api/live";
+import { useDefaultFormat } from "../hardware/defaultFormat";
 import { StorageField } from "../hardware/drives";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -90,6 +91,7 @@ export function CloneDialog({ guest, onClose }: Props) {
   const nodes = (useResources().data ?? [])
     .filter((row) => row.type === "node" && row.status === "online")
     .map((row) => row.node ?? "");
+  const { formatOn } = useDefaultFormat(guest.node);
   const nameKey = isVm(guest) ? "name" : "hostname";
   const { errors, attempt, ...state } = useAttempt("target", "newid", nameKey, "storage", "snapname", "full");
   useEffect(() => {
@@ -104,6 +106,7 @@ export function CloneDialog({ guest, onClose }: Props) {
           full: full ? 1 : 0,
           snapname: snapshot === "" ? undefined : snapshot,
           storage: full && storage !== "" ? storage : undefined,
+          format: (full && isVm(guest) && formatOn(storage)) || undefined,
           target: target === guest.node ? undefined : target,
         }),
       );

@@ -10,6 +10,7 @@ import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { contentOf, isVm, labelOf, mustStopToMove, type Guest } from "../tree/model";
+import { useDefaultFormat } from "./defaultFormat";
 import { FORMATS, StorageField } from "./drives";
 
 interface Props {
@@ -30,7 +31,10 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [storage, setStorage] = useState("");
-  const [format, setFormat] = useState("");
+  const [chosenFormat, setFormat] = useState<string>();
+  const { formatOn } = useDefaultFormat(guest.node);
+  // A TPM's state is always raw.
+  const format = chosenFormat ?? (isVm(guest) && !disk.startsWith("tpmstate") ? formatOn(storage) : "");
   const [deleteSource, setDeleteSource] = useState(false);
   const mustStop = mustStopToMove(guest);
   const { errors, attempt, ...state } = useAttempt("storage", "format");

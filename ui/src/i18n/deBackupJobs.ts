@@ -88,7 +88,7 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
     id: "ID (optional)",
     repeatMissed: "Verpasste Läufe nachholen",
     repeatMissedText: "War ein Knoten zu dieser Zeit aus, sichert er, sobald er wieder an ist.",
-    protected: "Sicherungen vor dem Löschen schützen",
+    protected: "Sicherungen anheften, damit nichts sie löscht",
     notes: "Notizen der Sicherungen",
     notesHint: "{{guestname}}, {{vmid}}, {{node}} und {{cluster}} werden ersetzt.",
     notify: "Benachrichtigen",

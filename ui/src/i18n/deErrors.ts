@@ -81,7 +81,7 @@ export const deErrors: ErrorText = {
     "guest-already-running": "Gast {vmid} läuft bereits.",
     "guest-not-running": "Gast {vmid} läuft nicht.",
     "guest-protected":
-      "Gast {vmid} und seine Festplatten sind vor dem Löschen geschützt. Schalten Sie das zuerst in den Optionen des Gasts aus.",
+      "Gast {vmid} und seine Festplatten lassen sich nicht löschen. Schalten Sie zuerst „Löschen verhindern“ in den Optionen des Gasts aus.",
     "guest-has-snapshots":
       "Mit Snapshots kann VM {vmid} keine Vorlage werden. Löschen Sie zuerst: {snapshots}.",
     "guest-has-clones":
@@ -132,7 +132,7 @@ export const deErrors: ErrorText = {
     "volume-missing": "{volume} ist nicht vorhanden.",
     "volume-needed":
       "{volume} kann nicht gelöscht werden, weil ein Gast, ein Replikat oder ein Task es noch braucht.",
-    "volume-protected": "Die Sicherung {volume} ist geschützt. Heben Sie zuerst den Schutz auf.",
+    "volume-protected": "Die Sicherung {volume} ist angeheftet. Lösen Sie sie zuerst.",
     "file-exists":
       "{name} gibt es schon. Löschen Sie zuerst diese Datei, oder wählen Sie einen anderen Namen.",
     "checksum-mismatch":

@@ -31,8 +31,17 @@ export const deNode: Shape<typeof enNode> = {
     shutDown: "Gäste, die stoppen",
     moves: "Gäste, die umziehen",
     stays: "Gäste, die bleiben",
-    staysText:
-      "Die Gäste, die bleiben, sind nicht unter HA. Um VMs zu verschieben, wählen Sie sie in der Tabelle des Knotens aus und klicken auf „Migrieren“.",
+    alsoMove: {
+      qemu: "Auch die VMs ohne HA verschieben. Sie laufen dabei weiter.",
+      lxc: "Auch die Container ohne HA verschieben. Sie starten dabei neu.",
+    },
+    goesTo: (guest, node) => `${guest} nach ${node}`,
+    withDisks: (guest, node) => `${guest} nach ${node} (die Festplatten werden kopiert)`,
+    noReturn: "Sie kehren nicht von selbst zurück.",
+    onlyMove: "Gäste verschieben",
+    immovable: "Diese Gäste können nicht umziehen",
+    noTarget: "Kein anderer Knoten ist verfügbar.",
+    noRoom: "Kein anderer Knoten hat genug freien Arbeitsspeicher.",
   },
   graphs: {
     lastDay: "Letzter Tag",

@@ -85,7 +85,7 @@ export const enBackupJobs = {
     id: "ID (optional)",
     repeatMissed: "Make up for missed runs",
     repeatMissedText: "If a node was off at the time, it backs up when it is on again.",
-    protected: "Protect the backups from deletion",
+    protected: "Pin the backups, so that nothing deletes them",
     notes: "Notes of the backups",
     notesHint: "{{guestname}}, {{vmid}}, {{node}} and {{cluster}} are replaced.",
     notify: "Notify",

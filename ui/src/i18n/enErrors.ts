@@ -66,7 +66,7 @@ export const enErrors = {
     "guest-already-running": "Guest {vmid} is already running.",
     "guest-not-running": "Guest {vmid} is not running.",
     "guest-protected":
-      "Guest {vmid} and its disks are protected from removal. Switch that off in the guest's options first.",
+      "Guest {vmid} and its disks can't be deleted. Switch off “Prevent deletion” in the guest's options first.",
     "guest-has-snapshots":
       "VM {vmid} can't become a template while it has snapshots. Delete them first: {snapshots}.",
     "guest-has-clones": "The disk {clone} of a linked clone needs template {vmid}. Remove the clones first.",
@@ -105,7 +105,7 @@ export const enErrors = {
     "no-space": "There is not enough free space. Free some, or choose another storage.",
     "volume-missing": "{volume} does not exist.",
     "volume-needed": "{volume} can't be removed, because a guest, a replica or a task still needs it.",
-    "volume-protected": "The backup {volume} is protected. Remove its protection first.",
+    "volume-protected": "The backup {volume} is pinned. Unpin it first.",
     "file-exists": "{name} already exists. Remove that file first, or choose another name.",
     "checksum-mismatch":
       "The file does not have the expected checksum. Check the checksum and its algorithm, or fetch the file again.",

@@ -28,8 +28,17 @@ export const enNode = {
     shutDown: "Guests that shut down",
     moves: "Guests that move",
     stays: "Guests that stay",
-    staysText:
-      "HA does not manage the guests that stay. To move VMs, select them in the node's table, and click “Migrate”.",
+    alsoMove: {
+      qemu: "Also move the VMs outside HA. They keep running.",
+      lxc: "Also move the containers outside HA. They restart.",
+    },
+    goesTo: (guest: string, node: string) => `${guest} to ${node}`,
+    withDisks: (guest: string, node: string) => `${guest} to ${node} (its disks are copied)`,
+    noReturn: "They don't move back by themselves.",
+    onlyMove: "Move the guests",
+    immovable: "These guests can't move",
+    noTarget: "No other node is available.",
+    noRoom: "No other node has enough free memory.",
   },
   graphs: {
     lastDay: "Last day",

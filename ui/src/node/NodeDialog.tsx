@@ -12,6 +12,7 @@ import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Facts } from "../shell/parts";
 import { labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
+import { useEvacuation } from "./useEvacuation";
 import type { NodeAction } from "./refusal";
 
 const MAX_NAMED = 12;
@@ -31,18 +32,14 @@ export function NodeDialog({ action, ...props }: Props) {
   );
 }
 
-/** Returns the labels of a node's running guests: those that HA manages, and the others. */
-function runningOn({ guests }: Node): [managed: string, others: string] {
+/** Returns a node's running guests: those that HA manages, and the others. */
+function runningOn({ guests }: Node): [managed: Guest[], others: Guest[]] {
   const running = guests.filter(({ state }) => state === "running" || state === "paused");
   const isManaged = ({ resource }: Guest) => (resource.hastate ?? "ignored") !== "ignored";
-  return [
-    labelsOf(running.filter(isManaged), MAX_NAMED),
-    labelsOf(
-      running.filter((guest) => !isManaged(guest)),
-      MAX_NAMED,
-    ),
-  ];
+  return [running.filter(isManaged), running.filter((guest) => !isManaged(guest))];
 }
+
+const named = (guests: readonly Guest[]): string => labelsOf(guests, MAX_NAMED);
 
 function PowerDialog({ node, action, cluster, onClose }: Props & { action: "reboot" | "shutdown" }) {
   const t = useText();
@@ -50,7 +47,7 @@ function PowerDialog({ node, action, cluster, onClose }: Props & { action: "rebo
   const { data, isPending } = useOutlook();
   const outlook = data?.find((row) => row.node === node.name);
   const armed = useArmedNodes(cluster).filter(({ name }) => name !== node.name);
-  const [managed, others] = runningOn(node);
+  const [managed = "", others = ""] = runningOn(node).map(named);
   const hasPeers = cluster.nodes.length > 1;
   const endsQuorum = hasPeers && cluster.quorate && outlook !== undefined && !outlook.quorate;
   const haOutcome = hasPeers && outlook?.quorate ? t.ha.outlook.then[outlook[action]] : undefined;
@@ -92,13 +89,30 @@ function MaintenanceDialog({ node, action, cluster, onClose }: Props) {
   const ha = rows && readHa(rows, cluster.nodes);
   const begins = action === "maintenance";
   const [managed, others] = runningOn(node);
+  const isOpen = ({ name }: Node) =>
+    !ha?.agents.some((agent) => agent.node === name && agent.state === "maintenance");
+  const evacuation = useEvacuation(begins ? others : [], cluster.nodes.filter(isOpen));
+  const { moving } = evacuation;
+  const hasHa = ha?.agents.some(({ state: agent }) => agent !== "missing" && agent !== "offline") ?? true;
+  // Without HA, a node has no state of maintenance, but its guests can still leave.
+  const submit = async () => {
+    if (hasHa) await setMaintenance(node.name, begins);
+    await evacuation.start();
+    onClose();
+  };
   return (
     <Dialog
       title={t.power.titles[action](node.name)}
       attempt={state}
-      submit={begins ? t.power.begin : t.power.names.endMaintenance}
-      ready={ha?.agents.some(({ state: agent }) => agent !== "missing" && agent !== "offline") ?? true}
-      onSubmit={() => void attempt(() => setMaintenance(node.name, begins).then(onClose))}
+      submit={
+        !begins
+          ? t.power.names.endMaintenance
+          : hasHa || moving.length === 0
+            ? t.power.begin
+            : t.power.onlyMove
+      }
+      ready={moving.length > 0 ? !evacuation.isChecking : hasHa}
+      onSubmit={() => void attempt(submit)}
       onClose={onClose}
     >
       {ha && <EnableHa ha={ha} />}
@@ -106,12 +120,12 @@ function MaintenanceDialog({ node, action, cluster, onClose }: Props) {
       {begins && (
         <Facts
           facts={[
-            [t.power.moves, managed || t.ha.outlook.nobody],
-            [t.power.stays, others],
+            [t.power.moves, named([...managed, ...moving]) || t.ha.outlook.nobody],
+            [t.power.stays, named(others.filter(({ vmid }) => !moving.some((guest) => guest.vmid === vmid)))],
           ]}
         />
       )}
-      {begins && others && <p>{t.power.staysText}</p>}
+      {evacuation.form}
     </Dialog>
   );
 }

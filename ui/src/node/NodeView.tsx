@@ -51,7 +51,7 @@ export function NodeView({
     network: () => <NetworkTab node={node.name} />,
     devices: () => <PciDevicesTab node={node.name} />,
     updates: () => <UpdatesTab node={node.name} />,
-    shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} />,
+    shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} place={{ node: node.name }} />,
     journal: () => <Journal node={node.name} />,
     tasks: () => <TasksPanel scope={{ nodes: [node.name] }} emptyText={t.nodeView.noTasks} />,
   };

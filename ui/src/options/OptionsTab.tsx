@@ -30,6 +30,7 @@ import {
   type OptionRow,
 } from "./model";
 import { Setting, Settings, PendingValue } from "./Settings";
+import { StartOrder, startOrderText } from "./StartOrder";
 import { layoutName, layoutNames, systemName, systemNames } from "./systems";
 
 export default function OptionsTab({ guest, refused }: { guest: Guest; refused: string | undefined }) {
@@ -94,6 +95,7 @@ function Value({ option, row, settings }: ValueProps) {
           .filter(Boolean)
           .join(", ") || "–"
       );
+    if (option.kind === "startup") return startOrderText(text, t);
     if (option.key === "machine.layout") return layoutName(text);
     if (option.kind === "variables") return text?.replaceAll("\0", "\n") ?? "–";
     if (option.key === "tags") return splitTags(text).join(", ") || "–";
@@ -159,6 +161,7 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
     notes: () => lines("\n"),
     variables: () => lines("\0"),
     features: () => <Features value={value} error={error} onChange={setValue} />,
+    startup: () => <StartOrder value={value} error={error} onChange={setValue} />,
     flag: () => (
       <CheckField
         id={name}

@@ -2,7 +2,7 @@
 
 import type { GuestType } from "../api/paths";
 
-export type OptionKind = "text" | "flag" | "choice" | "boot" | "notes" | "features" | "variables";
+export type OptionKind = "text" | "flag" | "choice" | "boot" | "notes" | "features" | "variables" | "startup";
 
 export const OPTION_GROUPS = ["general", "start", "system"] as const;
 
@@ -19,7 +19,7 @@ const COMMON = [
   { key: "description", group: "general", kind: "notes" },
   { key: "tags", group: "general", kind: "text" },
   { key: "onboot", group: "start", kind: "flag", defaultValue: "0" },
-  { key: "startup", group: "start", kind: "text" },
+  { key: "startup", group: "start", kind: "startup" },
   { key: "protection", group: "general", kind: "flag", defaultValue: "0" },
 ] as const;
 

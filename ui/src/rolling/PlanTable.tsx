@@ -24,26 +24,28 @@ export function PlanTable({
         hasActions={false}
         columns={[t.node, r.column.updates, r.column.reboot, wide(r.column.quorum), t.guests]}
       >
-        {nodes.map(({ node, skipped, updates, reboot, quorate, guests }, index) => (
-          <tr key={node}>
-            <th scope="row">{skipped ? node : `${index + 1}. ${node}`}</th>
-            <td>{updates}</td>
-            <td>{r.reboot[reboot]}</td>
-            <td className={quorate ? "kv-wide" : "kv-wide kv-bad"}>
-              {!skipped && (quorate ? r.holds : r.lost)}
-            </td>
-            <td>
-              {guests.map((guest) => (
-                <Fate key={guest.vmid} guest={guest} cluster={cluster} />
-              ))}
-              {guests.length === 0 && (
-                <span className="kv-quiet">
-                  {skipped ? `${r.phases.skipped}: ${say(skipped)}` : r.noGuests}
-                </span>
-              )}
-            </td>
-          </tr>
-        ))}
+        {nodes.map(
+          ({ node, skipped, updates, updates_unknown: isUnknown, reboot, quorate, guests }, index) => (
+            <tr key={node}>
+              <th scope="row">{skipped ? node : `${index + 1}. ${node}`}</th>
+              <td>{isUnknown ? t.state.unknown : updates}</td>
+              <td>{r.reboot[reboot]}</td>
+              <td className={quorate ? "kv-wide" : "kv-wide kv-bad"}>
+                {!skipped && (quorate ? r.holds : r.lost)}
+              </td>
+              <td>
+                {guests.map((guest) => (
+                  <Fate key={guest.vmid} guest={guest} cluster={cluster} />
+                ))}
+                {guests.length === 0 && (
+                  <span className="kv-quiet">
+                    {skipped ? `${r.phases.skipped}: ${say(skipped)}` : r.noGuests}
+                  </span>
+                )}
+              </td>
+            </tr>
+          ),
+        )}
       </Table>
       {warnings.map((remark) => (
         <Alert key={remark.message} isInline component="p" variant="warning" title={say(remark)} />

@@ -160,15 +160,16 @@ export function goTo(route: Route): void {
   location.hash = hrefOf(route);
 }
 
-export function useRoute(): Route {
-  const hash = useSyncExternalStore(
+export const useRoute = (): Route => parseRoute(useHash());
+
+export function useHash(): string {
+  return useSyncExternalStore(
     (listener) => {
       window.addEventListener("hashchange", listener);
       return () => window.removeEventListener("hashchange", listener);
     },
     () => location.hash,
   );
-  return parseRoute(hash);
 }
 
 /** Returns `{ tab }` for the tab that `segment` names. Returns `{}` for the default tab or an unknown one. */

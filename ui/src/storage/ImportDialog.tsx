@@ -4,6 +4,7 @@ import { Alert } from "@patternfly/react-core";
 import { useQuery } from "@tanstack/react-query";
 import { createGuest, nextId, useBridges, useStorages } from "../api/guest";
 import { useAppliance } from "../api/storage";
+import { useDefaultFormat } from "../hardware/defaultFormat";
 import { bridgesOf, storagesFor } from "../hardware/disk";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
@@ -34,8 +35,9 @@ export function ImportDialog({ node, storage, volid, onClose }: Props) {
   const listed = useStorages(node).data;
   const storages = storagesFor(listed, "images");
   const bridges = bridgesOf(useBridges(node).data).map(({ iface }) => iface);
+  const { formatOn, isKnown } = useDefaultFormat(node);
   const title = imports.title(fileName(volid));
-  if (!appliance)
+  if (!appliance || !isKnown)
     return (
       <Dialog title={title} attempt={{ failure: error?.message, working: false }} onClose={onClose}>
         {!error && <Loading />}
@@ -44,7 +46,7 @@ export function ImportDialog({ node, storage, volid, onClose }: Props) {
   const { name = "", cores = 1, sockets = 1, memory = 0 } = appliance["create-args"];
   const nics = Object.values(appliance.net);
   const save = async (values: Values) => {
-    follow(await createGuest(node, applianceSettings(appliance, values)));
+    follow(await createGuest(node, applianceSettings(appliance, values, formatOn(values.storage ?? ""))));
     goTo({ view: "guest", vmid: Number(values.vmid) });
   };
   return (

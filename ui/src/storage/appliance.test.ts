@@ -13,13 +13,15 @@ test.each([
   [{ bridge: "vmbr0", keepMacs: "0" }, "vmxnet3,bridge=vmbr0"],
   [{ bridge: "" }, undefined],
 ])("%j gives the network card %j", (form, net0) => {
-  expect(applianceSettings(appliance, { vmid: "100", name: "shop", storage: "tank", ...form })).toEqual({
+  expect(
+    applianceSettings(appliance, { vmid: "100", name: "shop", storage: "tank", ...form }, "qcow2"),
+  ).toEqual({
     vmid: "100",
     name: "shop",
     bios: "ovmf",
     memory: 1024,
-    scsi0: "tank:0,import-from=local:import/web.ova/disk.vmdk",
-    efidisk0: "tank:1,efitype=4m",
+    scsi0: "tank:0,import-from=local:import/web.ova/disk.vmdk,format=qcow2",
+    efidisk0: "tank:1,efitype=4m,format=qcow2",
     net0,
   });
 });

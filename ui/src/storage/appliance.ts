@@ -7,11 +7,15 @@ import { filled, type Values } from "../shell/values";
 
 export const isAppliance = (volid: string): boolean => /^[^:]+:import\/[^/]+\.ov[af]$/i.test(volid);
 
-/** Returns the API's parameters. Without a bridge, the guest gets no network cards. */
-export function applianceSettings(appliance: Appliance, form: Values): Settings {
+/**
+ * Returns the API's parameters. Without a bridge, the guest gets no network cards.
+ * An empty `format` is the storage's own.
+ */
+export function applianceSettings(appliance: Appliance, form: Values, format: string): Settings {
+  const inFormat = format === "" ? "" : `,format=${format}`;
   const { storage = "", bridge = "", keepMacs, name, ...rest } = form;
   const disks = Object.entries(appliance.disks).map(
-    ([key, file]) => [key, `${storage}:0,import-from=${file}`] as const,
+    ([key, file]) => [key, `${storage}:0,import-from=${file}${inFormat}`] as const,
   );
   const nics = Object.entries(bridge === "" ? {} : appliance.net).map(
     ([key, { model, macaddr = "" }]) =>
@@ -20,7 +24,7 @@ export function applianceSettings(appliance: Appliance, form: Values): Settings 
   return {
     ...appliance["create-args"],
     ...Object.fromEntries([...disks, ...nics]),
-    efidisk0: appliance["create-args"].bios === "ovmf" ? `${storage}:1,efitype=4m` : undefined,
+    efidisk0: appliance["create-args"].bios === "ovmf" ? `${storage}:1,efitype=4m${inFormat}` : undefined,
     name: name || undefined,
     ...filled(rest),
   };

@@ -5,6 +5,7 @@ import { HelperText, HelperTextItem } from "@patternfly/react-core";
 import { useQuery } from "@tanstack/react-query";
 import { nextId, useBridges, useStorages } from "../api/guest";
 import { importVm, usePlans, type ImportPlan, type InterruptedImport } from "../api/imports";
+import { useDefaultFormat } from "../hardware/defaultFormat";
 import { bridgesOf, storagesFor } from "../hardware/disk";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
@@ -40,6 +41,7 @@ export function ImportWizard({ vms, ...props }: Props) {
     props.node,
     vms.map(({ source }) => source),
   );
+  const { isKnown } = useDefaultFormat(props.node);
   const [chosen, setChosen] = useState<PlannedVm[]>();
   if (chosen) return <Mapping {...props} vms={chosen} />;
   const ready = vms.flatMap((vm, index) => {
@@ -53,7 +55,7 @@ export function ImportWizard({ vms, ...props }: Props) {
       title={v.checkTitle}
       attempt={{ failure: undefined, working: false }}
       submit={v.next}
-      ready={isRead && ready.length > 0}
+      ready={isRead && isKnown && ready.length > 0}
       onSubmit={() => setChosen(ready)}
       onClose={props.onClose}
     >
@@ -110,6 +112,7 @@ function Mapping({ node, vms, taken, interrupted, onClose }: Omit<Props, "vms"> 
   const listed = useStorages(node).data;
   const storages = storagesFor(listed, "images");
   const bridges = bridgesOf(useBridges(node).data).map(({ iface }) => iface);
+  const { formatOn } = useDefaultFormat(node);
   const plans = vms.map(({ plan }) => plan);
   // A VM without disks has no datastore, but may need a storage for its firmware.
   const datastores = [...datastoresOf(plans), ...(plans.some(({ disks }) => !disks.length) ? [""] : [])];
@@ -164,7 +167,7 @@ function Mapping({ node, vms, taken, interrupted, onClose }: Omit<Props, "vms"> 
     );
     for (const [index, { source, plan }] of left.entries()) {
       const vmid = ids[index] ?? 0;
-      follow(await importVm(node, vmid, importParameters(source, plan, values)));
+      follow(await importVm(node, vmid, importParameters(source, plan, values, formatOn)));
       started.current.set(source, vmid);
     }
   };

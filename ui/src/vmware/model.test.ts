@@ -20,13 +20,17 @@ test("each datastore and network gets what the form says", () => {
     [fieldOf("vlan", "a=b, c")]: "20",
     keepMacs: "1",
   };
-  expect(importParameters("esx:a.vmx", PLAN, form)).toEqual({
+  const formatOn = (storage: string) => (storage === "slow" ? "qcow2" : "");
+  expect(importParameters("esx:a.vmx", PLAN, form, formatOn)).toEqual({
     manifest: "esx:a.vmx",
     storage: "fast",
+    "format-map": "slow=qcow2",
     "storage-map": "scsi0:0=fast,scsi0:1=slow",
     "bridge-map": "a%3Db%2C%20c=vmbr1:20",
   });
-  expect(importParameters("esx:a.vmx", PLAN, { ...form, keepMacs: "0" }).unique).toBe("1");
+  expect(importParameters("esx:a.vmx", PLAN, { ...form, keepMacs: "0" }, formatOn).unique).toBe("1");
+  const uniform = importParameters("esx:a.vmx", PLAN, form, () => "qcow2");
+  expect([uniform.format, uniform["format-map"]]).toEqual(["qcow2", undefined]);
 });
 
 test("the ids skip those of existing guests", () => {

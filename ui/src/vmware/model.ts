@@ -26,16 +26,32 @@ export function freeIds(first: number, count: number, taken: readonly number[]):
   return ids;
 }
 
-/** Returns the API's parameters for one VM. The boot disk's storage also gets the EFI disk and the TPM. */
-export function importParameters(source: string, plan: ImportPlan, form: Values): Values {
+/**
+ * Returns the API's parameters for one VM. The boot disk's storage also gets the EFI disk and the TPM.
+ * `formatOn` returns the format for a storage, or "" for its own.
+ */
+export function importParameters(
+  source: string,
+  plan: ImportPlan,
+  form: Values,
+  formatOn: (storage: string) => string,
+): Values {
   const storageOf = (datastore: string) => form[fieldOf("storage", datastore)] ?? "";
   const bridgeOf = (network: string) => {
     const [bridge, vlan] = [form[fieldOf("bridge", network)] ?? "", form[fieldOf("vlan", network)]];
     return vlan ? `${bridge}:${vlan}` : bridge;
   };
+  const mainStorage = storageOf(plan.disks[0]?.datastore ?? "");
+  const storages = distinct([mainStorage, ...plan.disks.map(({ datastore }) => storageOf(datastore))]);
+  const isUniform = storages.every((name) => formatOn(name) === formatOn(mainStorage));
   return filled({
     manifest: source,
-    storage: storageOf(plan.disks[0]?.datastore ?? ""),
+    storage: mainStorage,
+    // Nodes of version 0.3 know only `format`.
+    format: isUniform ? formatOn(mainStorage) : "",
+    "format-map": isUniform
+      ? ""
+      : storages.flatMap((name) => (formatOn(name) ? `${name}=${formatOn(name)}` : [])).join(),
     "storage-map": plan.disks.map(({ slot, datastore }) => `${slot}=${storageOf(datastore)}`).join(),
     "bridge-map": networksOf([plan])
       .map((network) => `${encodeURIComponent(network)}=${bridgeOf(network)}`)

@@ -51,6 +51,6 @@ def card_settings(
 def state_disks(machine: vmx.Machine, storage: str, format: str | None = None) -> dict[str, str]:
     """Returns the settings that create the volumes of the firmware and the TPM."""
     efi = f"{storage}:1,efitype=4m,pre-enrolled-keys={int(machine.secure_boot)}"
-    efi += f",format={format}" if format else ""
+    efi += ",format=qcow2" if format == "qcow2" else ""  # otherwise it would prevent snapshots
     tpm = f"{storage}:1,version=v2.0"
     return ({"efidisk0": efi} if machine.uefi else {}) | ({"tpmstate0": tpm} if machine.has_tpm else {})

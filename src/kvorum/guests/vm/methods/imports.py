@@ -79,7 +79,7 @@ class ImportBase(WithSettings):
     format: Literal["raw", "qcow2", "vmdk"] | None = Field(None, description="The format of the new disks.")
     format_map: str | None = Field(
         None, alias="format-map",
-        description="Other formats for the disks and the EFI disk on some storages, such as local=qcow2.",
+        description="Other formats for the disks on some storages, such as local=qcow2.",
     )  # fmt: skip
     bridge: str | None = Field(
         None, description="The bridge of the network cards: NAME, NAME:VLAN, or none. The default is vmbr0."
@@ -397,7 +397,7 @@ def _settings(
     bridges = mapping.parse_map("bridge-map", p.bridge_map, {card.network for card in new.cards.values()})
     values = {key: value for key, value in new.settings.items() if not (p.unique and key == "smbios1")}
     values |= mapping.card_settings(new.cards, bridges, p.bridge or "vmbr0", keep_macs=not p.unique)
-    values |= mapping.state_disks(vm.machine, p.storage, _formats(p).get(p.storage))
+    values |= mapping.state_disks(vm.machine, p.storage, _formats(p).get(p.storage, p.format))
     checked = CreateParameters.model_validate({"node": p.node, "vmid": p.vmid, **values})
     return {**settings_of(checked, CREATE_OWN), **given}
 
