@@ -13,6 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 from backup_server import PASSWORD, USER, backup_server
+from metrics_world import eventually
 from plain_containers import cluster, create, needs_mounts, plain_runner, root_of  # noqa: F401
 from restic_repository import PASSWORD as RESTIC_PASSWORD
 from restic_repository import create_repository, needs_restic
@@ -131,6 +132,13 @@ async def test_a_stopped_container_is_backed_up_pruned_and_tested(
     assert "restore test passed: the container was still running" in test.log
     (backup,) = await backups(cluster, "local")
     assert backup["verification"]["state"] == "ok" and list(cluster.store.guests()) == ["200"]
+
+    async def verdict_names_the_test() -> bool:
+        (row,) = await cluster.call("GET", "/kvorum/cluster/protection")
+        return bool(row.get("test", {}).get("code") == "test-passed")
+
+    async with asyncio.timeout(30):  # sooner than a periodic listing
+        await eventually(verdict_names_the_test)
     with tarfile.open(file := next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
         first = archive.getmember("./etc/first")
     assert first.uid == 0

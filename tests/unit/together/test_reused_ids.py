@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from backup_server import BackupServer
 from depth import soak_only
+from metrics_world import eventually
 from restic_repository import PASSWORD, create_repository, needs_restic
 from three_nodes import TaskFailed, ThreeNodes, until
 
@@ -67,6 +68,15 @@ async def test_backups_stay_with_their_vm(
     await cluster.create(100, scsi0="local:0.001")
     await back_up(cluster, storage)
     (first,) = await listed(cluster, storage, "backup")
+
+    async def judged(user: str = "root@pam") -> str:
+        (row,) = await cluster.call("GET", "/kvorum/cluster/protection", user=user)
+        return str(row["backup"][0]["code"])
+
+    async def has_backup() -> bool:
+        return await judged() == "backup-no-job"
+
+    await eventually(has_backup)
     await cluster.run("DELETE", cluster.vm(100))
 
     assert await cluster.call("GET", "/cluster/nextid", user=ANN) == "100"
@@ -74,6 +84,7 @@ async def test_backups_stay_with_their_vm(
     assert await listed(cluster, storage, "backup", ANN) == {}
     assert (await listed(cluster, storage, "backup"))[first]["earlier"]
     assert not any("last" in row for row in await cluster.call("GET", "/kvorum/cluster/backups", user=ANN))
+    assert await judged(ANN) == "backup-none"
     attempts: list[tuple[str, str, dict[str, object]]] = [
         ("POST", CREATE, {"vmid": 101, "pool": "ann", "archive": first}),
         ("POST", CREATE, {"vmid": 100, "force": 1, "archive": first}),
