@@ -68,9 +68,17 @@ def _application(nodes: ThreeNodes, retouch: Retouch) -> web.Application:
         except KvorumError as error:
             return replies.failure(error, "json")
 
+    async def picture(request: web.Request) -> web.StreamResponse:
+        try:
+            answer = await nodes.call("GET", request.path.removeprefix("/api2/png"))
+        except KvorumError as error:
+            return replies.failure(error, "json")
+        return web.FileResponse(answer["filename"])
+
     app = web.Application(middlewares=[conformance.middleware])
     app.router.add_post("/api2/json/access/ticket", ticket)
     app.router.add_get("/api2/events", events)
+    app.router.add_get("/api2/png/{path:.*}", picture)
     app.router.add_route("*", "/api2/json/{path:.*}", api)
     app.router.add_get("/{file:.*}", BuiltPage().handle)
     return app

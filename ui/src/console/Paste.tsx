@@ -31,7 +31,10 @@ export function Paste({ typist, isReady, refusal, onClose, children }: Props) {
     if (!mayType) return;
     stop.current = new AbortController();
     const count = await typeAll(characters, typist, stop.current.signal, setTyped);
-    if (count === characters.length) return onClose();
+    if (count === characters.length) {
+      onClose();
+      return;
+    }
     setText(characters.slice(count).join(""));
     setStoppedAt({ typed: count, total: characters.length });
     setTyped(undefined);
