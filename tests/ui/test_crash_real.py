@@ -69,7 +69,7 @@ def test_a_crash_reaches_the_phone_and_the_page(
         os.kill(cluster.nodes["n2"].service(GuestManager).require_qemu(100).process.pid, signal.SIGKILL)
         cluster.run(until(lambda: any("VM 100 (web) has crashed" in text for _, text in services.shown)))
         problems = page.get_by_role("region", name="Problems")
-        expect(problems).to_contain_text("memory was short", **SLOW)
+        expect(problems).to_contain_text("its process was killed", **SLOW)
         expect(page.get_by_role("treeitem", name="crashed")).to_be_visible(**SLOW)
         go_to(page, "#/datacenter/guests")
         expect(page.get_by_role("row", name="web").locator(".kv-state")).to_have_text("crashed", **SLOW)

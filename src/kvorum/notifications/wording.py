@@ -171,6 +171,21 @@ Unless HA manages the guest, it stays off until you start it.
 VMs are paused when no space is left on their storage.
 """,
     ),
+    "problem": (
+        "{{message}}{{#if others}} (and {{others}} more){{/if}}",
+        """\
+{{#each entries}}
+{{message}}{{#if name}} [{{name}}]{{else if nodes}} [{{nodes}}]{{/if}}
+{{/each}}
+{{#if left-out}}
+… and {{left-out}} more.
+{{/if}}
+
+{{remedy}}
+
+The overview of the web page and "pvenode problems" list all problems.
+""",
+    ),
     "package-updates": (
         "New software packages available ({{fqdn}})",
         """\
@@ -224,6 +239,7 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "guest-crashed": ("vmid", "guest", "node", "time", "reason", "details", "count"),
     "cluster-update": ("stopped", "message"),
     "storage-full": ("storages",),
+    "problem": ("code", "message", "remedy", "entries", "others", "left-out"),
     "package-updates": ("updates", "reboot"),
     "system-mail": ("subject", "sender", "text"),
     "test": ("target",),

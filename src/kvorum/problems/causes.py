@@ -73,11 +73,11 @@ def awaited_node(problem: Problem, around: Surroundings) -> str:
 def by_cause(findings: Iterable[Finding], around: Surroundings) -> list[Cause]:
     """Returns the causes in the order of their first entries. Each finding belongs to exactly one."""
     findings = list(findings)
-    bridgeless = {f.problem.object.id: _id(f.problem) for f in findings if f.problem.code == "no-bridge"}
+    bridgeless = {f.problem.object.id: cause_id(f.problem) for f in findings if f.problem.code == "no-bridge"}
     causes: dict[str, Cause] = {}
     for finding in findings:
         leading = _leading_cause(finding.problem, around, bridgeless)
-        id = leading or _id(finding.problem)
+        id = leading or cause_id(finding.problem)
         cause = causes.setdefault(id, Cause(id))
         (cause.consequences if leading else cause.entries).append(finding)
     return list(causes.values())
@@ -102,7 +102,8 @@ def _offline_id(node: str) -> str:
     return f"node-offline:{node}"
 
 
-def _id(problem: Problem) -> str:
+def cause_id(problem: Problem) -> str:
+    """Returns the id of the cause that a problem has, unless it only follows from another problem."""
     code, object = problem.code, problem.object
     if code == "node-offline":
         return _offline_id(object.id)

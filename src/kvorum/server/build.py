@@ -159,6 +159,7 @@ from kvorum.notifications.problems import undelivered
 from kvorum.notifications.root_mail.spool import RootMail
 from kvorum.notifications.senders import Senders
 from kvorum.notifications.states import TargetStates
+from kvorum.problems import notices as problem_notices
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.protection import problems as backup_problems
@@ -818,5 +819,6 @@ def _problems(
     base: _Base, machine: Machine, checks: Checks, manager: GuestManager, device: LocalDevice
 ) -> Part:
     problems_service.add_checks(checks, base.storages, manager, device, installed=machine.installed)
+    problem_notices.register(base.services.get(Conditions), base.store)
     runner = base.services.add(CheckRunner, CheckRunner(checks, base.store))
     return problems_service.running(base.store, checks, runner, installed=machine.installed)

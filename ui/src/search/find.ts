@@ -10,7 +10,15 @@ import { nodeRefusal, type NodeAction } from "../node/refusal";
 import { wordsOf } from "../shell/listing";
 import { guestTabs, maySee, sectionOf, TABS, type Route } from "../shell/route";
 import type { HiddenTabs } from "../shell/singleNode";
-import { labelOf, sharedStorages, type Cluster, type Guest, type Node, type Storage } from "../tree/model";
+import {
+  labelOf,
+  sharedStorages,
+  shownState,
+  type Cluster,
+  type Guest,
+  type Node,
+  type Storage,
+} from "../tree/model";
 
 /** What the choice of a result does. */
 export type Target =
@@ -90,7 +98,7 @@ function* guests(words: string[], { cluster, addresses, t }: Scope): Iterable<Re
     Number(![String(vmid), name.toLowerCase()].some((text) => text.startsWith(first)));
   const matching = cluster.guests.filter((guest) => {
     const { tags, pool } = guest.resource;
-    const wholeWords = [t.state[guest.state].toLowerCase(), t.guestTypes[guest.type].toLowerCase()];
+    const wholeWords = [t.state[shownState(guest)].toLowerCase(), t.guestTypes[guest.type].toLowerCase()];
     const others = words.filter((word) => !wholeWords.includes(word));
     const own = looksLikeAddress(first) ? (addresses.get(guest.vmid) ?? []) : [];
     return has(others, labelOf(guest), guest.node, tags, pool, ...own);

@@ -1,0 +1,146 @@
+"""Sends a notification for each new cause in the list of problems, once for the whole cluster.
+
+``Conditions`` keeps the keys of the reported entries in the store. An entry is reported when it has lasted
+for ``SETTLE_S``, and is new again only after it has been gone for ``FORGET_S``. So an entry that flaps is
+reported once, and one that a restart causes for a moment is not reported.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from kvorum.core.problems import ObjectType, Problem, Severity
+from kvorum.guests import read_records
+from kvorum.notifications import Event
+from kvorum.notifications.conditions import Conditions
+from kvorum.problems import acknowledgements, report
+from kvorum.problems.acknowledgements import Acknowledgements
+from kvorum.problems.causes import Cause, by_cause, cause_id
+from kvorum.problems.cluster import Finding
+from kvorum.problems.findings import listed, surroundings
+from kvorum.store import Edit, Store
+
+EVENT = "problem"
+SETTLE_S, FORGET_S = 60.0, 3600.0
+BLIND_S = 120.0
+"""After a longer pause between two looks, the node can't say for how long an entry has been there or gone."""
+MAX_LINES = 20
+OWN_TYPE: Mapping[str, str] = {
+    "backup-failed": "vzdump",
+    "backup-overdue": "backup-overdue",
+    "cluster-update-stopped": "cluster-update",
+    "corosync-unreachable": "node-lost",
+    "guest-crashed": "guest-crashed",
+    "ha-error": "ha-error",
+    "node-offline": "node-lost",
+    "read-only": "quorum-lost",
+    "replica-not-in-sync": "replica-not-in-sync",
+    "replica-outdated": "replica-outdated",
+    "replication-failed": "replication",
+    "storage-full": "storage-full",
+}
+"""The codes that another type of notification reports, each with that type."""
+_DETAILS = ("reason", "cause", "signs")
+"""The values that may change while a failure lasts, such as its error message."""
+
+
+class Key(NamedTuple):
+    """What is reported once. Further nodes add nothing new to a cause, but further guests do."""
+
+    cause: str
+    severity: str
+    vmid: str
+
+    @classmethod
+    def of(cls, problem: Problem) -> Key:
+        """Returns an entry's key."""
+        values = {name: value for name, value in problem.values.items() if name not in _DETAILS}
+        vmid = problem.object.id if problem.object.type is ObjectType.GUEST else ""
+        return cls(cause_id(replace(problem, values=values)), problem.severity.value, vmid)
+
+    def __str__(self) -> str:
+        return " ".join(self)
+
+    def is_among(self, reported: Collection[str]) -> bool:
+        """Returns whether the entry was reported with its severity, or with a graver one."""
+        severities = [each.value for each in Severity]
+        graver = severities[: severities.index(self.severity) + 1]
+        return any(str(self._replace(severity=each)) in reported for each in graver)
+
+
+class NewProblems:
+    """Decides which entries are reported. Does no I/O."""
+
+    def __init__(self) -> None:
+        self._since: dict[Key, float] = {}
+        self._last_seen: dict[str, float] = {}
+        self._last_look = 0.0
+        self._new: dict[str, list[Finding]] = {}
+
+    def step(
+        self, causes: Iterable[Cause], known: Acknowledgements, reported: Collection[str], now: float
+    ) -> set[str]:
+        """Returns the keys that count as reported from now on. The new ones need an ``event``."""
+        if not 0 <= now - self._last_look <= BLIND_S:
+            self._since, self._last_seen = {}, {}
+        self._last_look, reported = now, set(reported)
+        present: set[Key] = set()
+        waiting: dict[Key, list[Finding]] = {}
+        for cause in causes:
+            present.update(Key.of(each.problem) for each in (*cause.entries, *cause.consequences))
+            if cause.id in known and known[cause.id].covers(cause):
+                continue
+            for entry in cause.entries:
+                if entry.problem.code not in OWN_TYPE and not (key := Key.of(entry.problem)).is_among(
+                    reported
+                ):
+                    waiting.setdefault(key, []).append(entry)
+        self._since = {key: self._since.get(key, now) for key in waiting}
+        settled = {key.cause for key, since in self._since.items() if now - since >= SETTLE_S}
+        self._new = {str(key): entries for key, entries in waiting.items() if key.cause in settled}
+        seen = {str(key._replace(severity=each.value)) for key in present for each in Severity}
+        self._last_seen = {key: now if key in seen else self._last_seen.get(key, now) for key in reported}
+        return {key for key, time in self._last_seen.items() if now - time < FORGET_S} | self._new.keys()
+
+    def event(self, keys: Sequence[str], names: Mapping[str, str]) -> Event:
+        """Returns the event for the new keys of one cause. ``names`` has the guests' names by their ids."""
+        entries = sorted(
+            (each for key in keys for each in self._new[key]), key=lambda e: report.urgency(e[0])
+        )
+        first, nodes = entries[0].problem, sorted({node for entry in entries for node in entry.nodes})
+        rows = [
+            {
+                "message": problem.message,
+                "remedy": problem.remedy,
+                "nodes": ", ".join(where),
+                "name": names.get(problem.object.id, "") if problem.object.type is ObjectType.GUEST else "",
+            }
+            for problem, where in entries[:MAX_LINES]
+        ]
+        data = {
+            "code": first.code,
+            "message": first.message,
+            "remedy": first.remedy,
+            "entries": rows,
+            "others": len(entries) - 1,
+            "left-out": len(entries) - len(rows),
+        }
+        return Event(EVENT, first.severity.value, {"hostname": nodes[0]} if len(nodes) == 1 else {}, data)
+
+
+def register(conditions: Conditions, store: Store) -> None:
+    """Send the notifications of the type ``problem``."""
+    new = NewProblems()
+
+    async def find(reported: Collection[str], now: float) -> Collection[str]:
+        findings = listed(store, store.published(report.KEY), lambda path, privilege: True)
+        known = acknowledgements.parse(Edit(store).text(acknowledgements.FILE))
+        return new.step(by_cause(findings, surroundings(store)), known, reported, now)
+
+    def event(keys: Sequence[str]) -> Event:
+        guests = (guest for records in read_records(store).values() for guest in records)
+        return new.event(keys, {str(guest.vmid): guest.name for guest in guests})
+
+    conditions.add(EVENT, find, event, node_of=lambda key: key.partition(" ")[0])  # one event for each cause
