@@ -326,6 +326,8 @@ def _replica(replica: Freshness) -> Finding:
         return Finding(Code.REPLICA_ALONE, Level.BROKEN, sync.since or None, node=node, reason=sync.reason)
     if replica.catching_up is not None:
         return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=replica.catching_up)
+    if replica.catching_up is not None:
+        return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=replica.catching_up)
     if neglect is Neglect.FAILING:
         return Finding(Code.REPLICA_FAILING, Level.BROKEN, time, node=node)
     if replica.unusable in (Unusable.NO_POINT, Unusable.OTHER_TARGET):

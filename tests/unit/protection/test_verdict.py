@@ -170,6 +170,7 @@ def test_what_no_copy_has_is_named_for_both_types() -> None:
         ({"sync": Report(SyncState.STOPPED)}, "replica-ok gap"),
         ({"sync": Report(SyncState.ALONE)}, "replica-alone broken"),
         ({"neglect": Neglect.FAILING}, "replica-failing broken"),
+        ({"neglect": Neglect.FAILING, "catching_up": 0}, "replica-catching-up gap"),
         ({"neglect": Neglect.OVERDUE}, "replica-overdue broken"),
         ({"neglect": Neglect.DISABLED}, "replica-abandoned gap"),
         ({"neglect": Neglect.NO_JOB}, "replica-abandoned gap"),
