@@ -218,7 +218,7 @@ def test_a_target_and_a_matcher_are_added_changed_and_removed(root: Page, api: A
     finish(root, "Remove")
     expect(row).to_have_count(0)
 
-    root.get_by_role("button", name="Add matcher").click()
+    root.get_by_role("button", name="Add rule").click()
     dialog.get_by_label("Name", exact=True).fill("errors")
     dialog.get_by_label("mail-to-root").check()
     dialog.get_by_label("Error", exact=True).check()

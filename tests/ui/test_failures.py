@@ -84,6 +84,18 @@ def test_the_page_promises_running_vms_only_where_no_watchdog_is_armed(page: Pag
     expect(page.get_by_role("main")).not_to_contain_text("keep running")
 
 
+def test_a_long_forecast_begins_with_its_worst_case(page: Page) -> None:
+    common = {"quorate": 1, "shutdown": "recover", "reboot": "wait", "guests": []}
+    rows = [{"node": f"n{number}", **common} for number in range(1, 9)]
+    rows[-1]["guests"] = [{"vmid": 100, "cause": "unmanaged"}]
+    page.route("**/ha/outlook", lambda route: route.fulfill(json={"data": rows}))
+    page.reload()
+    forecast = page.get_by_role("region", name="If a node fails")
+    expect(forecast.get_by_role("rowheader")).to_have_text(["n8", "n1", "n2", "n3", "n4", "n5"])
+    forecast.get_by_role("button", name="Show more (2 left)").click()
+    expect(forecast.get_by_role("rowheader")).to_have_count(8)
+
+
 def test_the_forecast_says_what_another_node_lacks(page: Page) -> None:
     fates = [
         {"vmid": 100, "cause": "fit", "reason": "pve2 has no bridge vmbr1."},

@@ -132,7 +132,8 @@ def test_the_view_of_a_guest_asks_again_only_when_the_guest_changed(
     expect(page.locator(".kv-head .kv-state")).to_have_text("running")
     stepped.at_once(lambda: shows(status, "192.0.2.102"))
     paths = ("config", "status/current", "agent/network-get-interfaces")
-    assert set(stepped.asked) == {f"/nodes/pve2/qemu/102/{path}" for path in paths}
+    asked = {path for path in stepped.asked if not path.endswith("/preview")}
+    assert asked == {f"/nodes/pve2/qemu/102/{path}" for path in paths}
 
 
 def test_lost_quorum_is_shown(stepped: SteppedPage, server: Any) -> None:

@@ -276,10 +276,13 @@ def test_a_realm_demands_a_second_factor_and_its_user_sets_one_up(
 
 def test_an_option_is_set_and_reset_and_keeps_other_properties(root: Page, api: Api) -> None:
     open_section(root, "Settings", "Options")
+    expect(root.get_by_role("region", name="General")).to_be_visible()
+    expect(root.get_by_role("region", name="High availability")).to_have_count(0)  # a single node
+    api("PUT", "/cluster/options", crs="ha=basic", replication="type=secure")
     root.get_by_role("button", name="Edit High availability").click()
     dialog = root.get_by_role("dialog")
     dialog.get_by_label("Choice of nodes").select_option("static")
-    api("PUT", "/cluster/options", crs="ha-auto-rebalance-margin=20")
+    api("PUT", "/cluster/options", crs="ha=basic,ha-auto-rebalance-margin=20")
     finish(root, "Save")
     assert api("GET", "/cluster/options")["crs"] == {"ha": "static", "ha-auto-rebalance-margin": "20"}
     transport = root.get_by_role("region", name="Migration and replication")

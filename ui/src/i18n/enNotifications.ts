@@ -2,11 +2,11 @@
 export const enNotifications = {
   notifications: {
     targets: "Targets",
-    matchers: "Matchers",
-    matchersText: "A matcher sends the notifications that fit its rules to its targets.",
+    matchers: "Rules",
+    matchersText: "A rule sends the notifications that fit its conditions to its targets.",
     type: "Type",
     state: "State",
-    rules: "Rules",
+    rules: "Conditions",
     on: "on",
     off: "off",
     add: "Add",
@@ -16,7 +16,7 @@ export const enNotifications = {
     enable: "Enable",
     disable: "Disable",
     test: "Test",
-    unused: "gets nothing: no matcher sends here",
+    unused: "gets nothing: no rule sends here",
     noSendmail: "can't send: this node has no mail server (sendmail)",
     delivery: {
       title: "Delivery",
@@ -40,7 +40,7 @@ export const enNotifications = {
       mail: "Kvorum sends through your mail provider, from your own address.",
     },
     addTarget: "Add target",
-    addMatcher: "Add matcher",
+    addMatcher: "Add rule",
     editOf: (name: string) => `Edit ${name}`,
     removeOf: (name: string) => `Remove ${name}`,
     enableOf: (name: string) => `Enable ${name}`,

@@ -8,6 +8,8 @@ import { FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { useChangeRefusal, useDialog } from "../shell/ListPanel";
 import { Loading } from "../shell/Loading";
 import { Act, Facts, Panel } from "../shell/parts";
+import type { Tab } from "../shell/route";
+import { useHiddenTabs } from "../shell/singleNode";
 import { changed, type Values } from "../shell/values";
 import type { Cluster } from "../tree/model";
 import { flatten, parametersFor } from "./options";
@@ -15,6 +17,8 @@ import { flatten, parametersFor } from "./options";
 interface Topic {
   title: string;
   text?: string;
+  /** A single node that hides this tab also hides the topic, unless one of its options is set. */
+  tab?: Tab;
   /** A field's placeholder says what holds if the option is not set. */
   fields: FieldSpec[];
 }
@@ -47,6 +51,7 @@ function topicsOf({ options: o }: AdminText): Topic[] {
     },
     {
       title: o.ha,
+      tab: "ha",
       fields: [
         choice("ha.shutdown_policy", o.policies, o.policies.conditional),
         { ...choice("ha.timing", o.timings, o.timings.usual), hint: o.timingHint },
@@ -57,6 +62,7 @@ function topicsOf({ options: o }: AdminText): Topic[] {
     },
     {
       title: o.transport,
+      tab: "replication",
       fields: [
         choice("migration.type", o.transports, o.transports.secure),
         { ...field("migration.network", o.clusterNetwork), hint: o.networkHint },
@@ -89,8 +95,10 @@ export function ClusterOptionsTab({ cluster }: { cluster: Cluster }) {
   const refused = useChangeRefusal(cluster)("/", "Sys.Modify");
   const { data, error } = useOptions();
   const { dialog, open, close } = useDialog();
+  const hiddenTabs = useHiddenTabs();
   if (!data) return <Loading error={error} />;
   const values = flatten(data);
+  const topics = topicsOf(a).filter(({ tab, fields }) => !hiddenTabs.has(tab) || fields.some(({ name }) => values[name]));
   // The options are read again, because somebody else may have changed another property meanwhile.
   const save = async (next: Values) =>
     changeOptions(parametersFor(await readOptions(), changed(values, next)));
@@ -118,7 +126,7 @@ export function ClusterOptionsTab({ cluster }: { cluster: Cluster }) {
   };
   return (
     <div className="kv-cards">
-      {topicsOf(a).map((topic) => (
+      {topics.map((topic) => (
         <Panel
           key={topic.title}
           title={topic.title}
