@@ -351,7 +351,8 @@ export const deProblems: Shape<typeof enProblems> = {
       cutOff: (witness, node) => `Knoten ${witness} hatte kein Quorum und keine Verbindung zu ${node}.`,
       ran: (vmids, count) => (count === 1 ? `Dort lief VM ${vmids}.` : `Dort liefen die VMs ${vmids}.`),
       back: (node) => `Knoten ${node} ist wieder online.`,
-      fenced: (node) => `Fencing von ${node} abgeschlossen: Seine VMs durften anderswo starten.`,
+      fenced: (node) =>
+        `HA hat sichergestellt, dass auf ${node} kein Gast mehr läuft (Fencing). Seine VMs durften anderswo starten.`,
       recovered: (vmid, from, to) => `HA hat VM ${vmid} von ${from} nach ${to} übernommen.`,
       switched: (vmid, node, isReplica) =>
         `VM ${vmid} wurde von Hand auf ${isReplica ? "ihr Replikat" : "eine Kopie ihrer Festplatten"} auf ${node} umgestellt.`,

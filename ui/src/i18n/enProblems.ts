@@ -164,7 +164,8 @@ export const enProblems = {
       ran: (vmids: string, count: number) =>
         `${count === 1 ? `VM ${vmids} was` : `VMs ${vmids} were`} running there.`,
       back: (node: string) => `Node ${node} is back.`,
-      fenced: (node: string) => `Node ${node} was fenced, so its VMs could start elsewhere.`,
+      fenced: (node: string) =>
+        `HA made sure that node ${node} runs no guest any more (fencing), so its VMs could start elsewhere.`,
       recovered: (vmid: string, from: string, to: string) => `HA took VM ${vmid} from ${from} to ${to}.`,
       switched: (vmid: string, node: string, isReplica: boolean) =>
         `VM ${vmid} was switched by hand to ${isReplica ? "its replica" : "a copy of its disks"} on ${node}.`,

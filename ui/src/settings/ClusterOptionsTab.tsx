@@ -98,7 +98,9 @@ export function ClusterOptionsTab({ cluster }: { cluster: Cluster }) {
   const hiddenTabs = useHiddenTabs();
   if (!data) return <Loading error={error} />;
   const values = flatten(data);
-  const topics = topicsOf(a).filter(({ tab, fields }) => !hiddenTabs.has(tab) || fields.some(({ name }) => values[name]));
+  const topics = topicsOf(a).filter(
+    ({ tab, fields }) => !hiddenTabs.has(tab) || fields.some(({ name }) => values[name]),
+  );
   // The options are read again, because somebody else may have changed another property meanwhile.
   const save = async (next: Values) =>
     changeOptions(parametersFor(await readOptions(), changed(values, next)));
