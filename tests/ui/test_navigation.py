@@ -8,9 +8,9 @@ from typing import Any
 
 from fake_containers import add_container
 from fake_rights import VM_USER
-from guest_steps import choose, press, visit
-from page_steps import open_section
-from playwright.sync_api import Page, expect
+from guest_steps import choose, press, visit, wait_until
+from page_steps import Interception, open_section
+from playwright.sync_api import Page, Route, expect
 
 
 def test_each_section_has_its_heading_and_is_marked(page: Page) -> None:
@@ -70,6 +70,21 @@ def test_help_follows_the_view_and_the_type_of_guest(page: Page, server: Any) ->
     for route, href in (("100/backup", "back-up-a-vm"), ("130/backup", "back-up-a-container")):
         visit(page, route)
         expect(link).to_have_attribute("href", f"manual/backup.html#{href}")
+
+
+def test_a_guests_summary_asks_all_nodes_for_tasks_only_after_it_has_its_settings(page: Page) -> None:
+    held: list[Route] = []
+    asked: list[str] = []
+    Interception(page, "**/qemu/100/config", held.append, once=True)
+    Interception(
+        page, re.compile(r"/tasks\?"), lambda route: (asked.append(route.request.url), route.fallback())
+    )
+    visit(page, "100")
+    wait_until(page, lambda: held)
+    expect(page.get_by_role("region", name="Recent tasks")).to_be_attached()
+    assert asked == []
+    held[0].fallback()
+    wait_until(page, lambda: len(asked) >= 3)
 
 
 def test_the_search_opens_the_second_factors(page: Page) -> None:

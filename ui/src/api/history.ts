@@ -33,10 +33,12 @@ export function useHistory(
   { nodes, offline = [], vmid }: TaskScope,
   count: number,
   onlyFailed: boolean,
+  enabled = true,
 ): History {
   const liveTasks = useTasks().data ?? [];
   const query = useQuery({
     queryKey: ["history", vmid ?? "", nodes.join(), count, onlyFailed],
+    enabled,
     queryFn: async () => {
       const parameters = { vmid, limit: count, source: "all", errors: onlyFailed ? 1 : undefined };
       const answers = await inTurns(nodes, (node) => call("GET", `${nodePath(node)}/tasks`, parameters));

@@ -168,7 +168,8 @@ interface SummaryProps {
 
 function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
   const emptyText = useEmptyTasksText(guest.node);
-  const { tasks: history, unreachableNodes } = useHistory(scope, REQUESTED_TASKS, false);
+  // The tasks take a request to every node. These must not delay the guest's own answers.
+  const { tasks: history, unreachableNodes } = useHistory(scope, REQUESTED_TASKS, false, !config.isLoading);
   const tasks = history?.slice(0, RECENT_TASKS);
   const t = useText();
   const Devices = isVm(guest) ? DeviceFacts : ContainerFacts;

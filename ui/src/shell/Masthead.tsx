@@ -1,6 +1,6 @@
 /** The bar at the top: the name of the cluster, the search, and the user's menu. */
 
-import { useState } from "react";
+import { useCallback, useState } from "react";
 import { Button, Tooltip } from "@patternfly/react-core";
 import PlusIcon from "@patternfly/react-icons/dist/esm/icons/plus-icon";
 import BarsIcon from "@patternfly/react-icons/dist/esm/icons/bars-icon";
@@ -33,7 +33,7 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
   const route = useRoute();
   const [creating, setCreating] = useState<GuestType>();
   const [accountOpen, setAccountOpen] = useState(false);
-  const openAccount = () => setAccountOpen(true);
+  const openAccount = useCallback(() => setAccountOpen(true), []);
   // The wizard preselects the node being viewed, or else the node that serves the page.
   const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
   const node = "node" in route ? route.node : localNode?.name;

@@ -1,6 +1,6 @@
 /** The user's menu: account, language, theme, and logout. */
 
-import { useState } from "react";
+import { memo, useState } from "react";
 import {
   Dropdown,
   DropdownGroup,
@@ -14,7 +14,8 @@ import { logOut } from "../api/session";
 import { LANGUAGES, useLanguage, type Language } from "../i18n/text";
 import { useTheme } from "./theme";
 
-export function UserMenu({ user, onAccount }: { user: string; onAccount: () => void }) {
+/** Memoized, because each rendering of PatternFly's dropdown makes the browser compute the page's styles. */
+export const UserMenu = memo(function UserMenu({ user, onAccount }: { user: string; onAccount: () => void }) {
   const { t, language, setLanguage } = useLanguage();
   const [theme, setTheme] = useTheme();
   const [open, setOpen] = useState(false);
@@ -69,4 +70,4 @@ export function UserMenu({ user, onAccount }: { user: string; onAccount: () => v
       </DropdownList>
     </Dropdown>
   );
-}
+});
