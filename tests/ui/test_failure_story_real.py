@@ -101,7 +101,7 @@ def test_a_failure_is_told_from_the_cut_to_the_nodes_return(root: Page, cluster:
     dead_node.get_by_role("button", name="I know").click()
     expect(dead_node).to_be_hidden(timeout=LONG_MS)
     problems.get_by_text("1 known problem").click()
-    dead_node.get_by_role("button", name="Show again").click()
+    dead_node.get_by_role("button", name="Undo").click()
     expect(dead_node.get_by_role("button", name="I know")).to_be_visible(timeout=LONG_MS)
 
     visit(root, "100")

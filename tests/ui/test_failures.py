@@ -235,3 +235,23 @@ def test_a_problems_cause_and_a_switch_by_hand_are_german(
     expect(main).to_contain_text(
         "VM 100 wurde von Hand auf ihr Replikat auf pve umgestellt. Es fehlen bis zu 9"
     )
+
+
+def test_one_fault_of_several_nodes_is_one_row_with_a_button_for_each(page: Page, server: Any) -> None:
+    bridgeless = [
+        problem("no-bridge", f"node/{node}", f"Node {node} has no bridge.", "warning")
+        | {"group": "no-bridge:1"}
+        for node in ("pve", "pve2", "pve3")
+    ]
+    overdue = problem("backup-overdue", "guest/101", "", "warning", vmid=101) | {"risks_data": 1}
+    server.world.problems = [*bridgeless, overdue]
+    panel = page.get_by_role("region", name="Problems")
+    panel.get_by_role("button", name="Check again").click()
+    expect(panel.get_by_role("listitem")).to_contain_text(
+        ["VM 101 (database) has no recent backup", "Node pve has no bridge. Likewise: pve2, pve3."]
+    )
+    expect(panel).to_contain_text("2 problems need you")
+    expect(panel.get_by_role("button", name="Create bridge")).to_have_text(["Create bridge (pve)"])
+    panel.get_by_text("All 3 entries").click()
+    panel.get_by_role("listitem").last.get_by_role("button", name="Create bridge").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Create a bridge on pve3?")

@@ -19,7 +19,7 @@ export const deProblems: Shape<typeof enProblems> = {
     noReplica: (guests, node) => `Ohne aktuelles Replikat, bis ${node} zurück ist: ${guests}.`,
     risksData: "Daten in Gefahr",
     know: "Ist bekannt",
-    unknow: "Wieder anzeigen",
+    unknow: "Zurücknehmen",
     known: (count) => (count === 1 ? "1 bekanntes Problem" : `${count} bekannte Probleme`),
     knownBy: (user, time) =>
       `Bekannt seit ${time}${user && ` (${user})`}. Wird es schlimmer, erscheint es wieder.`,

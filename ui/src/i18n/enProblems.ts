@@ -17,7 +17,7 @@ export const enProblems = {
     noReplica: (guests: string, node: string) => `Without a fresh replica until ${node} is back: ${guests}.`,
     risksData: "Data at risk",
     know: "I know",
-    unknow: "Show again",
+    unknow: "Undo",
     known: (count: number) => (count === 1 ? "1 known problem" : `${count} known problems`),
     knownBy: (user: string, time: string) =>
       `Known since ${time}${user && ` (${user})`}. It shows again if it gets worse.`,
