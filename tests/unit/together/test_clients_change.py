@@ -25,7 +25,7 @@ NO_SETTINGS = {
     "/nodes/{node}/network", "/nodes/{node}/time", "/nodes/{node}/qemu/{vmid}/cloudinit",
     "/nodes/{node}/qemu/{vmid}/resize", "/nodes/{node}/qemu/{vmid}/sendkey",
     "/nodes/{node}/qemu/{vmid}/unlink",
-    "/nodes/{node}/lxc/{vmid}/resize",
+    "/nodes/{node}/lxc/{vmid}/resize", "/kvorum/cluster/problems/acknowledgement",
     # This sets only the notes, by the same code as for a VM.
     "/nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config",
     # This method has no 'delete', so clients remove a name server by leaving it out.
