@@ -21,6 +21,7 @@ from kvorum.storage.rights import find_backup, require_backup
 
 IDENTITY_DEADLINE_S = 60.0
 LIVE_RESTORE = "Start the VM at once from the backup, and restore its disks while it runs."
+ARCHIVE_NODE = "The node that has the backup, if that is on another node's local storage."
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,8 @@ class RestoreOptions:
     """Settings that replace those of the backup."""
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The plain text of a ``cipassword`` in ``changes``, by its hash."""
+    archive_node: str = ""
+    """The node that has the backup. If empty, the restoring node has it."""
 
 
 class Restoring(ABC):

@@ -36,6 +36,7 @@ from kvorum.interface.encode import (
     to_json,
 )
 from kvorum.interface.formats import Schedule, SchemaPattern, TextList, list_of, split_list
+from kvorum.interface.on_behalf import OnBehalf, on_behalf_of
 from kvorum.interface.peers import Peers
 from kvorum.interface.permission import ALLOCATES, ROOT, authorise
 from kvorum.interface.requirements import (
@@ -86,6 +87,7 @@ __all__ = [
     "NoTasks",
     "NodeName",
     "NodeOnly",
+    "OnBehalf",
     "Opaque",
     "OwnUser",
     "Page",
@@ -121,6 +123,7 @@ __all__ = [
     "is_viewer_file",
     "list_of",
     "method",
+    "on_behalf_of",
     "plain",
     "read_form",
     "read_json",

@@ -35,7 +35,8 @@ from kvorum.access import (
 )
 from kvorum.backup import service as backup_service
 from kvorum.backup.jobs import watch as backup_watch
-from kvorum.backup.restore.containers import StoredBlocks
+from kvorum.backup.restore.containers import RemoteTars, StoredBlocks
+from kvorum.backup.restore.remote import Exports, RemoteArchives
 from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore_test.runner import RestoreTests
@@ -72,7 +73,7 @@ from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.container.mounted import MountedContainers
-from kvorum.guests.container.restore import BlockBackups
+from kvorum.guests.container.restore import BlockBackups, RemoteBackups
 from kvorum.guests.container.runner import ContainerRunner
 from kvorum.guests.container.templates.catalogue import Catalogue
 from kvorum.guests.container.volumes import ContainerVolumes
@@ -387,6 +388,7 @@ def build(
         "notifications": notifications.part,
         "replication": replication.part,
         "backup": backup.part,
+        "backup exports": services.add(Exports, Exports(store, paths.run / "exports")).running(),
         "cluster": cluster.part,
         "ha": _ha(base, node_guests, shutdown, followers, notifications),
         "node": node.part,
@@ -673,7 +675,9 @@ def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Pac
     add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
     manager, unfinished = guests.manager, guests.unfinished
     restores = add(Restores, Restores(manager, storages, unfinished, state / "scratch"))
-    add(Restoring, RestoreWork(restores))
+    remote = RemoteArchives(base.peers, base.paths.run / "exports")
+    add(Restoring, RestoreWork(restores, remote))
+    add(RemoteBackups, RemoteTars(remote))
     views = Views(base.paths.run / "views", state / "scratch" / "views")
     add(BlockBackups, StoredBlocks(storages, views))
     removal = Removal(manager, storages, unfinished)

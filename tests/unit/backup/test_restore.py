@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from built import add_participant
+from built import Nobody, add_participant
 from guests_world import MemoryStore
 from images_world import ImagesWorld, config_path, copy_of, fails_at, image_io, moments_of, opened
 from sample_archives import write_archive
@@ -20,6 +20,7 @@ from tenants import Rights
 from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.plan import NodeResources, plan_of
+from kvorum.backup.restore.remote import RemoteArchives
 from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
@@ -31,6 +32,8 @@ from kvorum.guests.vm.methods.settings import CreateParameters
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.interface import Context, Identity, Work
 from kvorum.storage.images import operations
+
+NO_OTHER_NODES = RemoteArchives(Nobody(), Path("/nonexistent"))
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-storage-daemon"), reason="no qemu-storage-daemon here")
 
@@ -299,7 +302,7 @@ async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
         Rights({right for right in NEEDED if right != missing}),
     )
     options = RestoreOptions(100, f"local:backup/{name}", storage="other")
-    work = RestoreWork(world.restores).work(ctx, options)
+    work = RestoreWork(world.restores, NO_OTHER_NODES).work(ctx, options)
     if missing:
         with pytest.raises(PermissionDenied, match=", ".join(missing)):
             await work
@@ -307,7 +310,7 @@ async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
         await (await work).run(world.log)
         world.assert_sound()
     with pytest.raises(PermissionDenied):
-        await RestoreWork(world.restores).work(ctx, RestoreOptions(101, "/etc/passwd"))
+        await RestoreWork(world.restores, NO_OTHER_NODES).work(ctx, RestoreOptions(101, "/etc/passwd"))
 
 
 async def test_a_guest_is_created_from_a_backup_with_the_callers_settings(tmp_path: Path) -> None:
@@ -341,7 +344,7 @@ async def overwrite(
     granted = NEEDED - {("/vms/100", "VM.Allocate")} | {("/storage/local", "Datastore.Allocate")} | rights
     ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(granted))
     restore_options = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
-    return await RestoreWork(world.restores).work(ctx, restore_options)
+    return await RestoreWork(world.restores, NO_OTHER_NODES).work(ctx, restore_options)
 
 
 async def test_the_right_on_a_pool_does_not_overwrite_a_guest_outside_of_it(tmp_path: Path) -> None:

@@ -13,10 +13,8 @@ import pytest
 from sample_archives import write_archive
 from tenants import MINE, THEIRS, Rights, Tenants
 
-from kvorum.backup.restore.requests import RestoreWork
-from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.interface import Context, Identity
 from kvorum.store import Delete
 
@@ -112,7 +110,7 @@ async def restore(tenants: Tenants, volume: str, rights: set[tuple[str, str]]) -
     operator = {right for right in rights if right[1] in ("VM.Backup", "Datastore.AllocateSpace")}
     granted = operator | (rights - OWNER)
     ctx = Context(tenants.store, services, Identity("operator@pve"), Rights(granted))
-    work = RestoreWork(node.services.get(Restores))
+    work = node.services.get(Restoring)
     await work.work(ctx, RestoreOptions(MINE, f"local:backup/{name}", force=True))
 
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from pydantic import Field
 
 from kvorum.guests.parameters import GuestPath
-from kvorum.guests.restoring import LIVE_RESTORE, RestoreOptions, Restoring
-from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, Where, Work, method
+from kvorum.guests.restoring import ARCHIVE_NODE, LIVE_RESTORE, RestoreOptions, Restoring
+from kvorum.interface import Boolean, Command, Context, NodeName, RootOnly, StorageName, Where, Work, method
 
 
 class RestoreParameters(GuestPath):
     archive: str = Field(description="The volume id of the backup. Root may also use the path of a file.")
+    archive_node: NodeName | None = Field(None, alias="archive-node", description=ARCHIVE_NODE)
     storage: StorageName | None = Field(
         None,
         description="The storage for all disks. By default, each disk is restored to its original storage.",
@@ -41,6 +42,6 @@ async def restore(ctx: Context, p: RestoreParameters) -> Work:
     """Restore a VM's configuration and disks from a backup."""
     options = RestoreOptions(
         p.vmid, p.archive, p.storage or "", unique=p.unique, force=p.force, start=p.start,
-        live=p.live_restore, pool=p.pool or "", rate_kib_s=p.bwlimit,
+        live=p.live_restore, pool=p.pool or "", rate_kib_s=p.bwlimit, archive_node=p.archive_node or "",
     )  # fmt: skip
     return await ctx.service(Restoring).work(ctx, options)

@@ -1,7 +1,7 @@
-"""Reads the files in a container's backup that restic or a backup server keeps as blocks.
+"""Reads a container's backup that is on another node, or that restic or a backup server keeps as blocks.
 
-The node mounts these blocks. Only pvedaemon writes to such storages, and it gives a container's name and
-``pct.conf`` to nothing but a container's volumes. A file, which a user may have uploaded, never gets here.
+The node mounts such blocks. Only pvedaemon writes to their storages, and it gives a container's name and
+``pct.conf`` to nothing but a container's volumes. A file, which a user may have uploaded, is never mounted.
 """
 
 from __future__ import annotations
@@ -14,15 +14,17 @@ from pathlib import Path
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.plan import CONFIG
+from kvorum.backup.restore.remote import RemoteArchive, RemoteArchives
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container import inside
 from kvorum.guests.container.config import ROOT, ContainerConfig
 from kvorum.guests.container.inside import backups
-from kvorum.guests.container.restore import Backup, BlockBackups
+from kvorum.guests.container.restore import Backup, BlockBackups, RemoteBackups
 from kvorum.guests.container.volumes.views import Export, Views
-from kvorum.interface import TaskLog
+from kvorum.guests.restoring import RestoreOptions
+from kvorum.interface import Context, TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.prune import is_of_container
@@ -74,3 +76,34 @@ class StoredBlocks(BlockBackups):
         if backups.CONFIG not in content.configs or CONFIG in content.configs:
             raise refusal
         return _Blocks(backups.Saved.of(content.configs), storage, snapshot, content.devices, self._views)
+
+
+@dataclass(frozen=True, slots=True)
+class _RemoteTar(Backup):
+    saved: backups.Saved
+    archive: RemoteArchive
+
+    async def unpack(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
+        async with self.archive.served() as file:
+            await inside.unpack(
+                tree, inside.Stream(str(self.archive), file.size_bytes, file.open), log,
+                ignore_errors=selection.ignore_errors, without=selection.without, pace=selection.pace,
+                only=selection.only,
+            )  # fmt: skip
+
+
+class RemoteTars(RemoteBackups):
+    """Opens containers' tar archives on other nodes."""
+
+    def __init__(self, archives: RemoteArchives) -> None:
+        self._archives = archives
+
+    async def open(self, ctx: Context, options: RestoreOptions) -> tuple[Backup, str] | None:
+        if (archive := await self._archives.find(ctx, options)) is None:
+            return None
+        configs = archive.examined.content.configs
+        if not backups.is_tar(options.archive) or backups.CONFIG not in configs:
+            raise BackupError(
+                f"'{options.archive}' is not the backup of a container; use 'qmrestore' for a VM"
+            )
+        return _RemoteTar(backups.Saved.of(configs), archive), archive.examined.identity

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.backup.restore.remote import RemoteArchives
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import ParameterError
@@ -25,8 +26,9 @@ from kvorum.storage.prune import is_of_container
 class RestoreWork(Restoring):
     """Checks the permissions for a restore request, and returns the task that restores the guest."""
 
-    def __init__(self, restores: Restores) -> None:
+    def __init__(self, restores: Restores, remote: RemoteArchives) -> None:
         self._restores = restores
+        self._remote = remote
 
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
         registry, vmid = ctx.service(GuestManager).registry, options.vmid
@@ -40,12 +42,13 @@ class RestoreWork(Restoring):
             if options.force and registry.owner(vmid) is not None:
                 registry.file(vmid)  # the error names the VM's node
             options = replace(options, force=False)  # the rights are checked for a new VM only
-        archive = await find_archive(ctx, options.archive)
-        if is_tar(archive) if isinstance(archive, str) else is_of_container(options.archive):
+        remote = await self._remote.find(ctx, options)
+        archive = remote or await find_archive(ctx, options.archive)
+        if is_tar(options.archive) or is_of_container(options.archive):
             message = f"'{options.archive}' is the backup of a container; restore it with 'pct restore'"
             raise ParameterError({"archive": message})
         prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))
-        identity = await identity_of_backup(ctx, options)
+        identity = remote.examined.identity if remote else await identity_of_backup(ctx, options)
         if config is None:
             prepared = replace(prepared, identity=identity)
         else:

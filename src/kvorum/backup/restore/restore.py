@@ -21,8 +21,9 @@ from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.live import LiveRestore
 from kvorum.backup.restore.plan import ArchiveDisk, NodeResources, Plan, plan_of
+from kvorum.backup.restore.remote import RemoteArchive
 from kvorum.backup.worker import client
-from kvorum.backup.worker.jobs import Archive, Content, Extract, Notice, Progress, RawDisk
+from kvorum.backup.worker.jobs import Archive, Content, Extract, Extracted, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
@@ -52,7 +53,7 @@ class Prepared:
     """A restore that passed all checks."""
 
     options: RestoreOptions
-    archive: Archive
+    archive: Archive | RemoteArchive
     plan: Plan
     targets: Mapping[str, tuple[StorageKind, str]]
     """Maps each drive's key to the storage and the image format of its new volume."""
@@ -99,11 +100,14 @@ class Restores:
         self._unfinished = unfinished
 
     async def prepare(
-        self, options: RestoreOptions, archive: Archive, mac_prefix: str = MAC_PREFIX
+        self, options: RestoreOptions, archive: Archive | RemoteArchive, mac_prefix: str = MAC_PREFIX
     ) -> Prepared:
         """Read the archive, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
         await self._check_target_vmid(options)
-        content = await client.inspect_backup(archive, measures=True)
+        if isinstance(archive, RemoteArchive):
+            content = archive.examined.content
+        else:
+            content = await client.inspect_backup(archive, measures=True)
         if options.live and not content.random_access:
             raise BackupError(f"'{archive}' {NO_RANDOM_ACCESS}")
         here = NodeResources(self._has_storage, self._manager.starter.resources.bridge_exists)
@@ -281,6 +285,7 @@ class Restores:
         log: TaskLog,
     ) -> None:
         """Start the guest from the archive, and restore its disks. Raises ``KvorumError``."""
+        assert not isinstance(prepared.archive, RemoteArchive), "a live restore reads only local backups"
         locked = after.edit({"lock": CREATE_LOCK})
         await self._registry.replace(before, locked, who=who, passwords=prepared.plan.passwords)
         restore = LiveRestore(self._manager, self._storages, locked, self._scratch, log)
@@ -348,14 +353,26 @@ class Restores:
                 for archived in prepared.plan.disks
                 if archived.key in images
             ]
-            job = Extract(archive=archive, disks=disks, rate_bytes_s=rate_kib_s * 1024)
-            source = self._source_storage(archive)
-            reading = client.extract(job, on_report)
-            result = await (source.run_with_watchdog(reading) if source is not None else reading)
+            result = await self._read(archive, disks, rate_kib_s * 1024, on_report)
         zero_percent = 100 * result.zero / (result.total or 1)
         log.line(f"total bytes read {result.total}, sparse bytes {result.zero} ({zero_percent:.3g}%)")
         for device, size in result.missing.items():
             log.warn(f"'{archive}' lacks {size} bytes of '{device}', which are now zeros; check this disk")
+
+    async def _read(
+        self,
+        archive: Archive | RemoteArchive,
+        disks: list[ArchivedDisk | RawDisk],
+        rate_bytes_s: int,
+        on_report: client.OnReport,
+    ) -> Extracted:
+        if isinstance(archive, RemoteArchive):
+            async with archive.served() as file:
+                job = Extract(archive=str(archive), disks=disks, rate_bytes_s=rate_bytes_s, source=file)
+                return await client.extract(job, on_report)
+        source = self._source_storage(archive)
+        reading = client.extract(Extract(archive=archive, disks=disks, rate_bytes_s=rate_bytes_s), on_report)
+        return await (source.run_with_watchdog(reading) if source is not None else reading)
 
 
 @contextlib.asynccontextmanager

@@ -18,6 +18,7 @@ from kvorum.backup.worker.jobs import Content, Disk, Extract, Extracted, Notice,
 from kvorum.backup.worker.raw_disk import RawWriter
 from kvorum.backup.worker.writeback import Writeback
 from kvorum.guests.nbd import NbdClient, NbdError
+from kvorum.guests.transport.file import ServedFile
 
 REPORT_EVERY_S = 1.0
 SendReport = Callable[[Progress | Notice | Serving], None]
@@ -38,7 +39,7 @@ def inspect_backup(path: str) -> Content:
 
 def extract(job: Extract, path: str, report: SendReport) -> Extracted:
     """Restore an archive's disks to the target disks in ``job``."""
-    with opened(path) as archive, new_disks(job) as clients:
+    with opened(path, job.source) as archive, new_disks(job) as clients:
         devices = archive.header.devices
         targets = {device.number: clients[device.name] for device in devices if device.name in clients}
         pace = Pace(sum(device.size_bytes for device in devices), job.rate_bytes_s, report)
@@ -98,9 +99,13 @@ class NewDisk:
 
 
 @contextlib.contextmanager
-def opened(path: str) -> Iterator[ArchiveReader]:
+def opened(path: str, source: ServedFile | None = None) -> Iterator[ArchiveReader]:
     """Open an archive for reading. Error messages from reading it include the archive's path."""
-    with named_errors(path), Path(path).open("rb") as file, unpacked(file) as stream:
+    with (
+        named_errors(path),
+        source.open() if source else Path(path).open("rb") as file,
+        unpacked(file) as stream,
+    ):
         yield ArchiveReader(stream)
 
 

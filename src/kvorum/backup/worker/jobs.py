@@ -7,6 +7,7 @@ from typing import Literal
 import msgspec
 
 from kvorum.guests.nbd import ALLOCATION, NbdClient
+from kvorum.guests.transport.file import ServedFile
 from kvorum.storage.kinds.pbs import catalog as pbs
 from kvorum.storage.kinds.pbs.keys import Key
 from kvorum.storage.kinds.restic.repository import Repository, Snapshot
@@ -58,6 +59,8 @@ class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
     archive: Archive
     disks: list[Disk | RawDisk]
     rate_bytes_s: int = 0
+    source: ServedFile | None = None
+    """The archive's file, if it is on another node. ``archive`` is then only its name in messages."""
 
 
 class Serve(msgspec.Struct, frozen=True, kw_only=True, tag="serve"):

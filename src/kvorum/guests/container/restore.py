@@ -42,6 +42,17 @@ class BlockBackups(ABC):
         """Read a backup's configuration. Raises ``KvorumError``, also for the backup of a VM."""
 
 
+class RemoteBackups(ABC):
+    """The interface of the service that reads other nodes' backups. ``kvorum.backup`` implements it."""
+
+    @abstractmethod
+    async def open(self, ctx: Context, options: RestoreOptions) -> tuple[Backup, str] | None:
+        """Returns a restore's backup and its ``identity_of_backup``, or ``None`` if this node can read it.
+
+        Checks that the caller may read the backup. Raises ``KvorumError``, also for the backup of a VM.
+        """
+
+
 @dataclass(frozen=True, slots=True)
 class _Tar(Backup):
     saved: backups.Saved
@@ -79,7 +90,7 @@ async def work(
     present = registry.container_config(vmid) if options.force and registry.owner(vmid) else None
     request = Request(Kind.RESTORE, vmid, present, source=vmid, pool=options.pool, type=GuestType.CONTAINER)
     check_target(ctx, request)
-    backup = await open_backup(ctx, options.archive, "ostemplate")
+    backup, identity = await _source(ctx, options)
     restored = plan_of(backup.saved.config, options, present, usable_storages(ctx).__contains__)
     config, warnings = restored.config, list(restored.warnings)
     if present is not None and (kept := kept_for_root(ctx, config.settings, present)):
@@ -102,7 +113,6 @@ async def work(
             )
         return {}
 
-    identity = await identity_of_backup(ctx, options)
     is_own = bool(identity) and identity == identities.token_of(ctx.store, vmid)
     plan = Plan(
         config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
@@ -110,6 +120,13 @@ async def work(
         firewall=backup.saved.firewall, qcow2=restored.qcow2,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
+
+
+async def _source(ctx: Context, options: RestoreOptions) -> tuple[Backup, str]:
+    """Returns a restore's backup, and the identity of that backup's container."""
+    if options.archive_node and (remote := await ctx.service(RemoteBackups).open(ctx, options)):
+        return remote
+    return await open_backup(ctx, options.archive, "ostemplate"), await identity_of_backup(ctx, options)
 
 
 def _takes_containers(ctx: Context, entry: StorageEntry) -> bool:

@@ -9,12 +9,13 @@ A process in a jail does the work (``jail``). The modules ``system``, ``identity
 they get what the jail has found, and return the changes.
 """
 
-from kvorum.guests.container.inside.archives import Selection, copy, copy_selected, unpack, used_bytes
+from kvorum.guests.container.inside.archives import Selection, Stream, copy, copy_selected, unpack, used_bytes
 from kvorum.guests.container.inside.jail import SHIFTED, UNSHIFTED, Owners, Tree, Volume, tree_of
 from kvorum.guests.container.inside.layers import Layer, unpack_layers
 from kvorum.guests.container.inside.setup import Found, check_credentials, personalise, set_up
 
 __all__ = [
-    "SHIFTED", "UNSHIFTED", "Found", "Layer", "Owners", "Selection", "Tree", "Volume", "check_credentials",
-    "copy", "copy_selected", "personalise", "set_up", "tree_of", "unpack", "unpack_layers", "used_bytes",
+    "SHIFTED", "UNSHIFTED", "Found", "Layer", "Owners", "Selection", "Stream", "Tree", "Volume",
+    "check_credentials", "copy", "copy_selected", "personalise", "set_up", "tree_of", "unpack",
+    "unpack_layers", "used_bytes",
 ]  # fmt: skip

@@ -13,8 +13,11 @@ import shutil
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
+from io import BufferedReader
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
+from typing import NamedTuple
 
 from kvorum.core.errors import Failure
 from kvorum.core.limited import read_start
@@ -68,6 +71,25 @@ class Selection:
     pace: Callable[[int], None] | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class Stream:
+    """An archive that is no file of this node."""
+
+    name: str
+    size_bytes: int
+    open: Callable[[], BufferedReader]
+    """Returns the archive's content. Opening and reading block, and raise ``OSError``."""
+
+
+class _Input(NamedTuple):
+    descriptor: int
+    size_bytes: int
+    decompressor: Sequence[str]
+    """The archive's entry of ``_DECOMPRESSORS``, if it is compressed."""
+    position: Callable[[], int]
+    """Returns how many bytes have been read."""
+
+
 def _tar(*arguments: str) -> list[str]:
     return [shutil.which("tar", path="/usr/bin:/bin") or "/usr/bin/tar", *arguments]
 
@@ -95,7 +117,7 @@ def packing(tree: Tree, without: Sequence[str], patterns: Sequence[str] = (), on
 
 async def unpack(
     tree: Tree,
-    archive: Path,
+    archive: Path | Stream,
     log: Log,
     *,
     ignore_errors: bool = False,
@@ -111,7 +133,8 @@ async def unpack(
     """
     what = f"'{archive.name}' can't be unpacked"
     selected = [] if only == "." else ["--no-unquote", only]
-    async with _opened(archive, what) as (descriptor, size_bytes, decompressor):
+    opening = _opened(archive, what) if isinstance(archive, Path) else _streamed(archive, what)
+    async with opening as (descriptor, size_bytes, decompressor, position):
         # A small archive can unpack to the same file again and again, and never fill the volume.
         processor_s = 3600 + size_bytes // (256 << 10)
         reader = _sandboxed(decompressor, processor_s, what)
@@ -119,7 +142,7 @@ async def unpack(
         writer = jail.command(tree, program, processor_s=processor_s)
         with _paced(descriptor, pace) as source:
             messages, failure = await _run(
-                source, reader, writer, lambda: log.progress(_position(descriptor) / max(size_bytes, 1))
+                source, reader, writer, lambda: log.progress(position() / max(size_bytes, 1))
             )
     _conclude(messages, failure, what, log, ignore_errors)
 
@@ -164,9 +187,9 @@ async def start_of(archive: Path, size_bytes: int) -> bytes:
     """Returns the first bytes of an archive's tar stream; fewer if it is damaged. Raises ``GuestError``."""
     what = f"'{archive.name}' can't be read"
     try:
-        async with asyncio.timeout(START_DEADLINE_S), _opened(archive, what) as (descriptor, _, decompressor):
-            command = _sandboxed(decompressor or ("coreutils", "cat"), int(START_DEADLINE_S), what)
-            async with jail.started(command, descriptor, PIPE) as process:
+        async with asyncio.timeout(START_DEADLINE_S), _opened(archive, what) as file:
+            command = _sandboxed(file.decompressor or ("coreutils", "cat"), int(START_DEADLINE_S), what)
+            async with jail.started(command, file.descriptor, PIPE) as process:
                 assert process.stdout
                 return await read_start(process.stdout, size_bytes)
     except TimeoutError:
@@ -197,8 +220,7 @@ def _paced(source: int, pace: Callable[[int], None] | None) -> Iterator[int]:
 
 def decompressing(start: bytes, processor_s: int, what: str) -> list[str]:
     """Returns the command that turns data with this beginning into a tar stream. ``what`` begins an error."""
-    known = next((v for k, v in _DECOMPRESSORS.items() if start.startswith(k)), ("coreutils", "cat"))
-    return _sandboxed(known, processor_s, what)
+    return _sandboxed(_decompressor(start) or ("coreutils", "cat"), processor_s, what)
 
 
 def _sandboxed(decompressor: Sequence[str], processor_s: int, what: str) -> list[str]:
@@ -214,8 +236,8 @@ def _sandboxed(decompressor: Sequence[str], processor_s: int, what: str) -> list
 
 
 @contextlib.asynccontextmanager
-async def _opened(archive: Path, what: str) -> AsyncIterator[tuple[int, int, Sequence[str]]]:
-    """Yield an archive's descriptor, its size, and its entry of ``_DECOMPRESSORS`` if it is compressed."""
+async def _opened(archive: Path, what: str) -> AsyncIterator[_Input]:
+    """Open an archive's file."""
 
     def inspect() -> tuple[int, int, bytes]:
         with os.fdopen(os.open(archive, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as file:
@@ -227,9 +249,45 @@ async def _opened(archive: Path, what: str) -> AsyncIterator[tuple[int, int, Seq
     except OSError as error:
         raise GuestError(f"{what}: {error.strerror}") from None
     try:
-        yield descriptor, size_bytes, next((v for k, v in _DECOMPRESSORS.items() if start.startswith(k)), ())
+        yield _Input(descriptor, size_bytes, _decompressor(start), partial(_position, descriptor))
     finally:
         os.close(descriptor)
+
+
+@contextlib.asynccontextmanager
+async def _streamed(archive: Stream, what: str) -> AsyncIterator[_Input]:
+    """Yield a pipe with a stream's content. A failed read is an error, even if tar accepts the end."""
+    try:
+        file = await asyncio.to_thread(archive.open)
+        start = await asyncio.to_thread(file.peek, 8)
+    except OSError as error:
+        raise GuestError(f"{what}: {error.strerror}") from None
+    (output, into), position, failures = os.pipe(), 0, list[OSError]()
+
+    def feed() -> None:
+        nonlocal position
+        with contextlib.suppress(OSError), file, os.fdopen(into, "wb") as pipe:
+            while True:
+                try:
+                    data = file.read(1 << 18)
+                except OSError as error:
+                    failures.append(error)
+                    return
+                if not data:
+                    return
+                position += pipe.write(data)
+
+    threading.Thread(target=feed, name="restore", daemon=True).start()
+    try:
+        yield _Input(output, archive.size_bytes, _decompressor(start), lambda: position)
+    finally:
+        os.close(output)
+    if failures:
+        raise GuestError(f"{what}: {failures[0].strerror}")
+
+
+def _decompressor(start: bytes) -> Sequence[str]:
+    return next((command for magic, command in _DECOMPRESSORS.items() if start.startswith(magic)), ())
 
 
 def _position(descriptor: int) -> int:

@@ -37,7 +37,7 @@ from kvorum.guests.parameters import (
     with_settings,
     words,
 )
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.restoring import ARCHIVE_NODE, RestoreOptions
 from kvorum.guests.rights import Request, check_rights, check_target
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
@@ -93,6 +93,7 @@ class ContainerCreateBase(WithSettings):
         False, alias="ignore-unpack-errors", description="Only warn if the archive is damaged."
     )
     restore: Boolean = Field(False, description="Restore the backup in 'ostemplate'.")
+    archive_node: NodeName | None = Field(None, alias="archive-node", description=ARCHIVE_NODE)
     force: Boolean = Field(
         False,
         description="Let the restore replace a stopped container that has this id. Only with 'restore'.",
@@ -146,8 +147,11 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         options = RestoreOptions(
             p.vmid, p.ostemplate, p.storage or "", p.unique, p.force, p.start, pool=p.pool or "",
             rate_kib_s=None if p.bwlimit is None else math.ceil(p.bwlimit), changes=given,
+            archive_node=p.archive_node or "",
         )  # fmt: skip
         return await restore.work(ctx, options, p.ignore_unpack_errors, password, keys)
+    if p.archive_node:
+        raise ParameterError({"archive-node": "can only be used with 'restore'"})
     check_target(ctx, Request(Kind.CREATE, p.vmid, pool=p.pool or "", type=GuestType.CONTAINER))
     registry = ctx.service(GuestManager).registry
     if p.force and registry.owner(p.vmid):

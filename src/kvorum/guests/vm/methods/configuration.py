@@ -124,7 +124,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     """Create a VM with the given settings, or restore one from the backup in ``archive``."""
     if p.archive:
         return await _restore_work(ctx, p, p.archive)
-    restore_flags = {"force": p.force, "live-restore": p.live_restore}
+    restore_flags = {"force": p.force, "live-restore": p.live_restore, "archive-node": p.archive_node}
     if misused := [name for name, value in restore_flags.items() if value]:
         raise ParameterError(dict.fromkeys(misused, "can only be used with 'archive'"))
     given = settings_of(p, CREATE_OWN)
@@ -176,6 +176,7 @@ async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work
     options = RestoreOptions(
         p.vmid, archive, p.storage or "", unique=p.unique, force=p.force, start=p.start, live=p.live_restore,
         pool=p.pool or "", rate_kib_s=p.bwlimit, changes=changes, passwords=given_passwords(given, changes),
+        archive_node=p.archive_node or "",
     )  # fmt: skip
     return await ctx.service(Restoring).work(ctx, options)
 

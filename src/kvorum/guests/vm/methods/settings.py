@@ -15,7 +15,7 @@ from kvorum.guests.parameters import (
     refused,
     with_settings,
 )
-from kvorum.guests.restoring import LIVE_RESTORE
+from kvorum.guests.restoring import ARCHIVE_NODE, LIVE_RESTORE
 from kvorum.interface import Boolean, NodeName, StorageName, Vmid
 
 
@@ -43,6 +43,7 @@ class CreateBase(WithSettings):
     archive: str | None = Field(
         None, description="The volume id of the backup to restore. Root may also use the path of a file."
     )
+    archive_node: NodeName | None = Field(None, alias="archive-node", description=ARCHIVE_NODE)
     force: Boolean = Field(
         False, description="Let the restore replace a stopped VM that has this VMID. Only with 'archive'."
     )

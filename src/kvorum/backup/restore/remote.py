@@ -1,0 +1,205 @@
+"""Reads a backup's file that lies on another node. That node exports it over NBD with TLS, as for a replica.
+
+    backup = await archives.find(ctx, options)  # None if this node can read the backup
+    async with backup.served() as file:
+        await client.extract(Extract(archive=str(backup), source=file, disks=disks), on_report)
+
+The file is streamed, so it takes no space on the restoring node. An export ends when its reader stops
+renewing it, so a dead reader leaves nothing behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from kvorum.backup.errors import BackupError
+from kvorum.backup.worker.jobs import Content
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, check_node
+from kvorum.guests import storage_daemon
+from kvorum.guests.migration import network
+from kvorum.guests.migration.transport import transport
+from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.transport.file import EXPORT, ServedFile
+from kvorum.guests.transport.remote import connect_nbd
+from kvorum.guests.transport.serving import Endpoint, serve
+from kvorum.interface import Context, Peers, on_behalf_of
+from kvorum.storage import Source, Storages
+from kvorum.storage.backups_only import BackupStorage
+from kvorum.store import Store
+
+PATH = "/kvorum/nodes/{node}/backup-exports"
+LEASE_S = 120.0
+"""How long an export lasts after its last renewal."""
+_ANSWER_S = 100.0
+
+
+class Examined(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node has read from one of its backups. Nodes exchange it, so fields may only be added."""
+
+    content: Content
+    """A container's archive has no ``devices``, and ``configs`` has its saved texts."""
+    identity: str
+    """The result of ``identity_of_backup``."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteArchive:
+    """A backup's file on another node, which the caller may read."""
+
+    node: str
+    name: str
+    examined: Examined
+    request: Mapping[str, object]
+    """The parameters that name the backup and the caller."""
+    peers: Peers
+    folder: Path
+
+    def __str__(self) -> str:
+        return f"{self.name} on node {self.node}"
+
+    @contextlib.asynccontextmanager
+    async def served(self) -> AsyncIterator[ServedFile]:
+        """Have the other node export the file while the context is open. Raises ``KvorumError``."""
+        id = secrets.token_hex(6)
+        path = f"{PATH.format(node=self.node)}/{id}"
+
+        async def keep_renewing() -> None:
+            while True:
+                await asyncio.sleep(LEASE_S / 6)
+                with contextlib.suppress(KvorumError):  # the reader notices an export that has ended
+                    await self.peers.call(self.node, "POST", f"{path}/renew")
+
+        try:
+            answer = await self.peers.call(self.node, "POST", path, self.request, timeout=_ANSWER_S)
+            endpoint = msgspec.convert(answer, Endpoint)
+            async with (
+                cancelled_on_exit(asyncio.create_task(keep_renewing())),
+                connect_nbd(endpoint, self.folder, id, [EXPORT], read_only=True) as socket,
+            ):
+                yield ServedFile(socket=str(socket), size_bytes=self.examined.content.file_bytes)
+        finally:
+            with contextlib.suppress(KvorumError):  # then the lease ends the export
+                await self.peers.call(self.node, "DELETE", path)
+
+
+class RemoteArchives:
+    """Finds backups on other nodes."""
+
+    def __init__(self, peers: Peers, folder: Path) -> None:
+        """``folder`` gets the sockets and the keys of the connections."""
+        self._peers, self._folder = peers, folder
+
+    async def find(self, ctx: Context, options: RestoreOptions) -> RemoteArchive | None:
+        """Returns the backup of a restore, or ``None`` if this node can read it by itself.
+
+        The backup's node checks the caller's rights. Raises ``KvorumError``.
+        """
+        node, membership = options.archive_node, ctx.store.membership
+        if node in ("", ctx.store.node):
+            return None
+        check_node(node, membership.nodes, "archive-node")
+        if _is_readable_here(ctx, options.archive):
+            return None
+        if options.live:
+            message = f"the backup is on node '{node}'; restore it there, or leave out --live-restore"
+            raise ParameterError({"live-restore": message})
+        if not membership.is_online(node):
+            message = f"node '{node}', which has the backup, is offline; start it, or use another backup"
+            raise BackupError(message).because(ErrorCode.NODE_UNREACHABLE, node=node)
+        request = {"archive": options.archive, **on_behalf_of(ctx.identity)}
+        try:
+            answer = await self._peers.call(
+                node, "GET", PATH.format(node=node), {**request, "vmid": options.vmid}, timeout=_ANSWER_S
+            )
+        except NotImplementedHere:
+            raise BackupError(
+                f"node '{node}' needs Kvorum 0.4 to send a backup; upgrade it, or restore the backup there"
+            ) from None
+        examined = msgspec.convert(answer, Examined, strict=False)
+        return RemoteArchive(node, options.archive, examined, request, self._peers, self._folder)
+
+
+def _is_readable_here(ctx: Context, archive: str) -> bool:
+    """Returns whether this node has a backup's storage, and that is shared or keeps no files."""
+    return any(
+        entry.id == archive.partition(":")[0]
+        and entry.available_on(ctx.store.node)
+        and (entry.shared or issubclass(entry.kind, BackupStorage))
+        for entry in ctx.service(Storages).config().entries
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Export:
+    task: asyncio.Task[None]
+    renewed: asyncio.Event
+
+
+class Exports:
+    """Exports this node's backup files to other nodes."""
+
+    def __init__(self, store: Store, folder: Path) -> None:
+        """``folder`` gets the keys of the exports."""
+        self._store, self._folder = store, folder
+        self._exports: dict[str, _Export] = {}
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """End all exports when the context ends."""
+        try:
+            yield
+        finally:
+            await asyncio.gather(*map(self.close, list(self._exports)))
+
+    async def open(self, id: str, file: Path) -> Endpoint:
+        """Export a file, in the network and with the encryption of migrations. Raises ``KvorumError``."""
+        await self.close(id)
+        way, stack, renewed = transport(self._store), contextlib.AsyncExitStack(), asyncio.Event()
+        nodes = {EXPORT: storage_daemon.node(Source(file, "raw", locking=False))}
+        async with stack:
+            tls = self._folder / f"{id}.tls" if way["secure"] else None
+            endpoint = await serve(stack, self._address(way["network"]), nodes, tls=tls)
+            task = asyncio.create_task(self._keep(id, stack.pop_all(), renewed), name=f"export {id}")
+        self._exports[id] = _Export(task, renewed)
+        await asyncio.sleep(0)  # a task that is cancelled before its start would not close the server
+        return endpoint
+
+    def renew(self, id: str) -> None:
+        """Let an export last for another ``LEASE_S``."""
+        if id in self._exports:
+            self._exports[id].renewed.set()
+
+    async def close(self, id: str) -> None:
+        """End an export, if it still exists."""
+        if (export := self._exports.pop(id, None)) is not None:
+            async with cancelled_on_exit(export.task):
+                pass
+
+    async def _keep(self, id: str, server: contextlib.AsyncExitStack, renewed: asyncio.Event) -> None:
+        async with server:
+            with contextlib.suppress(TimeoutError):
+                while True:
+                    async with asyncio.timeout(LEASE_S):
+                        await renewed.wait()
+                    renewed.clear()
+        self._exports.pop(id, None)
+
+    def _address(self, subnet: str) -> str:
+        node = self._store.node
+        if not subnet:
+            return self._store.membership.address_of(node) or "127.0.0.1"
+        if len(addresses := network.within(subnet, network.own_addresses())) != 1:
+            raise BackupError(
+                f"node '{node}' needs one address in the network {subnet}, but has {len(addresses)}; "
+                "choose another network with the option 'migration' in datacenter.cfg"
+            )
+        return addresses[0]
