@@ -582,6 +582,7 @@ NOT_KILLED = {
     "DELETE /kvorum/cluster/links/{link}": "interrupted at each step in tests/unit/cluster/links",
     "POST /kvorum/nodes/{node}/rename": "interrupted at each step in tests/unit/cluster/rename",
     "POST /kvorum/cluster/update/refresh": "only starts each node's refresh, and waits",
+    "POST /kvorum/cluster/protect": "records nothing; cut in tests/unit/together/test_protect.py",
     "POST /kvorum/cluster/shutdown": "writes nothing; cancelled in tests/unit/together/test_shutdowns.py",
     "POST /kvorum/nodes/{node}/host/down": "as stopall, which is killed",
     "POST /kvorum/nodes/{node}/leftovers": "each intent stays recorded until it is cleaned up",

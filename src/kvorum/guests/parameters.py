@@ -15,10 +15,19 @@ from kvorum.guests.config.schema import Schema, refuse_empty_parts
 from kvorum.guests.registry import Registry
 from kvorum.guests.vm.config.meanings import meaning
 from kvorum.guests.vm.config.options import SCHEMA
-from kvorum.interface import NodeName, Parameters, RootBoolean, Vmid
+from kvorum.interface import NodeName, Parameters, RootBoolean, Vmid, split_list
 from kvorum.store import Store
 
 P = TypeVar("P", bound=Parameters)
+
+
+def _split_each(value: object) -> object:
+    parts = value if isinstance(value, list | tuple) else [value]
+    return [word for part in parts for word in (split_list(part) if isinstance(part, str) else [part])]
+
+
+VmidList = Annotated[tuple[Vmid, ...], BeforeValidator(_split_each)]
+"""A parameter that lists guest ids. Clients can separate the ids by commas, or repeat the parameter."""
 
 
 def _short_unit(size: str) -> str:

@@ -165,6 +165,7 @@ from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.protection import problems as backup_problems
 from kvorum.protection.backup_lister import BackupLister
+from kvorum.protection.setup.steps import Steps
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies.deletion import Deletion
@@ -316,6 +317,7 @@ def build(
     tasks, cluster_log, tasks_part = _tasks(store, paths, services)
     caller = Caller(store, services, authority, tasks, AuditLog(paths.audit_log))
     peers = services.add(Peers, NodePeers(store, router, caller, other_nodes(authentication)))
+    services.add(Steps, Steps(router, caller))
     hold = moving_hold.Hold(store)
     services.checks.add(moving_hold.CHECK, hold.problems)
     storages = services.add(Storages, Storages(store, paths, [*_claimants(store, paths.state), hold]))

@@ -1249,6 +1249,97 @@ export interface Answers {
   "POST /kvorum/cluster/notifications/targets/{}/problems": { data: null };
   "GET /kvorum/cluster/problems": { data: Array<{ name: string; subdir: string }> };
   "PUT /kvorum/cluster/problems/acknowledgement": { data: null };
+  "GET /kvorum/cluster/protect": {
+    data: {
+      guests: Array<{
+        vmid: number;
+        label: string;
+        node: string;
+        replica: {
+          state: "done" | "needless" | "chosen" | "offered" | "blocked";
+          steps: Array<{
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
+            text: string;
+            nodes: Array<string>;
+            job?: string;
+            settings: { [key: string]: string };
+            volumes: Array<string>;
+          }>;
+          obstacle?: {
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage";
+            message: string;
+            value: string;
+          };
+          warnings: Array<{
+            code: "no-majority" | "same-storage" | "same-node";
+            message: string;
+            value: string;
+          }>;
+        };
+        ha: {
+          state: "done" | "needless" | "chosen" | "offered" | "blocked";
+          steps: Array<{
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
+            text: string;
+            nodes: Array<string>;
+            job?: string;
+            settings: { [key: string]: string };
+            volumes: Array<string>;
+          }>;
+          obstacle?: {
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage";
+            message: string;
+            value: string;
+          };
+          warnings: Array<{
+            code: "no-majority" | "same-storage" | "same-node";
+            message: string;
+            value: string;
+          }>;
+        };
+        backup: {
+          state: "done" | "needless" | "chosen" | "offered" | "blocked";
+          steps: Array<{
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
+            text: string;
+            nodes: Array<string>;
+            job?: string;
+            settings: { [key: string]: string };
+            volumes: Array<string>;
+          }>;
+          obstacle?: {
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage";
+            message: string;
+            value: string;
+          };
+          warnings: Array<{
+            code: "no-majority" | "same-storage" | "same-node";
+            message: string;
+            value: string;
+          }>;
+        };
+        targets: Array<string>;
+        storages: Array<string>;
+        at_risk: Array<{
+          node: string;
+          volid: string;
+          vmid: number;
+          ctime: number;
+          protected: 0 | 1;
+        }>;
+      }>;
+      space: Array<{
+        storage: string;
+        node?: string;
+        backups?: number;
+        need: number;
+        deduplicates: 0 | 1;
+        free?: number;
+        fits: 0 | 1;
+      }>;
+    };
+  };
+  "POST /kvorum/cluster/protect": { data: string };
   "GET /kvorum/cluster/protection": {
     data: Array<{
       vmid: number;

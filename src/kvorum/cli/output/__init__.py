@@ -57,6 +57,7 @@ _PRINTERS = {
     "link status": "links:status",
     "permissions": "access:permissions",
     "problems": "problems:listing",
+    "pvecm protect-plan": "protect:plan",
     "pvecm upgrade plan": "cluster_update:plan",
     "pvecm upgrade status": "cluster_update:status",
     "pvecm upgrade pause": "cluster_update:outcome",

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Annotated
 
-from pydantic import BeforeValidator, Field
+from pydantic import Field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
@@ -21,6 +20,7 @@ from kvorum.guests.lifecycle.ordered import (
     walk,
 )
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
+from kvorum.guests.parameters import VmidList
 from kvorum.interface import (
     Boolean,
     Command,
@@ -29,21 +29,10 @@ from kvorum.interface import (
     NodeName,
     Parameters,
     TaskLog,
-    Vmid,
     Where,
     Work,
     method,
-    split_list,
 )
-
-
-def _split_each(value: object) -> object:
-    parts = value if isinstance(value, list | tuple) else [value]
-    return [word for part in parts for word in (split_list(part) if isinstance(part, str) else [part])]
-
-
-VmidList = Annotated[tuple[Vmid, ...], BeforeValidator(_split_each)]
-"""A parameter that lists guest ids. Clients can separate the ids by commas, or repeat the parameter."""
 
 
 class SelectedGuests(Parameters):

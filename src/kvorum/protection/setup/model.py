@@ -1,0 +1,145 @@
+"""Defines the plan of "Protect", and the choices that it is made from. The API publishes the plan."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Literal
+
+import msgspec
+
+Part = Literal["replica", "ha", "backup"]
+PARTS: tuple[Part, ...] = ("replica", "ha", "backup")
+"""The order of the work. HA needs a replica, and a backup would cancel a replication run."""
+
+REPLICA_SCHEDULE = "*/5"
+BACKUP_SCHEDULE = "02:00"
+RETENTION = "keep-daily=7,keep-weekly=4"
+
+StepKind = Literal[
+    "add-job", "enable-job", "replicate", "eject", "enable-ha", "manage", "keep", "schedule", "back-up"
+]
+ObstacleCode = Literal[
+    "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
+    "unfit", "needs-replica", "no-storage", "silent-storage",
+]  # fmt: skip
+WarningCode = Literal["no-majority", "same-storage", "same-node"]
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """What the caller wants. An empty ``target`` or ``storage`` leaves the choice to the plan."""
+
+    wanted: Mapping[Part, bool] = field(default_factory=dict)
+    """The parts that the caller has selected or cleared."""
+    target: str = ""
+    replica_settings: Mapping[str, str] = field(default_factory=lambda: {"schedule": REPLICA_SCHEDULE})
+    """The settings of a new replication job."""
+    storage: str = ""
+    backup_schedule: str = BACKUP_SCHEDULE
+    retention: str = RETENTION
+    bwlimit_kib_s: int | None = None
+    prune_existing: bool | None = None
+    """Whether a job may prune the backups that exist already; ``None`` if the caller has not said."""
+
+
+class Backup(msgspec.Struct, frozen=True, kw_only=True):
+    """A backup that exists, and the node that can read it."""
+
+    node: str
+    volid: str
+    vmid: int
+    ctime: int
+    protected: bool
+
+
+class Step(msgspec.Struct, frozen=True, kw_only=True):
+    """One change. Nodes exchange it, so fields may only be added."""
+
+    kind: StepKind
+    text: str
+    """The step in English, such as ``copy the disks to n2``."""
+    nodes: list[str]
+    """The nodes that carry the step out. Any node can if the list is empty."""
+    job: str | None = None
+    """The replication job, or the backup job that the guest joins."""
+    settings: dict[str, str] = {}
+    """What the step sets, such as a job's ``target``, a backup's ``storage`` or HA's ``state``."""
+    volumes: list[str] = []
+    """The CDs that are ejected, or the backups that are kept."""
+
+
+class Obstacle(msgspec.Struct, frozen=True, kw_only=True):
+    """Why a part is not possible."""
+
+    code: ObstacleCode
+    message: str
+    value: str = ""
+    """What the code is about, such as a privilege, a node or some disks."""
+
+
+class Caution(msgspec.Struct, frozen=True, kw_only=True):
+    """Why a part protects less than it seems to."""
+
+    code: WarningCode
+    message: str
+    value: str
+
+
+class PartPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """What is left to do for a guest's replica, HA or backups."""
+
+    state: Literal["done", "needless", "chosen", "offered", "blocked"]
+    """The task takes the steps of a part that is ``chosen``. It leaves one that is ``offered`` alone."""
+    steps: list[Step] = []
+    obstacle: Obstacle | None = None
+    warnings: list[Caution] = []
+
+
+class GuestPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The plan for one guest."""
+
+    vmid: int
+    label: str
+    node: str
+    replica: PartPlan
+    ha: PartPlan
+    backup: PartPlan
+    targets: list[str]
+    """The nodes that could keep a new replica, the best first."""
+    storages: list[str]
+    """The storages that could take the backups, the best first."""
+    at_risk: list[Backup]
+    """The existing backups that the guest's new job would prune in time. They need 'prune-existing'."""
+
+    def part(self, name: Part) -> PartPlan:
+        """Returns a part by its name."""
+        return {"replica": self.replica, "ha": self.ha, "backup": self.backup}[name]
+
+    def steps(self) -> list[Step]:
+        """Returns the steps of the chosen parts, in their order."""
+        return [step for part in map(self.part, PARTS) if part.state == "chosen" for step in part.steps]
+
+
+class Space(msgspec.Struct, frozen=True, kw_only=True):
+    """The space that the newly scheduled backups take on a storage, once the retention is reached."""
+
+    storage: str
+    node: str | None
+    """Missing for a shared storage."""
+    backups: int | None
+    """How many backups of each guest are kept. Missing if all are."""
+    need: int
+    """The bytes before compression, for the data that the disks hold now."""
+    deduplicates: bool
+    """Whether the backups share unchanged data. ``need`` then lacks the changes, which nobody knows yet."""
+    free: int | None
+    """In bytes. Missing if the storage does not tell."""
+    fits: bool
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """What "Protect" would do now."""
+
+    guests: list[GuestPlan]
+    space: list[Space]

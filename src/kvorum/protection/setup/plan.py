@@ -1,0 +1,440 @@
+"""Works out what guests lack for a replica, HA and backups, and the steps that add it. Does no I/O.
+
+The plan has only the steps that are missing now. So the same choices lead to the rest of the work after a
+failure.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.guest_types import GuestType
+from kvorum.core.sections import Section
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.fit import Code, Verdict
+from kvorum.ha import preconditions
+from kvorum.protection.setup.model import (
+    Backup,
+    Caution,
+    Choices,
+    GuestPlan,
+    Obstacle,
+    ObstacleCode,
+    Part,
+    PartPlan,
+    Plan,
+    Space,
+    Step,
+)
+from kvorum.replication.jobs.config import SYNC, Job
+from kvorum.storage import prune
+from kvorum.storage.model import StorageStatus
+from kvorum.storage.space import shortage
+from kvorum.tasks.schedule import next_run
+
+_BACKUP = {"mode": "snapshot", "compress": "zstd", "notes-template": "{{guestname}}"}
+_ALONE = Obstacle(code="alone", message="this needs a second node")
+_TEMPLATE = Obstacle(code="template", message="a template never runs")
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """A storage of a guest's node that takes backups."""
+
+    id: str
+    is_shared: bool
+    deduplicates: bool = False
+    answers: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Surveyed:
+    """What only the nodes know about a guest and its ``backup_storage``."""
+
+    is_running: bool = False
+    data_bytes: int = 0
+    """The data on the disks that a backup includes."""
+    status: StorageStatus | None = None
+    error: str = ""
+    """Why the storage can't list its backups."""
+    backups: Sequence[Backup] = ()
+    """The guest's backups there. Of a local storage, those on all nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class GuestFacts:
+    """What the plan needs to know about one guest."""
+
+    config: GuestConfig
+    node: str
+    local_disks: Mapping[str, Disk] = field(default_factory=dict)
+    without_snapshots: frozenset[str] = frozenset()
+    """The storages of ``local_disks`` that can't keep a replica."""
+    jobs: Sequence[Job] = ()
+    has_replica: bool = False
+    """Whether an enabled job has a usable replica."""
+    failovers: Mapping[str, Verdict] = field(default_factory=dict)
+    """The verdict on a failover to each other node, supposing that it has a replica."""
+    ha_state: str | None = None
+    """The requested state, if the guest is an HA resource."""
+    leaves_majority: bool = True
+    """Whether the other nodes have quorum without the guest's node."""
+    backup_job: Section | None = None
+    """A working job that backs the guest up."""
+    backup_failed: bool = False
+    storages: Sequence[Storage] = ()
+    absence: Obstacle | None = None
+    """Why the guest's node can't take any step."""
+    surveyed: Surveyed = Surveyed()
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFacts:
+    """What the plan needs to know about the cluster and the caller."""
+
+    memory: Mapping[str, int]
+    """The memory of each online node, in whole GiB."""
+    replicas: Mapping[str, int]
+    """How many replication jobs lead to each node."""
+    without_ha: Sequence[str]
+    """The online nodes whose HA services must be enabled."""
+    backup_jobs: Sequence[Section]
+    """The working jobs."""
+    may: Callable[[str, str], bool]
+    """Returns whether the caller has a privilege on a path."""
+    now: float
+
+
+def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> Plan:
+    """Returns the plan for some guests. Their new replicas are spread over the nodes."""
+    replicas, plans = Counter(cluster.replicas), []
+    for guest in guests:
+        plans.append(_guest_plan(guest, replace(cluster, replicas=replicas), choices))
+        replicas.update(step.settings["target"] for step in plans[-1].steps() if step.kind == "add-job")
+    return Plan(guests=plans, space=list(_space(guests, plans, choices)))
+
+
+def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> Storage | None:
+    """Returns the storage of the guest's job, or else the one for its new job. Needs no ``surveyed``."""
+    storages = _storages(guest, cluster)
+    name = guest.backup_job.options.get("storage", "") if guest.backup_job else choices.storage
+    if name or guest.backup_job:
+        return next((storage for storage in storages if storage.id == name), None)
+    return storages[0] if storages else None
+
+
+def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> GuestPlan:
+    def part(name: Part, found: list[Step] | Obstacle, by_default: bool = True) -> PartPlan:
+        if isinstance(found, Obstacle):
+            return PartPlan(state="blocked", obstacle=found)
+        if not found:
+            return PartPlan(state="needless" if name == "replica" and not guest.local_disks else "done")
+        if obstacle := guest.absence or _missing_right(found, guest, cluster):
+            return PartPlan(state="blocked", obstacle=obstacle)
+        is_chosen, warnings = choices.wanted.get(name, by_default), _cautions(name, guest, cluster, choices)
+        return PartPlan(state="chosen" if is_chosen else "offered", steps=found, warnings=warnings)
+
+    targets, active = _targets(guest, cluster), _active(guest)
+    # A take-over disables a job that would overwrite a newer replica. So only the user enables a job.
+    is_disabled = not active and any(not job.removing for job in guest.jobs)
+    replica = part("replica", _replica_steps(guest, targets, choices), not is_disabled)
+    holders = {job.target for job in active}
+    holders |= {step.settings["target"] for step in replica.steps if replica.state == "chosen"}
+    # Without a majority, HA recovers nothing, and its watchdog resets a node when the other one fails.
+    ha = part("ha", _ha_steps(guest, cluster, holders), guest.leaves_majority)
+    backup = part("backup", _backup_steps(guest, cluster, choices))
+    return GuestPlan(
+        vmid=guest.config.vmid, label=guest.config.label, node=guest.node, replica=replica, ha=ha,
+        backup=backup, targets=targets, storages=[storage.id for storage in _storages(guest, cluster)],
+        at_risk=_at_risk(guest, choices) if backup.state == "chosen" else [],
+    )  # fmt: skip
+
+
+def _obstacle(code: ObstacleCode, message: str, *names: str) -> Obstacle:
+    """Returns an obstacle about some names. ``{}`` in the message stands for them."""
+    value = ", ".join(names)
+    return Obstacle(code=code, message=message.replace("{}", value), value=value)
+
+
+# The replica
+
+
+def _active(guest: GuestFacts) -> list[Job]:
+    return [job for job in guest.jobs if not (job.disabled or job.removing)]
+
+
+def _copied(guest: GuestFacts) -> dict[str, str]:
+    """Returns the storage of each disk that a replication job would copy, by the disk's key."""
+    disks = guest.local_disks.items()
+    return {key: disk.volume.storage for key, disk in disks if disk.volume and disk.flag("replicate", True)}
+
+
+def _targets(guest: GuestFacts, cluster: ClusterFacts) -> list[str]:
+    """Returns the nodes that can keep a new replica.
+
+    Those that can start the guest come first, and of those the one with the most memory for each replica.
+    """
+    storages, taken = set(_copied(guest).values()), {job.target for job in guest.jobs}
+
+    def has_storages(node: str) -> bool:
+        obstacles = guest.failovers[node].obstacles
+        return not any(found.code is Code.STORAGE and found.value in storages for found in obstacles)
+
+    def rank(node: str) -> tuple[int, float, str]:
+        load = (cluster.replicas.get(node, 0) + 1) / max(1, cluster.memory[node])
+        return len(guest.failovers[node].obstacles), load, node
+
+    return sorted(filter(has_storages, (cluster.memory.keys() & guest.failovers.keys()) - taken), key=rank)
+
+
+def _replica_steps(guest: GuestFacts, targets: Sequence[str], choices: Choices) -> list[Step] | Obstacle:
+    if guest.config.template or not guest.failovers:
+        return _TEMPLATE if guest.config.template else _ALONE
+    if guest.has_replica or not guest.local_disks:
+        return []
+    if not (copied := _copied(guest)):
+        return _excluded(*guest.local_disks)
+    if job := next((job for job in (*_active(guest), *guest.jobs) if not job.removing), None):
+        text, settings = f"enable the replication job to {job.target}", {"target": job.target}
+        enable = Step(kind="enable-job", text=text, nodes=[guest.node], job=job.id, settings=settings)
+        return [*([enable] if job.disabled else []), _replicate(guest, job.id, job.target)]
+    if unable := sorted(guest.without_snapshots & set(copied.values())):
+        return _obstacle(
+            "no-snapshots", "storage {} has no snapshots; move the disks to one that has", *unable
+        )
+    allowed = [node for node in targets if choices.target in (node, "", guest.node)]
+    if not allowed:
+        which = f"node '{choices.target}' is offline or lacks" if targets else "no other online node has"
+        return _obstacle("no-target", f"{which} these storages: {{}}", *sorted(set(copied.values())))
+    ids = (f"{guest.config.vmid}-{number}" for number in itertools.count())
+    id, target = next(id for id in ids if all(job.id != id for job in guest.jobs)), allowed[0]
+    settings = {**choices.replica_settings, "target": target}
+    if guest.config.type is not GuestType.VM and settings.get("mode") == SYNC:
+        del settings["mode"]
+    text = f"add a replication job to {target}"
+    add = Step(kind="add-job", text=text, nodes=[guest.node], job=id, settings=settings)
+    return [add, _replicate(guest, id, target)]
+
+
+def _replicate(guest: GuestFacts, job: str, target: str) -> Step:
+    text = f"copy the disks to {target}"
+    return Step(kind="replicate", text=text, nodes=[guest.node], job=job, settings={"target": target})
+
+
+def _excluded(*keys: str) -> Obstacle:
+    message = "replication leaves out these local disks: {}; include them, or move them to a shared storage"
+    return _obstacle("excluded", message, *keys)
+
+
+# HA
+
+
+def _ha_steps(guest: GuestFacts, cluster: ClusterFacts, holders: set[str]) -> list[Step] | Obstacle:
+    """``holders`` are the nodes that have a replica or get one."""
+    if guest.config.template or not guest.failovers:
+        return _TEMPLATE if guest.config.template else _ALONE
+    nodes, steps = list(cluster.without_ha), []
+    enable = [Step(kind="enable-ha", text=f"enable HA on {', '.join(nodes)}", nodes=nodes)] if nodes else []
+    if guest.ha_state not in (None, "ignored", "disabled"):
+        return enable
+    if obstacle := _ha_obstacle(guest, holders):
+        return obstacle
+    lost = (found for verdict in guest.failovers.values() for found in verdict.lost)
+    if cds := {found.key: found.value for found in lost if found.code is Code.CD}:
+        emptied = {key: _emptied(guest.config.disks[key]) for key in cds if key in guest.config.disks}
+        text, volumes = f"eject {', '.join(cds.values())}, which other nodes lack", list(cds.values())
+        steps.append(Step(kind="eject", text=text, nodes=[guest.node], settings=emptied, volumes=volumes))
+    # Protection must not start a guest that is off.
+    settings = {"state": "started" if guest.surveyed.is_running else "stopped"}
+    text = f"put the {guest.config.type.noun} under HA"
+    return [*steps, *enable, Step(kind="manage", text=text, nodes=[guest.node], settings=settings)]
+
+
+def _emptied(drive: Disk) -> str:
+    return str(Disk("none", {name: value for name, value in drive.options.items() if name != "size"}))
+
+
+def _ha_obstacle(guest: GuestFacts, holders: set[str]) -> Obstacle | None:
+    config, verdict = guest.config, next(iter(guest.failovers.values()))
+    paths = [found for found in (*verdict.obstacles, *verdict.unknown) if found.code is Code.PATH]
+    if paths and config.type is GuestType.CONTAINER:
+        message = "these bind mounts keep the container on its node: {}; add shared=1 if all nodes have them"
+        return _obstacle("bound", message, *(f"{found.key} ({found.value})" for found in paths))
+    if excluded := sorted({*(found.key for found in paths), *(guest.local_disks.keys() - _copied(guest))}):
+        return _excluded(*excluded)
+    verdicts = {
+        node: replace(verdict, lost=())  # a step ejects the CDs
+        for node, verdict in guest.failovers.items()
+        if node in holders or not guest.local_disks
+    }
+    if not verdicts:
+        return _obstacle("needs-replica", "HA needs a replica, because the disks are on a local storage")
+    if reasons := preconditions.obstacles(f"{config.type.prefix}:{config.vmid}", verdicts, guest.node):
+        first = next((found.message for each in verdicts.values() for found in each.obstacles), "")
+        return Obstacle(code="unfit", message=" ".join(reasons).removesuffix("."), value=first)
+    return None
+
+
+# Backups
+
+
+def _storages(guest: GuestFacts, cluster: ClusterFacts) -> list[Storage]:
+    """Returns the storages for the guest's backups. The further one is from the disks, the better."""
+
+    def rank(storage: Storage) -> tuple[bool, bool, bool, bool, str]:
+        is_forbidden = not cluster.may(f"/storage/{storage.id}", "Datastore.AllocateSpace")
+        return (
+            is_forbidden,
+            not storage.answers,
+            not storage.is_shared,
+            _has_disks(guest, storage),
+            storage.id,
+        )
+
+    return sorted(guest.storages, key=rank)
+
+
+def _has_disks(guest: GuestFacts, storage: Storage) -> bool:
+    disks = guest.config.disks.values()
+    return any(disk.volume and disk.volume.storage == storage.id and not disk.is_cdrom for disk in disks)
+
+
+def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Step] | Obstacle:
+    job, storage = guest.backup_job, backup_storage(guest, cluster, choices)
+    if storage is None:
+        if job is not None:  # it writes to a folder, or to a storage that the caller can't see
+            return []
+        which = f"storage '{choices.storage}' takes no" if choices.storage else "no storage takes"
+        return _obstacle("no-storage", f"{which} backups on node '{guest.node}'")
+    if error := guest.surveyed.error:
+        return Obstacle(code="silent-storage", message=error, value=storage.id)
+    settings = {"storage": storage.id, **_BACKUP}
+    if choices.bwlimit_kib_s is not None:
+        settings["bwlimit"] = str(choices.bwlimit_kib_s)
+    steps = [] if job is not None else _new_job(guest, cluster, choices, settings)
+    if job is not None:
+        names = ("compress", "exclude-path", *(("bwlimit",) if cluster.may("/", "Sys.Modify") else ()))
+        settings |= {name: ",".join(job.values(name)) for name in names if name in job.options}
+    if _lacks_backup(guest, job.options.get("schedule", "") if job else choices.backup_schedule, cluster.now):
+        # Only a job prunes. The caller has not asked to delete backups now.
+        text, settings = f"back up to {storage.id}", {**settings, "remove": "0"}
+        steps.append(Step(kind="back-up", text=text, nodes=[guest.node], settings=settings))
+    return steps
+
+
+def _new_job(
+    guest: GuestFacts, cluster: ClusterFacts, choices: Choices, options: Mapping[str, str]
+) -> list[Step]:
+    steps, at_risk = [], _at_risk(guest, choices)
+    if at_risk and choices.prune_existing is False:
+        nodes, volumes = sorted({each.node for each in at_risk}), sorted({each.volid for each in at_risk})
+        text = "mark the existing backups as protected, so that the job keeps them"
+        steps.append(Step(kind="keep", text=text, nodes=nodes, volumes=volumes))
+    settings = {
+        **options,
+        "schedule": choices.backup_schedule,
+        "repeat-missed": "1",
+        "prune-backups": choices.retention,
+    }
+
+    def does_the_same(job: Section) -> bool:
+        others = {
+            key: value for key, value in job.options.items() if key not in ("vmid", "comment", "enabled")
+        }
+        return "vmid" in job.options and others == settings
+
+    # The guest joins a job that does the same, so that 50 guests don't start 50 backups at once.
+    joined = next((job.id for job in cluster.backup_jobs if does_the_same(job)), None)
+    text = (
+        f"schedule backups to {settings['storage']} at '{choices.backup_schedule}', with {choices.retention}"
+    )
+    return [*steps, Step(kind="schedule", text=text, nodes=[], job=joined, settings=settings)]
+
+
+def _lacks_backup(guest: GuestFacts, schedule: str, now: float) -> bool:
+    """Returns whether the last backup has failed, or the schedule's last run has none that still exists."""
+    if guest.backup_failed or not guest.surveyed.backups:
+        return True
+    due = next_run(CalendarEvent.parse(schedule), max(backup.ctime for backup in guest.surveyed.backups))
+    return due is not None and due <= now
+
+
+def _kept(choices: Choices) -> int | None:
+    """Returns how many backups of a guest the retention keeps at most, or ``None`` for all."""
+    return sum(count for rule, count in prune.parse(choices.retention).items() if rule != "keep-all") or None
+
+
+def _at_risk(guest: GuestFacts, choices: Choices) -> list[Backup]:
+    if guest.backup_job is not None or _kept(choices) is None:
+        return []
+    return [backup for backup in guest.surveyed.backups if not backup.protected]
+
+
+def _space(guests: Sequence[GuestFacts], plans: Sequence[GuestPlan], choices: Choices) -> Iterator[Space]:
+    users: dict[tuple[Storage, str | None], list[GuestFacts]] = {}
+    for guest, steps in zip(guests, (each.steps() for each in plans), strict=True):
+        names = {step.settings["storage"] for step in steps if step.kind == "schedule"}
+        for storage in (storage for storage in guest.storages if storage.id in names):
+            place = replace(storage, answers=True), None if storage.is_shared else guest.node
+            users.setdefault(place, []).append(guest)
+    kept = _kept(choices)
+    for (storage, node), group in users.items():
+        sizes, status = [guest.surveyed.data_bytes for guest in group], group[0].surveyed.status
+        # A job prunes a guest's backups only after it has written the next one.
+        need = sum(sizes) if storage.deduplicates or kept is None else sum(sizes) * kept + max(sizes)
+        yield Space(
+            storage=storage.id, node=node, backups=kept, need=need, deduplicates=storage.deduplicates,
+            free=status.avail if status is not None and status.total else None,
+            fits=status is None or not shortage(status, need, storage=storage.id, node=node or ""),
+        )  # fmt: skip
+
+
+# What the caller should know, and needs
+
+
+def _cautions(part: Part, guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Caution]:
+    node, cautions = guest.node, []
+    if part == "ha" and not guest.leaves_majority:
+        message = f"without {node}, the other nodes have no quorum, so HA could start nothing"
+        cautions.append(
+            Caution(code="no-majority", message=f"{message}; add a node or a QDevice", value=node)
+        )
+    if part == "backup" and (storage := backup_storage(guest, cluster, choices)):
+        if _has_disks(guest, storage):
+            message = f"the backups lie beside the disks on '{storage.id}', so one fault can destroy both"
+            cautions.append(Caution(code="same-storage", message=message, value=storage.id))
+        if not storage.is_shared:
+            message = f"the backups are lost together with {node}; a file server is safer"
+            cautions.append(Caution(code="same-node", message=message, value=node))
+    return cautions
+
+
+def _missing_right(steps: Sequence[Step], guest: GuestFacts, cluster: ClusterFacts) -> Obstacle | None:
+    """Foresees a refusal. The methods that the steps call still check the rights themselves."""
+    for path, privilege in (right for step in steps for right in _rights(step, f"/vms/{guest.config.vmid}")):
+        if not cluster.may(path, privilege):
+            return Obstacle(
+                code="right", message=f"Permission check failed ({path}, {privilege})", value=privilege
+            )
+    return None
+
+
+def _rights(step: Step, guest: str) -> list[tuple[str, str]]:
+    match step.kind:
+        case "add-job" | "enable-job" | "replicate":
+            return [(guest, "VM.Replicate")]
+        case "eject":
+            return [(guest, "VM.Config.CDROM")]
+        case "enable-ha":
+            return [(f"/nodes/{node}", "Sys.Modify") for node in step.nodes]
+        case "manage":
+            return [("/", "Sys.Console")]
+        case "schedule":
+            return [("/", "Sys.Modify")]
+        case "keep" | "back-up":
+            storage = step.settings.get("storage") or step.volumes[0].partition(":")[0]
+            return [(guest, "VM.Backup"), (f"/storage/{storage}", "Datastore.AllocateSpace")]

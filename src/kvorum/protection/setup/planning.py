@@ -1,0 +1,191 @@
+"""Collects the facts for a plan, from the store and from the guests' nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+import msgspec
+
+from kvorum.backup.jobs import backup_jobs, coverage
+from kvorum.backup.jobs.watch import last_backups
+from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
+from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.guests import owners
+from kvorum.guests.configs import parse_config
+from kvorum.guests.fit.model import local_disks
+from kvorum.guests.registry import config_file
+from kvorum.ha import reports
+from kvorum.ha.changes import read_file
+from kvorum.ha.config import RESOURCES
+from kvorum.ha.daemons.fit import FitFacts
+from kvorum.ha.daemons.replicas import ReplicaFacts
+from kvorum.ha.node_loss import has_majority
+from kvorum.ha.prospects import Prospects
+from kvorum.interface import Context, Peers, on_behalf_of
+from kvorum.node import record
+from kvorum.protection.setup.model import Choices, Obstacle, Plan
+from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, backup_storage, plan
+from kvorum.protection.setup.survey import StorageSurvey, Survey, is_visible
+from kvorum.replication.jobs import config as replication
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer.storages import snapshot_format
+from kvorum.storage import Storages, statistics
+from kvorum.storage.backups_only import BackupStorage
+from kvorum.store import Store
+from kvorum.store.file_checks import FileChecks
+from kvorum.tasks import scheduler
+from kvorum.tasks.schedule import enabled
+
+NODE_PATH = "/kvorum/nodes/{node}/protect"
+SURVEY_S = 60.0
+
+
+async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan:
+    """Returns what "Protect" would do now for the caller. Raises ``KvorumError`` for an unknown guest."""
+    reader, guests = _Reader(ctx), []
+    for vmid in vmids:
+        guests.append(reader.guest(vmid))
+        await asyncio.sleep(0)  # judging many guests against many nodes takes a while
+    cluster = reader.cluster
+    needs_storage = choices.wanted.get("backup", True)
+    storages = [backup_storage(guest, cluster, choices) if needs_storage else None for guest in guests]
+    asked: dict[str, set[str]] = {guest.node: set() for guest in guests}
+    for guest, storage in zip(guests, storages, strict=True):
+        if storage is not None:
+            for node in _nodes_to_list(guest, storage, cluster):
+                asked.setdefault(node, set()).add(storage.id)
+    answers = await asyncio.gather(*(_survey(ctx, node, vmids, names) for node, names in asked.items()))
+    surveys = dict(zip(asked, answers, strict=True))
+    surveyed = [_with_surveys(*each, surveys) for each in zip(guests, storages, strict=True)]
+    return plan(surveyed, cluster, choices)
+
+
+def nodes_without_ha(store: Store) -> list[str]:
+    """Returns the online nodes whose HA services don't run. Without any manager, that is all of them."""
+    running = reports.lrm_reports(store) if reports.crm_reports(store) else {}
+    return sorted(node for node in store.membership.online if node not in running)
+
+
+def too_old(node: str) -> Obstacle:
+    """Returns the obstacle for a node that lacks the methods of "Protect"."""
+    return Obstacle(
+        code="old-node", message=f"node '{node}' needs Kvorum 0.4 for this; upgrade it", value=node
+    )
+
+
+def _nodes_to_list(guest: GuestFacts, storage: Storage, cluster: ClusterFacts) -> list[str]:
+    """A new job follows its guest. So it may also prune the backups on another node's local storage."""
+    return [guest.node] if storage.is_shared or guest.backup_job else [guest.node, *cluster.memory]
+
+
+async def _survey(ctx: Context, node: str, vmids: Sequence[int], storages: set[str]) -> Survey | Obstacle:
+    offline = Obstacle(code="offline", message=f"node '{node}' does not answer", value=node)
+    if not ctx.store.membership.is_online(node):
+        return offline
+    request = {
+        "vms": ",".join(map(str, vmids)),
+        "storages": ",".join(sorted(storages)) or None,
+        **on_behalf_of(ctx.identity),
+    }
+    try:
+        answer = await ctx.service(Peers).call(
+            node, "GET", NODE_PATH.format(node=node), request, timeout=SURVEY_S
+        )
+    except NotImplementedHere:
+        return too_old(node)
+    except KvorumError as error:
+        return msgspec.structs.replace(offline, message=str(error))
+    return msgspec.convert(answer, Survey, strict=False)
+
+
+def _with_surveys(
+    guest: GuestFacts, storage: Storage | None, surveys: Mapping[str, Survey | Obstacle]
+) -> GuestFacts:
+    own, vmid, name = surveys[guest.node], guest.config.vmid, storage.id if storage else ""
+    if isinstance(own, Obstacle):
+        return replace(guest, absence=own)
+    found = own.storages.get(name, StorageSurvey())
+    answers = [own] if storage is None or storage.is_shared else surveys.values()
+    listed = [each.storages[name] for each in answers if isinstance(each, Survey) and name in each.storages]
+    backups = [backup for each in listed for backup in each.backups if backup.vmid == vmid]
+    data_bytes = own.data_bytes.get(str(vmid), 0)
+    return replace(
+        guest, surveyed=Surveyed(vmid in own.running, data_bytes, found.status, found.error, backups)
+    )
+
+
+class _Reader:
+    """Reads the facts that the store has. It parses each file once for all guests."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx, store = ctx, ctx.store
+        self._storages = ctx.service(Storages)
+        self._entries = self._storages.config().entries
+        self._owners, self._shape = owners(store.guests()), ctx.service(Prospects).shape()
+        self._fits, self._freshness = FitFacts(store, ReplicaFacts(store)), FreshnessReader(store)
+        self._resources = {section.id: section for section in read_file(store, RESOURCES).file.sections}
+        self._last_backups, self._published = last_backups(store), statistics.read_records(store)
+        broken, users = ctx.service(FileChecks).without_effect(scheduler.FILE), store.read("user.cfg")
+        working = [job for job in backup_jobs(store).values() if enabled(job) and job.id not in broken]
+        self._covering = [
+            (job, coverage.actually_backed_up([job], self._owners, users.text if users else ""))
+            for job in working
+        ]
+        loads = {node: record.decode(data) for node, data in store.published(NODE_RECORD_KEY).items()}
+        # The size of the memory, unlike its use, keeps the order of the targets still.
+        sizes = {node: round(load.maxmem / (1 << 30)) for node, load in loads.items() if load is not None}
+        self.cluster = ClusterFacts(
+            memory={node: sizes.get(node, 0) for node in store.membership.online},
+            replicas=Counter(job.target for job in replication.jobs(store).values()),
+            without_ha=nodes_without_ha(store), backup_jobs=working, may=ctx.rights(), now=time.time(),
+        )  # fmt: skip
+
+    def guest(self, vmid: int) -> GuestFacts:
+        """Returns a guest's facts, except those that only its node knows."""
+        store, node = self._ctx.store, self._owners.get(vmid, "")
+        if not node or (file := config_file(store, node, vmid)) is None:
+            raise ParameterError({"vms": f"VM {vmid} does not exist"})
+        config = parse_config(vmid, file.text, file.path)
+        disks = local_disks(config, {entry.id for entry in self._entries if entry.shared})
+        jobs, resource = replication.jobs_of(store, vmid), self._resources.get(str(vmid))
+        replicas = (self._freshness.of_job(job) for job in jobs if not (job.disabled or job.removing))
+        others = (other for other in store.membership.nodes if other != node)
+        last = self._last_backups.get(vmid)
+        return GuestFacts(
+            config, node, disks,
+            without_snapshots=frozenset(
+                disk.volume.storage
+                for disk in disks.values()
+                if disk.volume is not None and not self._has_snapshots(disk.volume.storage)
+            ),
+            jobs=jobs,
+            has_replica=any(replica is not None and replica.usable for replica in replicas),
+            failovers={other: self._fits.failover(vmid, file, other, replicated=True) for other in others},
+            ha_state=resource.options.get("state", "started") if resource is not None else None,
+            leaves_majority=has_majority(self._shape, without={node}),
+            backup_job=next((job for job, covered in self._covering if vmid in covered), None),
+            backup_failed=last is not None and bool(last.last_failure),
+            storages=self._backup_storages(node),
+        )  # fmt: skip
+
+    def _has_snapshots(self, storage: str) -> bool:
+        try:
+            snapshot_format(self._storages.open(self._storages.config().get(storage)))
+        except KvorumError:
+            return False
+        return True
+
+    def _backup_storages(self, node: str) -> list[Storage]:
+        silent = {each.storage for each in self._published.get(node, ()) if not each.available}
+        return [
+            Storage(entry.id, entry.shared, issubclass(entry.kind, BackupStorage), entry.id not in silent)
+            for entry in self._entries
+            if "backup" in entry.content
+            and entry.available_on(node)
+            and not entry.disabled
+            and is_visible(self._ctx, entry.id)
+        ]

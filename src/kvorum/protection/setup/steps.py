@@ -1,0 +1,153 @@
+"""Carries out one step of a plan on this node, for the user who has started "Protect".
+
+A step calls the API method that the user would call. So that method checks the user's rights and the
+request, and the audit log records the change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from urllib.parse import quote
+
+import msgspec
+
+from kvorum.backup.jobs import backup_jobs
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.error_codes import Cause
+from kvorum.core.errors import DeadlineExceeded, KvorumError
+from kvorum.guests import GuestManager
+from kvorum.ha.changes import read_file
+from kvorum.ha.config import RESOURCES
+from kvorum.ha.model import sid_in
+from kvorum.interface import Caller, Context, Router, TaskLog, Work
+from kvorum.protection.setup.model import Step
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.transfer.source import Sender
+from kvorum.storage import Storages
+from kvorum.tasks import TaskRunner, scheduler
+
+REPORT_S = 1.0
+
+
+class Taken(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a step. Nodes exchange it, so fields may only be added."""
+
+    upid: str = ""
+    """The task that the step has started, if it copies disks."""
+    warnings: list[str] = []
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """How far a step's task is. Nodes exchange it, so fields may only be added."""
+
+    has_ended: bool
+    progress: float = 0.0
+    error: str = ""
+    cause: Cause | None = None
+    warnings: list[str] = []
+
+
+class Steps:
+    """Takes steps on this node."""
+
+    def __init__(self, router: Router, caller: Caller) -> None:
+        self._router, self._caller = router, caller
+
+    async def take(self, ctx: Context, vmid: int, step: Step) -> Taken:
+        """Take a step, or start its task. Raises ``KvorumError``, also if the caller lacks a right."""
+        manager, node = ctx.service(GuestManager), ctx.store.node
+        if step.kind not in ("enable-ha", "keep", "schedule"):
+            manager.registry.file(vmid)  # the error says where the guest has gone
+        match step.kind:
+            case "add-job":
+                return await self._call(
+                    ctx, "POST", "/cluster/replication", {**step.settings, "id": step.job}
+                )
+            case "enable-job":
+                return await self._call(ctx, "PUT", f"/cluster/replication/{step.job}", {"disable": 0})
+            case "replicate":
+                return _replicate(ctx, vmid, step.job or "")
+            case "eject":
+                return await self._call(ctx, "PUT", f"/nodes/{node}/qemu/{vmid}/config", step.settings)
+            case "enable-ha":
+                return await self._call(ctx, "POST", f"/kvorum/nodes/{node}/ha/enable", {})
+            case "manage":
+                return await self._manage(ctx, vmid)
+            case "keep":
+                return await self._keep(ctx, vmid, step)
+            case "schedule":
+                return await self._schedule(ctx, vmid, step)
+            case "back-up":
+                return await self._call(ctx, "POST", f"/nodes/{node}/vzdump", {**step.settings, "vmid": vmid})
+
+    async def _manage(self, ctx: Context, vmid: int) -> Taken:
+        # Not the plan's state: HA would stop a guest that somebody has started since.
+        state = "stopped" if ctx.service(GuestManager).running(vmid) is None else "started"
+        sid, path = sid_in(ctx.store.guests(), vmid), "/cluster/ha/resources"
+        if any(section.id == str(vmid) for section in read_file(ctx.store, RESOURCES).file.sections):
+            return await self._call(ctx, "PUT", f"{path}/{sid}", {"state": state})
+        return await self._call(ctx, "POST", path, {"sid": sid, "state": state})
+
+    async def _keep(self, ctx: Context, vmid: int, step: Step) -> Taken:
+        storage = step.volumes[0].partition(":")[0]
+        for backup in await ctx.service(Storages).content(storage, vmid, ("backup",)):
+            if backup.volid in step.volumes and not backup.protected:
+                path = f"/nodes/{ctx.store.node}/storage/{storage}/content/{quote(backup.volid, safe='')}"
+                await self._call(ctx, "PUT", path, {"protected": 1})
+        return Taken()
+
+    async def _schedule(self, ctx: Context, vmid: int, step: Step) -> Taken:
+        job, file = backup_jobs(ctx.store).get(step.job or ""), ctx.store.read(scheduler.FILE)
+        if job is None or file is None or "vmid" not in job.options:
+            return await self._call(ctx, "POST", "/cluster/backup", {**step.settings, "vmid": vmid})
+        change = {"vmid": f"{job.options['vmid']},{vmid}", "digest": file.digest}
+        return await self._call(ctx, "PUT", f"/cluster/backup/{quote(job.id, safe='')}", change)
+
+    async def _call(self, ctx: Context, verb: str, path: str, parameters: Mapping[str, object]) -> Taken:
+        match, pairs = (
+            self._router.match(verb, path),
+            [(key, str(value)) for key, value in parameters.items()],
+        )
+        self._caller.authorise(match, ctx.identity, pairs)
+        result, warnings = await self._caller.answer(match, ctx.identity, pairs)
+        said = result.get("warnings", ()) if isinstance(result, dict) else ()  # as HA's answer has them
+        upid = result if isinstance(result, str) and result.startswith("UPID:") else ""
+        return Taken(upid=upid, warnings=[str(text) for text in (*said, *warnings)])
+
+
+def _replicate(ctx: Context, vmid: int, job: str) -> Taken:
+    """Start a task that runs a job, and ends when the cluster knows the restore point."""
+    ctx.require(f"/vms/{vmid}", "VM.Replicate")
+    runner, sender = ctx.service(Runner), ctx.service(Sender)
+
+    async def keep_reporting(log: TaskLog) -> None:
+        highest = 0  # the job may need a second, short run
+        while True:
+            highest = max(highest, sender.progress[job].percent)
+            log.progress(highest / 100)
+            await asyncio.sleep(REPORT_S / 2)
+
+    async def run(log: TaskLog) -> None:
+        async with cancelled_on_exit(asyncio.create_task(keep_reporting(log))):
+            await runner.run(job, log.line, announced=True)
+
+    return Taken(upid=ctx.service(TaskRunner).start(Work("replicate", job, run), ctx.identity.name))
+
+
+async def report(tasks: TaskRunner, upid: str) -> Report:
+    """Returns a task's result, or its progress if it still runs after ``REPORT_S``."""
+    try:
+        record = await tasks.wait(upid, REPORT_S)
+    except DeadlineExceeded:
+        return Report(has_ended=False, progress=tasks.find(upid).progress or 0.0)
+    try:
+        lines = await tasks.lines(upid)
+    except KvorumError:
+        lines = []
+    if record.succeeded:
+        warnings = [line.removeprefix("WARN: ") for line in lines if line.startswith("WARN: ")]
+        return Report(has_ended=True, progress=1.0, warnings=warnings)
+    # A backup's status is only "job errors".
+    reasons = [line.removeprefix("ERROR: ") for line in lines if line.startswith("ERROR: ")]
+    return Report(has_ended=True, error=reasons[-1] if reasons else record.status, cause=record.cause)

@@ -1,0 +1,105 @@
+"""Finds out what only this node knows for a plan: which guests run, their data, and a storage's backups."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+
+import msgspec
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
+from kvorum.guests import GuestConfig, GuestManager
+from kvorum.interface import Context
+from kvorum.protection.setup.model import Backup
+from kvorum.storage import Storages, prune
+from kvorum.storage.model import StorageStatus
+
+
+class StorageSurvey(msgspec.Struct, frozen=True, kw_only=True):
+    """A storage's space, and the backups of the guests in question."""
+
+    status: StorageStatus | None = None
+    error: str = ""
+    backups: list[Backup] = []
+
+
+class Survey(msgspec.Struct, frozen=True, kw_only=True):
+    """One node's answer. Nodes exchange it, so fields may only be added."""
+
+    running: list[int] = []
+    data_bytes: dict[str, int] = {}
+    """The data that a backup of each of the node's guests would read, by the guest's id."""
+    storages: dict[str, StorageSurvey] = {}
+
+
+async def survey(ctx: Context, vmids: Collection[int], storages: Collection[str]) -> Survey:
+    """Returns the survey of some guests and backup storages. The caller has checked the rights on both."""
+    manager = ctx.service(GuestManager)
+    own = [vmid for vmid in vmids if manager.registry.owner(vmid) == ctx.store.node]
+    answers = await asyncio.gather(*(_storage(ctx, name, vmids) for name in storages))
+    return Survey(
+        running=[vmid for vmid in own if manager.running(vmid) is not None],
+        data_bytes=await _data_bytes(ctx, [manager.registry.config(vmid) for vmid in own])
+        if storages
+        else {},
+        storages=dict(zip(storages, answers, strict=True)),
+    )
+
+
+async def _storage(ctx: Context, name: str, vmids: Collection[int]) -> StorageSurvey:
+    storages = ctx.service(Storages)
+    try:
+        volumes = await storages.content(name, _only(vmids), ("backup",))
+        state = await storages.state(storages.config().get(name))
+    except KvorumError as error:
+        return StorageSurvey(error=str(error))
+    backups = [
+        Backup(
+            node=ctx.store.node,
+            volid=each.volid,
+            vmid=each.vmid,
+            ctime=each.ctime,
+            protected=bool(each.protected),
+        )
+        for each in volumes
+        if each.vmid is not None and each.vmid in vmids
+        # No job prunes a renamed backup, or one of an earlier guest.
+        if not each.earlier and prune.parse_backup_name(each.volid)
+    ]
+    return StorageSurvey(status=state.status, backups=backups)
+
+
+async def _data_bytes(ctx: Context, configs: Collection[GuestConfig]) -> dict[str, int]:
+    """A disk counts with its full size, unless its storage tells the caller how much of it is in use."""
+    disks = [
+        (config.vmid, disk.volume, disk.size_bytes or 0)
+        for config in configs
+        for key, disk in config.disks.items()
+        if disk.volume is not None
+        and not disk.is_cdrom
+        and disk.flag("backup", config.type is GuestType.VM or key == "rootfs")
+    ]
+    used: dict[str, int] = {}
+    for name in {volume.storage for _, volume, _ in disks}:
+        if is_visible(ctx, name):
+            with contextlib.suppress(KvorumError):
+                only = _only([config.vmid for config in configs])
+                volumes = await ctx.service(Storages).content(name, only, ("images",))
+                used |= {each.volid: each.used for each in volumes if not each.parent}
+    sums = {str(config.vmid): 0 for config in configs}
+    for vmid, volume, size in disks:
+        sums[str(vmid)] += min(size, used.get(str(volume)) or size)
+    return sums
+
+
+def is_visible(ctx: Context, storage: str) -> bool:
+    """Returns whether the caller may list a storage."""
+    return any(
+        ctx.allowed(f"/storage/{storage}", name) for name in ("Datastore.Audit", "Datastore.AllocateSpace")
+    )
+
+
+def _only(vmids: Collection[int]) -> int | None:
+    return next(iter(vmids)) if len(vmids) == 1 else None

@@ -1,0 +1,212 @@
+"""Runs the task "Protect": takes each guest through its replica, HA and backups.
+
+A node copies one guest at a time, and the nodes work side by side. A guest's failure ends the work for that
+guest only. Each part is planned again right before it begins, because a copy can take hours.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+import msgspec
+
+from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
+from kvorum.interface import Context, Peers, TaskLog, Work, on_behalf_of
+from kvorum.protection.setup.model import PARTS, Choices, GuestPlan, Part, Plan, Step
+from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old
+from kvorum.protection.setup.steps import Report, Taken
+from kvorum.tasks.remote import MAX_FAILURES, RETRY_DELAY_S
+
+TYPE = "protect"
+STEP_S = 100.0
+HA_REPORT_S = 60.0
+_COPIES = ("replicate", "back-up")
+_NAMES: Mapping[Part, str] = {"replica": "replica", "ha": "HA", "backup": "backup"}
+
+
+def check(plan: Plan, choices: Choices) -> None:
+    """Raise ``KvorumError`` if the task must not begin. Does no I/O."""
+    is_idle = not any(guest.steps() for guest in plan.guests)
+    for guest in plan.guests:
+        for part in PARTS:
+            obstacle = guest.part(part).obstacle
+            if obstacle is not None and obstacle.code == "right" and choices.wanted.get(part, is_idle):
+                raise PermissionDenied(obstacle.message)
+    if choices.prune_existing is None and (asked := [guest for guest in plan.guests if guest.at_risk]):
+        counts = ", ".join(f"{len(guest.at_risk)} of {guest.label}" for guest in asked)
+        message = (
+            f"the job's retention ({choices.retention}) would in time remove backups that exist already "
+            f"({counts}); allow that with 1, or choose 0 to mark them as protected"
+        )
+        raise ParameterError({"prune-existing": message})
+
+
+class Protecting:
+    """One run of the task."""
+
+    def __init__(self, ctx: Context, plan: Plan, choices: Choices) -> None:
+        self._ctx, self._plan, self._choices = ctx, plan, choices
+        self._peers = ctx.service(Peers)
+        self._copies = sum(step.kind in _COPIES for guest in plan.guests for step in guest.steps())
+        self._copied: dict[tuple[int, str], float] = {}
+        """The progress of each copy from 0 to 1, by the guest and the step's kind."""
+        self._failures: dict[str, KvorumError] = {}
+        self._preparing = asyncio.Lock()
+        """Held from a part's plan until its copy begins. Guests share a backup job and HA's services."""
+
+    def work(self) -> Work:
+        """Returns the task. Its id is the guest's, if it has only one."""
+        guests = self._plan.guests
+        return Work(TYPE, str(guests[0].vmid) if len(guests) == 1 else "", self._run)
+
+    async def _run(self, log: TaskLog) -> None:
+        self._announce(log)
+        by_node: dict[str, list[GuestPlan]] = {}
+        for guest in self._plan.guests:
+            by_node.setdefault(guest.node, []).append(guest)
+        async with asyncio.TaskGroup() as group:
+            for guests in by_node.values():
+                group.create_task(self._protect_each(guests, log))
+        if not self._failures:
+            return
+        (label, first), *others = self._failures.items()
+        again = "the earlier steps stay done, and another run does the rest"
+        if others:
+            raise KvorumError(f"{', '.join(self._failures)} failed, as the log says; {again}")
+        raise KvorumError(f"{label}: {first}; {again}").with_cause(first.cause)
+
+    def _announce(self, log: TaskLog) -> None:
+        """Log what the guests don't get, and what is unsafe about the rest."""
+        wanted, cautions = self._choices.wanted, Counter[str]()
+        for guest in self._plan.guests:
+            for name in (name for name in PARTS if wanted.get(name, True)):
+                part, start = guest.part(name), f"{guest.label}: no {_NAMES[name]}"
+                if part.obstacle is not None:
+                    is_expected = part.obstacle.code in ("alone", "template") and name not in wanted
+                    (log.line if is_expected else log.warn)(f"{start}: {part.obstacle.message}")
+                elif part.state == "offered":
+                    reason = part.warnings[0].message if part.warnings else "its replication job is disabled"
+                    log.warn(f"{start}: {reason}; '--{name} 1' sets it up anyway")
+                cautions.update(each.message for each in part.warnings if part.state == "chosen")
+            if not guest.steps():
+                log.line(f"{guest.label}: nothing to do")
+        for message in cautions:
+            log.line(f"note: {message}")
+        for space in self._plan.space:
+            if not space.fits:
+                log.warn(f"storage '{space.storage}' may be too small for all backups that the job keeps")
+
+    async def _protect_each(self, guests: Sequence[GuestPlan], log: TaskLog) -> None:
+        for guest in guests:
+            try:
+                for part in (part for part in PARTS if guest.part(part).state == "chosen"):
+                    await self._set_up(guest, part, log)
+            except KvorumError as error:
+                self._failures[guest.label] = error
+                log.line(f"ERROR: {guest.label}: {error}")
+            else:
+                if guest.steps():
+                    log.line(f"{guest.label}: all steps are done")
+
+    async def _set_up(self, guest: GuestPlan, part: Part, log: TaskLog) -> None:
+        async with self._preparing:
+            steps = await self._steps_now(guest, part)
+            for step in (step for step in steps if step.kind not in _COPIES):
+                await self._take(guest, step, log)
+        for step in (step for step in steps if step.kind in _COPIES):
+            await self._take(guest, step, log)
+
+    async def _steps_now(self, guest: GuestPlan, part: Part) -> list[Step]:
+        """Returns the steps that a part still needs, with the target and the storage of the first plan."""
+        settings = {key: value for step in guest.steps() for key, value in step.settings.items()}
+        choices = replace(
+            self._choices, wanted={name: name == part for name in PARTS},
+            target=settings.get("target", ""), storage=settings.get("storage", ""),
+        )  # fmt: skip
+        plan = await plan_for(self._ctx, [guest.vmid], choices)
+        check(plan, choices)
+        now = plan.guests[0].part(part)
+        if now.obstacle is not None:
+            raise KvorumError(f"no {_NAMES[part]}: {now.obstacle.message}")
+        return now.steps
+
+    async def _take(self, guest: GuestPlan, step: Step, log: TaskLog) -> None:
+        log.line(f"{guest.label}: {step.text}")
+        self._show(guest, step, 0.0, log)
+        try:
+            for node in step.nodes or [self._ctx.store.node]:
+                for warning in await self._take_on(node, guest, step, log):
+                    log.warn(f"{guest.label}: {warning}")
+            if step.kind == "enable-ha":
+                await self._until_ha_runs()
+        except KvorumError as error:
+            raise KvorumError(f"can't {step.text}: {error}").with_cause(error.cause) from error
+        self._show(guest, step, 1.0, log)
+
+    async def _take_on(self, node: str, guest: GuestPlan, step: Step, log: TaskLog) -> list[str]:
+        """Take a step on one node, and return its warnings. A cancellation stops the step's task."""
+        starting = asyncio.create_task(self._start(node, guest.vmid, step))
+        try:
+            taken = await asyncio.shield(starting)
+            if not taken.upid:
+                return taken.warnings
+            log.line(f"{guest.label}: task {taken.upid}")
+            while not (report := await self._report(node, taken.upid)).has_ended:
+                self._show(guest, step, report.progress, log)
+        except asyncio.CancelledError:
+            with contextlib.suppress(KvorumError):
+                if upid := (await starting).upid:
+                    await self._call(node, "DELETE", {"upid": upid}, "/task")
+            if step.kind == "replicate":
+                log.line(f"{guest.label}: replication job {step.job} stays, and goes on copying")
+            raise
+        if report.error:
+            raise KvorumError(report.error).with_cause(report.cause)
+        return [*taken.warnings, *report.warnings]
+
+    async def _start(self, node: str, vmid: int, step: Step) -> Taken:
+        request = {
+            "vmid": vmid,
+            "step": msgspec.json.encode(step).decode(),
+            **on_behalf_of(self._ctx.identity),
+        }
+        return msgspec.convert(await self._call(node, "POST", request), Taken)
+
+    async def _report(self, node: str, upid: str) -> Report:
+        for _ in range(MAX_FAILURES - 1):  # the node's daemon may be restarting
+            with contextlib.suppress(KvorumError):
+                return await self._ask(node, upid)
+            await asyncio.sleep(RETRY_DELAY_S)
+        return await self._ask(node, upid)
+
+    async def _ask(self, node: str, upid: str) -> Report:
+        return msgspec.convert(await self._call(node, "GET", {"upid": upid}, "/task"), Report, strict=False)
+
+    async def _call(self, node: str, verb: str, parameters: Mapping[str, object], below: str = "") -> object:
+        try:
+            return await self._peers.call(
+                node, verb, NODE_PATH.format(node=node) + below, parameters, timeout=STEP_S
+            )
+        except NotImplementedHere:
+            raise KvorumError(too_old(node).message) from None
+
+    async def _until_ha_runs(self) -> None:
+        try:
+            async with asyncio.timeout(HA_REPORT_S):
+                while nodes_without_ha(self._ctx.store):  # noqa: ASYNC110  # no event announces a report
+                    await asyncio.sleep(0.5)
+        except TimeoutError:
+            nodes = ", ".join(nodes_without_ha(self._ctx.store))
+            raise KvorumError(f"the HA services on {nodes} don't report; read the system log there") from None
+
+    def _show(self, guest: GuestPlan, step: Step, fraction: float, log: TaskLog) -> None:
+        """Report the task's progress. Only the copies count, because the other steps take no time."""
+        if step.kind in _COPIES:
+            self._copied[guest.vmid, step.kind] = fraction
+        log.progress(
+            min(1.0, sum(self._copied.values()) / max(1, self._copies)), f"{guest.label}: {step.text}"
+        )

@@ -1,0 +1,115 @@
+"""Tests the plan of "Protect"."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from kvorum.core.guest_types import GuestType
+from kvorum.core.sections import Section, parse
+from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Code, Finding, Verdict
+from kvorum.guests.fit.model import local_disks
+from kvorum.protection.setup.model import Backup, Choices, GuestPlan
+from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
+from kvorum.replication.jobs.config import Job
+from kvorum.storage.model import StorageStatus
+
+GIB, NOW = 1 << 30, time.mktime((2026, 3, 13, 12, 0, 0, 0, 0, -1))
+CLUSTER = ClusterFacts({"n1": 64, "n2": 64, "n3": 128}, {}, (), (), lambda path, privilege: True, NOW)
+LOCAL, NAS = Storage("local", is_shared=False), Storage("nas", is_shared=True)
+DISK = "scsi0: local:100/vm-100-disk-0.qcow2,size=8G"
+
+
+def guest(text: str = DISK, found: dict[str, Finding] | None = None, **facts: Any) -> GuestFacts:
+    type = GuestType.CONTAINER if "rootfs" in text else GuestType.VM
+    config = parse_config(100, f"{text}\n", type.config_path("n1", 100))
+    findings = {node: (finding,) for node, finding in (found or {}).items()}
+    failovers = {node: Verdict(config, findings.get(node, ())) for node in ("n2", "n3")}
+    usual = GuestFacts(config, "n1", local_disks(config, {"nas"}), failovers=failovers, storages=[LOCAL, NAS])
+    return replace(usual, **facts)
+
+
+def planned(facts: GuestFacts, cluster: ClusterFacts = CLUSTER, **choices: Any) -> GuestPlan:
+    return plan([facts], cluster, Choices(**choices)).guests[0]
+
+
+def job(options: str) -> Section:
+    return parse("vzdump: nightly\n" + "".join(f"\t{line}\n" for line in options.split(";")))[0]
+
+
+def test_the_defaults_choose_the_largest_node_and_a_storage_away_from_the_disks() -> None:
+    result = planned(guest())
+    assert [step.kind for step in result.steps()] == ["add-job", "replicate", "manage", "schedule", "back-up"]
+    assert (result.targets, result.storages, result.backup.warnings) == (["n3", "n2"], ["nas", "local"], [])
+    assert result.steps()[-1].settings["remove"] == "0"
+
+
+def test_replicas_are_spread_by_the_nodes_memory_and_avoid_a_node_that_could_not_start_the_guest() -> None:
+    plans = plan([guest()] * 6, CLUSTER, Choices()).guests
+    assert sorted(each.replica.steps[0].settings["target"] for each in plans) == ["n2"] * 2 + ["n3"] * 4
+    assert planned(guest(found={"n3": Finding(Code.BRIDGE, "no vmbr1", "add it")})).targets == ["n2", "n3"]
+
+
+def test_backups_beside_the_disks_and_too_little_space_are_named() -> None:
+    surveyed = Surveyed(data_bytes=10 * GIB, status=StorageStatus(total=500 * GIB, used=0, avail=200 * GIB))
+    one = guest(storages=[LOCAL], surveyed=surveyed)
+    assert [each.code for each in planned(one).backup.warnings] == ["same-storage", "same-node"]
+    spaces = [plan([one] * count, CLUSTER, Choices()).space for count in (1, 2)]
+    assert [(each.need // GIB, each.fits) for (each,) in spaces] == [(120, True), (230, False)]
+    (space,) = plan(
+        [replace(one, storages=[Storage("pbs", True, deduplicates=True)])], CLUSTER, Choices()
+    ).space
+    assert (space.need, space.node) == (10 * GIB, None)
+
+
+LACKS_LOCAL = Finding(Code.STORAGE, "no storage", "add it", value="local")
+BIND = Finding(Code.PATH, "bound", "share it", "mp0", "/srv")
+NO_BRIDGE = Finding(Code.BRIDGE, "no vmbr1", "add it")
+
+
+@pytest.mark.parametrize(
+    ("facts", "replica", "ha"),
+    [
+        (guest(failovers={}), "alone", "alone"),
+        (guest(f"{DISK}\ntemplate: 1"), "template", "template"),
+        (guest(f"{DISK},replicate=0"), "excluded", "excluded"),
+        (guest(f"{DISK}\nscsi1: local:100/vm-100-disk-1.raw,replicate=0"), "chosen", "excluded"),
+        (guest(without_snapshots=frozenset({"local"})), "no-snapshots", "needs-replica"),
+        (guest(found={"n2": LACKS_LOCAL, "n3": LACKS_LOCAL}), "no-target", "needs-replica"),
+        (guest(found={"n2": NO_BRIDGE, "n3": NO_BRIDGE}), "chosen", "unfit"),
+        (guest("rootfs: nas:100/vm-100-disk-0.raw", {"n2": BIND, "n3": BIND}), "needless", "bound"),
+        (guest(jobs=[Job("100-0", 100, "n2", "n1", None, disabled=True)]), "offered", "needs-replica"),
+        (guest(leaves_majority=False), "chosen", "offered"),
+        (guest(has_replica=True, ha_state="started"), "done", "done"),
+    ],
+)
+def test_what_would_fail_or_do_harm_is_not_chosen(facts: GuestFacts, replica: str, ha: str) -> None:
+    result = planned(facts)
+    parts = (result.replica, result.ha)
+    assert [part.obstacle.code if part.obstacle else part.state for part in parts] == [replica, ha]
+
+
+def test_a_guest_joins_only_a_job_that_does_exactly_the_same() -> None:
+    settings = planned(guest()).backup.steps[0].settings
+    same = ";".join(f"{key} {value}" for key, value in settings.items())
+    jobs = {f"{same};vmid 7": "nightly", f"{same};vmid 7;node n1": None, f"{same};pool a": None}
+    jobs["vmid 7;storage nas;schedule 02:00"] = None
+    for options, joined in jobs.items():
+        assert planned(guest(), replace(CLUSTER, backup_jobs=[job(options)])).backup.steps[0].job == joined
+
+
+@pytest.mark.parametrize(
+    ("hours", "failed", "state"), [(9, False, "done"), (9, True, "chosen"), (11, False, "chosen")]
+)
+def test_a_guest_with_a_job_is_backed_up_unless_the_last_run_has_left_a_backup(
+    hours: int, failed: bool, state: str
+) -> None:
+    backup = Backup(node="n1", volid="nas:backup/a", vmid=100, ctime=int(NOW) - hours * 3600, protected=False)
+    nightly = job("vmid 100;storage nas;schedule 02:00")
+    result = planned(guest(backup_job=nightly, backup_failed=failed, surveyed=Surveyed(backups=[backup])))
+    assert (result.backup.state, result.at_risk) == (state, [])
+    assert "schedule" not in [step.kind for step in result.steps()]

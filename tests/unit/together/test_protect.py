@@ -1,0 +1,224 @@
+"""Tests the task "Protect" on real daemons, with copies that take long enough for the features to meet."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import plain_containers
+import pytest
+from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
+from three_nodes import TaskFailed, ThreeNodes, until
+
+from kvorum.cli.arguments import Presentation
+from kvorum.cli.output import protect as printer
+from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
+from kvorum.ha.changes import read_file
+from kvorum.ha.config import RESOURCES
+from kvorum.node.services import ServiceControl
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.tasks import TaskRunner
+
+PATH = "/kvorum/cluster/protect"
+MIB = 1 << 20
+
+
+async def create_filled(nodes: ThreeNodes, vmid: int, node: str, data_mib: int = 4, **settings: str) -> None:
+    """Create a VM whose disk has data that neither a replica nor a backup can skip."""
+    await nodes.create(vmid, node, scsi0="local:0.02,format=raw", **settings)
+    with nodes.image(node, nodes.config(vmid).disks["scsi0"].volume).open("r+b") as image:
+        image.write(os.urandom(data_mib * MIB))
+
+
+async def backups(nodes: ThreeNodes, storage: str = "shared", node: str = "n1") -> list[dict[str, Any]]:
+    return await nodes.call("GET", f"/nodes/{node}/storage/{storage}/content", {"content": "backup"})
+
+
+def has_replica(nodes: ThreeNodes, vmid: int) -> bool:
+    return any(replica.usable for replica in FreshnessReader(nodes["n1"].store).of(vmid))
+
+
+def managed(nodes: ThreeNodes) -> dict[str, str]:
+    return {each.id: each.options["state"] for each in read_file(nodes.store, RESOURCES).file.sections}
+
+
+def running(nodes: ThreeNodes, node: str, type: str) -> list[Any]:
+    return [task for task in nodes[node].service(TaskRunner).running() if task.upid.type == type]
+
+
+async def steps(nodes: ThreeNodes, vmid: int, **choices: object) -> list[str]:
+    (guest,) = (await nodes.call("GET", PATH, {"vms": vmid, **choices}))["guests"]
+    parts = (guest[name] for name in ("replica", "ha", "backup"))
+    return [step["kind"] for part in parts if part["state"] == "chosen" for step in part["steps"]]
+
+
+async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNodes) -> None:
+    nodes, iso = three_nodes, three_nodes["n3"].paths.state / "vz/template/iso/setup.iso"
+    iso.parent.mkdir(parents=True, exist_ok=True)
+    iso.write_bytes(bytes(1 << 16))
+    await create_filled(nodes, 100, "n3", 7, ide2="local:iso/setup.iso,media=cdrom")
+    await nodes.run("POST", f"{nodes.vm(100)}/status/start")
+    plan = await nodes.call("GET", PATH, {"vms": 100})
+    (space,) = plan["space"]
+    assert (space["storage"], space["backups"], space["fits"]) == ("shared", 11, 1)
+    assert 12 * 7 * MIB <= space["need"] < 12 * 8 * MIB < space["free"]
+    assert "11 backups of each guest need up to 84" in printer.plan(plan, Presentation())
+
+    # The copy outlasts the 5 s after which a backup would cancel it.
+    upid = await nodes.call("POST", PATH, {"vms": 100, "rate": 1.1, "target": "n2"})
+    await until(lambda: (nodes["n1"].service(TaskRunner).find(upid).progress or 0) > 0.1)
+    assert not has_replica(nodes, 100) and not managed(nodes) and not running(nodes, "n3", "vzdump")
+    await until(lambda: managed(nodes))
+    assert has_replica(nodes, 100)
+    task = await nodes.wait(upid)
+    assert task.status == "OK", task.log
+    (run,) = await nodes.tasks("n3", "replicate")
+    assert run.succeeded and "error" not in run.log
+    (job,) = await nodes.call("GET", "/cluster/backup")
+    assert (job["vmid"], job["storage"], job["schedule"]) == ("100", "shared", "02:00")
+    assert job["prune-backups"] == {"keep-daily": 7, "keep-weekly": 4}
+    assert len(await backups(nodes)) == 1 and managed(nodes) == {"100": "started"}
+    assert await steps(nodes, 100) == []
+
+    await nodes.call("DELETE", f"/nodes/n1/storage/shared/content/{_quoted((await backups(nodes))[0])}")
+    await nodes.tasks("n1", "imgdel")
+    assert await steps(nodes, 100) == ["back-up"]
+
+
+def _quoted(backup: dict[str, Any]) -> str:
+    return backup["volid"].replace("/", "%2F")
+
+
+async def test_another_run_goes_on_after_a_failure_a_stop_and_a_restart(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes, refusals = three_nodes, ["systemd does not answer"]
+
+    async def enable(control: ServiceControl, units: object) -> None:
+        if refusals:
+            raise KvorumError(refusals.pop())
+        await nodes["n3"].start_ha()
+
+    monkeypatch.setattr(ServiceControl, "enable", enable)
+    await create_filled(nodes, 100, "n2")
+    await nodes["n3"].stop_ha()
+    with pytest.raises(TaskFailed, match="VM 100: can't enable HA on n3: systemd does not answer"):
+        await nodes.run("POST", PATH, {"vms": 100})
+    assert await steps(nodes, 100) == ["enable-ha", "manage", "schedule", "back-up"]
+
+    slowly = {"vms": 100, "bwlimit": 100}
+    upid = await nodes.call("POST", PATH, slowly)
+    await until(lambda: running(nodes, "n2", "vzdump") and nodes.config(100).text("lock"))
+    await nodes.call("DELETE", f"/nodes/n1/tasks/{upid}")
+    assert (await nodes.wait(upid)).status == "interrupted: stopped by root@pam"
+    assert not running(nodes, "n2", "vzdump") and not nodes.config(100).text("lock")
+    assert await steps(nodes, 100) == ["back-up"]
+
+    await nodes.call("POST", PATH, slowly)
+    await until(lambda: running(nodes, "n2", "vzdump"))
+    await nodes["n1"].restart_daemon()
+    await nodes.tasks("n2", "vzdump")
+    (job,) = await nodes.call("GET", "/cluster/backup")
+    await nodes.call("PUT", f"/cluster/backup/{job['id']}", {"delete": "bwlimit"})
+    await nodes.run("POST", PATH, {"vms": 100})
+    assert len(await backups(nodes)) == 1 and len(await nodes.call("GET", "/cluster/replication")) == 1
+    assert managed(nodes) == {"100": "stopped"} and not nodes.runs_on(100)
+
+
+@needs_mounts
+async def test_many_guests_share_one_job_and_a_failure_spares_the_others(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create_filled(cluster, 100, "n1", 1)
+    await create_filled(cluster, 101, "n1", 1)
+    await plain_containers.create(cluster, 200, node="n2")
+    await cluster.create(102, "n3", scsi0="shared:0.01")
+    cluster.image("n1", cluster.config(100).disks["scsi0"].volume).unlink()
+    task = await cluster.wait(await cluster.call("POST", PATH, {"vms": "100,101,102,200"}))
+    assert task.status.startswith("VM 100: can't copy the disks to n2"), task.log
+    assert "note: the backups lie beside the disks on 'shared'" in task.log
+    assert managed(cluster).keys() == {"101", "102", "200"}
+    (job,) = await cluster.call("GET", "/cluster/backup")
+    assert sorted(job["vmid"].split(",")) == ["101", "102", "200"]
+    assert sorted(backup["vmid"] for backup in await backups(cluster)) == [101, 102, 200]
+    jobs = await cluster.call("GET", "/cluster/replication")
+    assert {job["guest"]: job["target"] for job in jobs} == {100: "n2", 101: "n3", 200: "n1"}
+
+
+async def test_existing_backups_are_pruned_only_with_consent_and_other_jobs_stay(
+    three_nodes: ThreeNodes,
+) -> None:
+    nodes, only_backups = three_nodes, {"replica": 0, "ha": 0, "storage": "local"}
+    for vmid in (100, 101, 102):
+        await nodes.create(vmid, "n3" if vmid == 100 else "n1", scsi0="shared:0.01")
+    await nodes.run("POST", "/nodes/n3/vzdump", {"vmid": 100, "storage": "local"})
+    await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n1"})
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 101, "storage": "local"})
+    await nodes.call(
+        "POST", "/cluster/backup", {"id": "old", "vmid": 102, "storage": "local", "schedule": "02:00"}
+    )
+    (old,) = await nodes.call("GET", "/cluster/backup")
+
+    with pytest.raises(ParameterError) as refusal:
+        await nodes.call("POST", PATH, {"vms": "100,101,102", **only_backups})
+    assert "(1 of VM 100, 1 of VM 101)" in refusal.value.errors["prune-existing"]
+    assert await nodes.call("GET", "/cluster/backup") == [old]
+    await nodes.run("POST", PATH, {"vms": "100,102", "prune-existing": 0, **only_backups})
+    await nodes.run("POST", PATH, {"vms": 101, "prune-existing": 1, **only_backups})
+    assert [backup.get("protected") for backup in await backups(nodes, "local", "n3")] == [1]
+    assert not any(backup.get("protected") for backup in await backups(nodes, "local"))
+    unchanged, new = await nodes.call("GET", "/cluster/backup")
+    assert unchanged == old and new["vmid"] == "100,101"
+
+
+async def test_each_step_needs_the_callers_own_rights(three_nodes: ThreeNodes) -> None:
+    nodes, user = three_nodes, "anna@pve"
+    await create_filled(nodes, 100, "n2", 3)
+    await nodes.call("POST", "/access/users", {"userid": user})
+    roles = {"Look": "Sys.Audit", "Copy": "VM.Audit,VM.Replicate", "Console": "Sys.Console"}
+    for role, privileges in roles.items():
+        await nodes.call("POST", "/access/roles", {"roleid": role, "privs": privileges})
+
+    async def grant(path: str, role: str, delete: int = 0) -> None:
+        await nodes.call("PUT", "/access/acl", {"path": path, "users": user, "roles": role, "delete": delete})
+
+    await grant("/", "Look")
+    with pytest.raises(PermissionDenied, match=r"VM\.Audit"):
+        await nodes.call("GET", PATH, {"vms": 100}, user=user)
+    await grant("/vms/100", "Look,Copy")
+    plan = await nodes.call("GET", PATH, {"vms": 100}, user=user)
+    assert plan["guests"][0]["ha"]["obstacle"]["value"] == "Sys.Console" and not plan["guests"][0]["storages"]
+    with pytest.raises(PermissionDenied, match=r"Sys\.Console"):
+        await nodes.call("POST", PATH, {"vms": 100, "ha": 1}, user=user)
+
+    await grant("/", "Console")
+    upid = await nodes.call("POST", PATH, {"vms": 100, "rate": 2}, user=user)
+    await until(lambda: running(nodes, "n2", "replicate"))
+    assert running(nodes, "n2", "replicate")[0].upid.user == user
+    await grant("/", "Console", delete=1)
+    task = await nodes.wait(upid)
+    assert "(/, Sys.Console)" in task.status and "WARN: VM 100: no backup" in task.log
+    assert has_replica(nodes, 100) and not managed(nodes)
+    step = {"vmid": 100, "user": user, "step": '{"kind": "manage", "text": "", "nodes": []}'}
+    with pytest.raises(PermissionDenied, match=r"Sys\.Console"):
+        await nodes["n1"].call("n2", "POST", "/kvorum/nodes/n2/protect", step)
+
+
+async def test_a_node_that_is_too_old_or_off_is_named(three_nodes: ThreeNodes) -> None:
+    nodes, answer = three_nodes, three_nodes["n2"].answer
+
+    async def as_old(identity: Any, verb: str, path: str, *others: Any) -> Any:
+        if path.endswith(("/protect", "/backup-exports")):
+            raise NotImplementedHere(f"Method '{verb} {path}' not implemented")
+        return await answer(identity, verb, path, *others)
+
+    await nodes.create(100, "n2", scsi0="local:0.01")
+    await nodes.create(101, "n3", scsi0="local:0.01")
+    nodes.patch.setattr(nodes["n2"], "answer", as_old)
+    await nodes["n3"].kill()
+    task = await nodes.run("POST", PATH, {"vms": "100,101"})
+    assert task.status.startswith("WARNINGS") and await nodes.call("GET", "/cluster/replication") == []
+    assert "VM 100: no backup: node 'n2' needs Kvorum 0.4" in task.log
+    assert "VM 101: no backup: node 'n3' does not answer" in task.log
+    with pytest.raises(KvorumError, match=r"node 'n2' needs Kvorum 0\.4 to send a backup"):
+        await nodes.call(
+            "POST", "/nodes/n1/qemu", {"vmid": 102, "archive": "local:backup/a", "archive-node": "n2"}
+        )
