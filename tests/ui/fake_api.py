@@ -23,6 +23,7 @@ import fake_node
 import fake_notifications
 import fake_operations
 import fake_problems
+import fake_protect
 import fake_replication
 import fake_rights
 import fake_rolling
@@ -211,6 +212,7 @@ def application(world: World) -> web.Application:
     fake_backup_jobs.add_routes(app, api)
     fake_problems.add_routes(app, api)
     fake_operations.add_routes(app, api)
+    fake_protect.add_routes(app, api)
     fake_rolling.add_routes(app, api)
     fake_verdicts.add_routes(app, api)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/ha/enable", fake_ha.enable)

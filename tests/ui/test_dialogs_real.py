@@ -148,7 +148,7 @@ def test_a_backup_job_is_added_changed_switched_off_and_removed(root: Page, api:
     root.get_by_role("button", name="Add", exact=True).click()
     dialog.get_by_label("VMs to back up").select_option("All but some")
     dialog.get_by_label("102 mail").check()
-    dialog.get_by_label("Backups to keep").select_option("by number")
+    expect(dialog.get_by_label("Backups to keep")).to_have_value("rules")
     dialog.get_by_label("Daily").fill("5")
     dialog.get_by_label("Test one backup after each run").check()
     dialog.locator("#storage").select_option("shared")

@@ -357,7 +357,7 @@ class TestBackup:
         press(page, "Delete")
         expect(page.get_by_text("There is no backup of this VM yet.")).to_be_visible()
 
-    def test_backups_on_the_former_node_of_a_guest_are_shown_and_restored_there(
+    def test_backups_on_the_former_node_of_a_guest_are_shown_and_restored_anywhere(
         self, page: Page, server: Any
     ) -> None:
         volume = "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma.zst"
@@ -368,12 +368,19 @@ class TestBackup:
         expect(page.get_by_text("No answer from: local on pve3")).to_be_visible()
         backup = row(page, "local on pve2")
         backup.get_by_role("button", name="Restore").click()
-        expect(page.get_by_role("dialog")).to_contain_text("migrate it to pve2 first")
-        expect(page.get_by_label("VM ID")).not_to_have_value("100")
+        expect(page.get_by_role("dialog")).to_contain_text("If only pve2 has the backup, it sends it to pve")
+        page.get_by_label("VM ID").fill("950")
+        expect(page.get_by_role("dialog").get_by_label("Node")).to_have_value("pve2")
+        page.get_by_role("dialog").get_by_label("Node").select_option("pve")
         press(page, "Restore")
         expect(page.get_by_role("dialog")).to_have_count(0)
-        assert last_request(server)[:2] == ("POST", "/nodes/pve2/qemu")
-        assert last_request(server)[2]["archive"] == volume
+        assert last_request(server)[:2] == ("POST", "/nodes/pve/qemu")
+        assert last_request(server)[2] == {
+            "vmid": "950",
+            "archive": volume,
+            "archive-node": "pve2",
+            "unique": "1",
+        }
 
 
 class TestReplication:

@@ -24,32 +24,54 @@ def open_dialog(page: Page, vmid: int = 100) -> Locator:
 def test_protection_switches_ha_on_and_goes_on_after_a_failure(page: Page, server: Any) -> None:
     world = server.world
     details(server).settings |= {"scsi0": LOCAL_DISK, "ide2": "local:iso/debian-13.iso,media=cdrom"}
-    world.backup_jobs = {"others": {"vmid": "101", "storage": "local", "schedule": "02:00"}}
-    world.guests[100]["findings"] = {"not_allowed_nodes": {"pve2": {"unavailable_storages": ["local"]}}}
     world.ha.agents, world.ha.refuse = set(), "no usable watchdog"
     dialog = open_dialog(page)
-    expect(dialog.get_by_role("option", name="pve")).to_have_text(["pve3"])
+    expect(dialog.get_by_role("option", name="pve")).to_have_text(["pve3", "pve2"])
+    expect(dialog).to_contain_text("HA will be enabled on pve, pve2, pve3")
+    expect(dialog).to_contain_text("The backups lie beside the disks on local.")
     expect(dialog).to_contain_text("These backups are lost together with pve.")
+    expect(dialog).to_contain_text("96 GiB for today's data. The storage local on pve has 60 GiB free. Keep")
+    dialog.get_by_label("Backups to keep").select_option("3 daily")
+    expect(dialog).not_to_contain_text("Keep fewer")
     press(page, "Protect")
-    expect(dialog.get_by_role("alert")).to_contain_text("Put the VM under HA: no usable watchdog")
+    expect(dialog.get_by_role("alert")).to_contain_text("can't put the VM under HA: no usable watchdog")
     expect(dialog).to_contain_text("Another node has a replica.")
-    assert (world.ha.agents, details(server).settings["ide2"]) == (set(world.votes), "none,media=cdrom")
     world.ha.refuse = ""
-    world.requests.clear()
     press(page, "Try again")
     expect(dialog.get_by_role("status")).to_contain_text("If pve fails: 100 web starts on pve3.")
-    paths = ["/cluster/ha/resources", "/cluster/backup/others", "/nodes/pve/vzdump"]
-    assert [path for _, path, _ in world.requests] == paths
-    assert (world.backup_jobs["others"]["vmid"], last_request(server)[2]["remove"]) == ("101,100", "0")
+    expect(dialog.get_by_role("listitem")).to_have_count(3)
+    sent = {"vms": "100", "prune-backups": "keep-daily=3", "replica": "0"}
+    assert last_request(server) == ("POST", "/kvorum/cluster/protect", sent)
+
+
+def test_many_guests_are_protected_after_a_question_about_their_backups(page: Page, server: Any) -> None:
+    details(server).settings["scsi0"] = f"{LOCAL_DISK},replicate=0"
+    old = {"volid": "local:backup/vzdump-qemu-101-2020_01_01-02_00_00.vma", "content": "backup", "size": 1}
+    server.world.volumes.append(old | {"vmid": 101, "ctime": 1_577_844_000})
+    open_section(page, "VMs and containers")
+    for name in ("100 web", "101 database"):
+        page.get_by_role("checkbox", name=name).check()
+    page.get_by_role("button", name="Protect…").click()
+    dialog = page.get_by_role("dialog", name="Protect 2 VMs")
+    ha = dialog.get_by_role("group", name="High availability")
+    expect(ha).to_contain_text("For 101 database.")
+    expect(ha).to_contain_text("100 web: Replication leaves out these local disks: scsi0.")
+    expect(dialog.get_by_role("button", name="Protect", exact=True)).to_be_disabled()
+    dialog.get_by_label("1 existing backup").select_option("Keep for good")
+    press(page, "Protect")
+    expect(dialog.get_by_role("status")).to_have_text("All steps are done.")
+    expect(dialog.get_by_role("listitem")).to_have_text(["100 web", "101 database"])
+    assert last_request(server)[2] == {"vms": "100,101", "prune-existing": "0", "replica": "0"}
 
 
 def test_a_stopped_vm_on_shared_storage_needs_no_replica_and_stays_off(page: Page, server: Any) -> None:
     dialog = open_dialog(page, 102)
     expect(dialog).to_contain_text("The VM needs no replica")
+    expect(dialog).to_contain_text("The VM stays off until you start it.")
     dialog.get_by_role("checkbox", name="Backup").uncheck()
     press(page, "Protect")
     expect(dialog.get_by_role("status")).to_have_text("All steps are done.")
-    assert last_request(server) == ("POST", "/cluster/ha/resources", {"sid": "vm:102", "state": "stopped"})
+    assert last_request(server)[2] == {"vms": "102", "replica": "0", "backup": "0"}
 
 
 def test_what_would_fail_or_do_harm_is_not_chosen(page: Page, server: Any) -> None:

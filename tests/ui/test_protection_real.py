@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import tempfile
@@ -94,3 +95,71 @@ def test_one_vm_is_protected_with_the_defaults_and_another_is_started_from_its_r
     root.reload()
     history = root.get_by_role("region", name="Failures and failovers")
     expect(history).to_contain_text(re.compile(r"VM 100 started from its replica on n[12]"), timeout=LONG_MS)
+
+
+def test_protection_outlives_the_window_and_a_moved_vm_is_restored_and_deleted(
+    root: Page, cluster: ServedCluster
+) -> None:
+    nodes, dialog = cluster.nodes, root.get_by_role("dialog")
+    cluster.run(nodes.create(102, "n3", name="db", scsi0="local:0.02,format=raw"))
+
+    def disk() -> Path:
+        return nodes.image(nodes.node_of(102), nodes.config(102).disks["scsi0"].volume)
+
+    def choose(item: str) -> None:
+        root.get_by_role("toolbar").get_by_role("button", name="More").click()
+        root.get_by_role("menuitem", name=item).click()
+
+    def slowly(route: Any) -> None:
+        """The replica takes 6 s, and the backup longer than the test."""
+        route.continue_(post_data=f"{route.request.post_data}&rate=0.17&bwlimit=10")
+
+    with disk().open("r+b") as image:
+        image.write(data := os.urandom(1 << 20))
+    cluster.run(nodes.run("POST", "/nodes/n3/vzdump", {"vmid": 102, "storage": "local"}))
+    root.route("**/kvorum/cluster/protect", slowly, times=1)
+    visit(root, "102")
+    choose("Protect…")
+    expect(dialog).to_contain_text("With 11 kept, the backups need up to 12", timeout=LONG_MS)
+    dialog.get_by_label("Target").select_option("n1")
+    press(root, "Protect")
+    backing_up = dialog.get_by_role("listitem").filter(has_text="Back up to shared")
+    expect(backing_up.get_by_role("img", name="running")).to_be_visible(timeout=LONG_MS)
+    expect(dialog.get_by_role("img", name="done")).to_have_count(4)
+    *_, copy = cluster.run(nodes.tasks("n3", "replicate"))
+    assert copy.succeeded and "error" not in copy.log
+    root.reload()
+    choose("Protect…")
+    expect(dialog.get_by_role("progressbar")).to_be_visible(timeout=LONG_MS)
+    press(root, "Stop task")
+    expect(dialog.get_by_role("alert")).to_contain_text("You have stopped the task.", timeout=LONG_MS)
+    (job,) = cluster.run(nodes.call("GET", "/cluster/backup"))
+    cluster.run(nodes.call("PUT", f"/cluster/backup/{job['id']}", {"delete": "bwlimit"}))
+    press(root, "Try again")
+    expect(dialog.get_by_role("status")).to_contain_text("All steps are done.", timeout=LONG_MS)
+    root.keyboard.press("Escape")
+
+    cluster.run(until(lambda: nodes.ha_state(102) == "stopped"))
+    cluster.run(nodes.run("POST", f"{nodes.vm(102)}/migrate", {"target": "n1"}))
+    cluster.run(until(lambda: nodes.node_of(102) == "n1" and nodes.ha_state(102) == "stopped"))
+    before = disk()
+    visit(root, "102/backup")
+    root.reload()
+    root.get_by_role("button", name="Back up now").click()
+    expect(dialog.get_by_label("Storage")).to_have_value("shared")
+    press(root, "Cancel")
+    root.get_by_role("row", name="local on n3").get_by_role("button", name="Restore").click()
+    press(root, "Restore")
+    expect(dialog).to_have_count(0, timeout=LONG_MS)
+    (restore,) = cluster.run(nodes.tasks("n1", "qmrestore"))
+    assert restore.succeeded and disk() != before and disk().read_bytes().startswith(data), restore.log
+
+    choose("Delete…")
+    expect(dialog).to_contain_text("Its backups stay.")
+    dialog.get_by_label("Type 102 to confirm").fill("102")
+    press(root, "Delete")
+    expect(dialog).to_have_count(0, timeout=LONG_MS)
+    assert [task.status for task in cluster.run(nodes.tasks("n1", "qmdestroy"))] == ["OK"]
+    assert cluster.run(nodes.call("GET", "/cluster/backup")) == []
+    listed = cluster.run(nodes.call("GET", "/nodes/n1/storage/shared/content", {"content": "backup"}))
+    assert [backup["vmid"] for backup in listed] == [102]

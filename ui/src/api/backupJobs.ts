@@ -13,6 +13,9 @@ export type BackupJob = Having<Row<"/cluster/backup">, "id" | "enabled">;
 export type Uncovered = Row<"/cluster/backup-info/not-backed-up">;
 
 export const useJobs = () => useLive(["backup jobs"], PATH);
+/** Like `useJobs`, for views that users without the right to see jobs open too. */
+export const useJobsIf = (isAllowed: boolean) =>
+  useLive(["backup jobs"], PATH, { missing: [], enabled: isAllowed });
 export const useUncovered = () =>
   useLive(["backup jobs", "uncovered"], "/cluster/backup-info/not-backed-up", { missing: [] });
 
@@ -20,12 +23,6 @@ export const jobPath = (id: string) => `${PATH}/${encodeURIComponent(id)}` as co
 
 export const addJob = (settings: Parameters) => callAndRefresh("POST", PATH, settings);
 export const changeJob = (id: string, settings: Parameters) => callAndRefresh("PUT", jobPath(id), settings);
-
-/** Adds a VM to the list of a job's VMs. */
-export async function addToJob(id: string, vmid: number): Promise<void> {
-  const job = await call("GET", jobPath(id));
-  await changeJob(id, { vmid: `${job.vmid},${vmid}`, digest: job.digest });
-}
 
 export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
 

@@ -158,8 +158,9 @@ export async function createGuest(
   return startTask("POST", `${nodePath(node)}/${type}`, settings);
 }
 
+/** Deletes a guest, and takes it out of its jobs and HA. */
 export async function destroyGuest(guest: GuestPlace): Promise<string> {
-  return startTask("DELETE", guestPath(guest));
+  return startTask("DELETE", guestPath(guest), { purge: 1 });
 }
 
 export async function cloneGuest(guest: GuestPlace, options: Settings): Promise<string> {

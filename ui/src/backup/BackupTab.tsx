@@ -11,6 +11,7 @@ import {
   type BackupRow,
   type BackupLocation,
 } from "../api/backup";
+import { useJobsIf } from "../api/backupJobs";
 import { useStorages } from "../api/guest";
 import { useRights } from "../api/rights";
 import { deleteVolume } from "../api/storage";
@@ -27,7 +28,7 @@ import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Guest, type Node } from "../tree/model";
 import { lastTestText } from "./lastTest";
-import { backupLocations } from "./places";
+import { backupLocations, usualStorage } from "./places";
 import { RestoreDialog } from "./RestoreDialog";
 
 type DialogState =
@@ -164,7 +165,10 @@ function BackupDialog({
 }) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const [storage, setStorage] = useState(storages[0] ?? "");
+  const [chosen, setStorage] = useState<string>();
+  const jobs = useJobsIf(useRights()("/", "Sys.Audit"));
+  const rows = useStorages(guest.node).data ?? [];
+  const storage = chosen ?? usualStorage(guest, rows, jobs.data ?? []);
   const gaps = useMountGaps(guest);
   const [mode, setMode] = useState("snapshot");
   const [notes, setNotes] = useState("");
@@ -188,7 +192,7 @@ function BackupDialog({
       title={t.backup.makeOf(labelOf(guest))}
       attempt={state}
       submit={t.backup.make}
-      ready={storage !== ""}
+      ready={storage !== "" && !jobs.isLoading}
       onSubmit={() => void submit()}
       onClose={onClose}
     >

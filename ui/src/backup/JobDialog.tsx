@@ -98,7 +98,7 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         value={form.retention}
         options={RETENTIONS.map((value) => ({ value, label: t.retentions[value] }))}
         onChange={(retention) => set({ retention: retention as Retention })}
-        hint={form.retention === "storage" && storageRetention}
+        hint={{ storage: storageRetention, rules: t.prunesExisting, all: undefined }[form.retention]}
         error={errors["prune-backups"]}
       />
       {form.retention === "rules" && (

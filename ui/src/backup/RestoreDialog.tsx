@@ -5,12 +5,13 @@ import { Alert } from "@patternfly/react-core";
 import type { BackupRow } from "../api/backup";
 import { createGuest, nextId } from "../api/guest";
 import type { GuestType } from "../api/paths";
+import { useResources } from "../api/live";
 import { useGuestActions } from "../guest/GuestActions";
 import { StorageField } from "../hardware/drives";
 import { useLanguage, WordsFor } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
-import { CheckField } from "../shell/fields";
+import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
 import { useTaskFocus } from "../tasks/focus";
@@ -37,18 +38,22 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
   const { follow } = useTaskFocus();
   const { begin } = useGuestActions();
   const original = guests.find((guest) => guest.vmid === row.vmid && guest.type === type);
-  const isAway = original !== undefined && original.node !== row.node;
   const needsNewId =
-    isAway || row.vmid === undefined || guests.some((guest) => guest.vmid === row.vmid && guest !== original);
+    row.vmid === undefined || guests.some((guest) => guest.vmid === row.vmid && guest !== original);
   const [vmid, setVmid] = useState(needsNewId ? "" : String(row.vmid));
   const [storage, setStorage] = useState("");
   const [start, setStart] = useState(false);
   const { errors, attempt, ...state } = useAttempt("vmid", "storage", "start");
+  const [chosenNode, setNode] = useState(row.node);
+  const nodes = (useResources().data ?? [])
+    .filter((resource) => resource.type === "node" && resource.status === "online")
+    .map((resource) => resource.node ?? "");
   useEffect(() => {
     if (needsNewId) void nextId().then((id) => setVmid((typed) => typed || id));
   }, [needsNewId]);
   const existing = guests.find((guest) => String(guest.vmid) === vmid);
-  const replaced = existing === original && !isAway ? existing : undefined;
+  const replaced = existing === original ? existing : undefined;
+  const node = replaced?.node ?? chosenNode;
   const isRunning = replaced?.state === "running" || replaced?.state === "paused";
   const isTaken = existing !== undefined && replaced === undefined;
   // A deleted VM comes back as itself, with its MAC addresses.
@@ -59,10 +64,11 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
       const options = {
         vmid,
         ...(type === "lxc" ? { ostemplate: row.volid, restore: 1 } : { archive: row.volid }),
+        "archive-node": node === row.node ? undefined : row.node,
         storage: storage || undefined,
         start: start ? 1 : undefined,
       };
-      follow(await createGuest(row.node, { ...options, ...identity }, type));
+      follow(await createGuest(node, { ...options, ...identity }, type));
       onClose();
     });
   return (
@@ -88,12 +94,24 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
         {replaced
           ? t.backup.overwrites
           : returns
-            ? t.backup.returns(row.node)
+            ? t.backup.returns(node)
             : original
               ? t.backup.beside
               : t.backup.copy}
       </p>
-      {isAway && <p>{t.backup.away(row.node, original.vmid)}</p>}
+      {!replaced && nodes.length > 1 && (
+        <SelectField
+          id="node"
+          label={t.column.node}
+          value={node}
+          options={plain(nodes)}
+          onChange={(name) => {
+            setNode(name);
+            setStorage("");
+          }}
+        />
+      )}
+      {node !== row.node && <p>{t.backup.away(row.node, node)}</p>}
       {isRunning && (
         <Alert
           isInline
@@ -111,7 +129,7 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
         />
       )}
       <StorageField
-        node={row.node}
+        node={node}
         content={type === "lxc" ? "rootdir" : "images"}
         value={storage}
         emptyLabel={type === "lxc" ? undefined : t.backup.sameStorage}

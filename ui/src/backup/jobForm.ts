@@ -50,7 +50,7 @@ export const NEW_JOB: JobForm = {
   choice: "all",
   vmids: [],
   pool: "",
-  retention: "storage",
+  retention: "rules",
   rules: { "keep-daily": "7", "keep-weekly": "4" },
   values: {
     schedule: "02:00",

@@ -3,8 +3,11 @@
  * Backups stay behind when the guest moves to another node.
  */
 
-import type { BackupLocation } from "../api/backup";
-import type { Node } from "../tree/model";
+import { takesBackups, type BackupLocation } from "../api/backup";
+import type { BackupJob } from "../api/backupJobs";
+import type { StorageRow } from "../api/guest";
+import type { Guest, Node } from "../tree/model";
+import { covers } from "./lastResult";
 
 export interface BackupLocations {
   /** The storages to query: first those of the guest's node, then the local storages of the other nodes. */
@@ -33,4 +36,13 @@ export function backupLocations(
       .filter((other) => other.reachable === reachable)
       .map(({ node, name }) => ({ node, storage: name }));
   return { reachable: [...local, ...withState(true)], unreachable: withState(false) };
+}
+
+/** Returns where a guest's next backup belongs: the storage of its job, else a shared one, else any, else "". */
+export function usualStorage(guest: Guest, rows: readonly StorageRow[], jobs: readonly BackupJob[]): string {
+  const all = takesBackups(rows);
+  const own = jobs.find((job) => job.enabled && covers(job, guest) && all.includes(job.storage ?? ""));
+  const working = rows.filter(({ active }) => active);
+  const others = [...takesBackups(working.filter(({ shared }) => shared)), ...takesBackups(working), ...all];
+  return own?.storage ?? others[0] ?? "";
 }

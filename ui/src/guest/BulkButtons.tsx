@@ -9,12 +9,14 @@ import type { Cluster, Guest } from "../tree/model";
 import { BULK_ACTIONS, reachedBy, type BulkAction } from "./bulk";
 
 export const BulkDialog = laterDialog(async () => (await import("./BulkDialog")).BulkDialog);
+const ProtectGuests = laterDialog(async () => (await import("../protection/ProtectDialog")).ProtectGuests);
 
 export function BulkButtons({ guests, cluster }: { guests: readonly Guest[]; cluster: Cluster }) {
   const t = useText();
   const may = useRights();
   // The dialog keeps the guests of the click, so that the user confirms exactly what is sent.
   const [dialog, setDialog] = useState<{ action: BulkAction; selected: readonly Guest[] }>();
+  const close = () => setDialog(undefined);
   const refusal = (action: BulkAction) => {
     if (!cluster.quorate) return t.quorum.actionRefused;
     return reachedBy(action, guests, may).length > 0 ? undefined : t.bulk.reachesNone;
@@ -34,7 +36,10 @@ export function BulkButtons({ guests, cluster }: { guests: readonly Guest[]; clu
           ))}
         </div>
       )}
-      {dialog && <BulkDialog {...dialog} cluster={cluster} onClose={() => setDialog(undefined)} />}
+      {dialog?.action === "protect" && <ProtectGuests guests={dialog.selected} onClose={close} />}
+      {dialog && dialog.action !== "protect" && (
+        <BulkDialog action={dialog.action} selected={dialog.selected} cluster={cluster} onClose={close} />
+      )}
     </>
   );
 }

@@ -22,7 +22,7 @@ import { isTag, splitTags, withTags } from "./tagList";
 const MAX_NAMED = 20;
 
 interface Props {
-  action: BulkAction;
+  action: Exclude<BulkAction, "protect">;
   selected: readonly Guest[];
   cluster: Cluster;
   onClose: () => void;
@@ -142,6 +142,7 @@ function Backup(props: FormProps) {
   const [first = [], ...others] = nodes.map(({ storages }) =>
     storages
       .filter(({ available, resource }) => available && resource.content?.includes("backup"))
+      .sort((a, b) => (b.resource.shared ?? 0) - (a.resource.shared ?? 0))
       .map(({ name }) => name),
   );
   const storages = first.filter((name) => others.every((names) => names.includes(name)));
@@ -245,7 +246,7 @@ function Pooling(props: FormProps) {
   );
 }
 
-const FORMS: Record<BulkAction, (props: FormProps) => ReactNode> = {
+const FORMS: Record<Props["action"], (props: FormProps) => ReactNode> = {
   start: Start,
   shutdown: Shutdown,
   migrate: Migrate,

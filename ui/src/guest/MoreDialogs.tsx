@@ -41,6 +41,7 @@ export function RemoveDialog({ guest, onClose }: Props) {
       onClose={onClose}
     >
       <p>{t.guest.removeText}</p>
+      <p>{t.guest.removeJobs}</p>
       <Field
         id="typed"
         label={t.guest.typeId(guest.vmid)}

@@ -3,7 +3,7 @@
 import type { May } from "../api/rights";
 import { isHibernated, type Guest } from "../tree/model";
 
-export const BULK_ACTIONS = ["start", "shutdown", "migrate", "backup", "tags", "pool"] as const;
+export const BULK_ACTIONS = ["start", "shutdown", "migrate", "backup", "protect", "tags", "pool"] as const;
 export type BulkAction = (typeof BULK_ACTIONS)[number];
 
 const RULES: Record<BulkAction, [privilege: string, suits: (guest: Guest) => boolean]> = {
@@ -11,6 +11,7 @@ const RULES: Record<BulkAction, [privilege: string, suits: (guest: Guest) => boo
   shutdown: ["VM.PowerMgmt", ({ state }) => state === "running"],
   migrate: ["VM.Migrate", (guest) => guest.state !== "unknown" && !isHibernated(guest)],
   backup: ["VM.Backup", (guest) => guest.state !== "unknown"],
+  protect: ["Sys.Console", () => true], // its plan says what a guest can't get
   tags: ["VM.Config.Options", ({ state }) => state !== "unknown"],
   pool: ["VM.Allocate", () => true],
 };

@@ -33,10 +33,6 @@ export function mountGaps(config: GuestConfig = {}): MountGap[] {
   });
 }
 
-/** Returns the names of the bind mounts that keep a container on its node. */
-export const localMounts = (gaps: readonly MountGap[]): string[] =>
-  gaps.filter(({ kind }) => kind === "local").map(({ name }) => name);
-
 /** Returns the gaps that are bind mounts. Snapshots and replicas have all other mount points. */
 export const bindMounts = (gaps: readonly MountGap[]): MountGap[] =>
   gaps.filter(({ kind }) => kind !== "noBackup");

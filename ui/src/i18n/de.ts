@@ -410,6 +410,8 @@ export const de: Dictionary = {
     removeOf: (name) => `${name} löschen?`,
     removeWord: "Löschen",
     removeText: "Das löscht die VM, ihre Konfiguration und alle ihre Festplatten.",
+    removeJobs:
+      "Die Einträge in Sicherungsjobs und in HA sowie die Replikate werden mit entfernt. Die Sicherungen bleiben erhalten.",
     typeId: (vmid) => `Geben Sie zur Bestätigung ${vmid} ein`,
     actionsOf: (name) => `Aktionen für ${name}`,
     failed: (what) => `${what} wurde abgelehnt`,
@@ -559,6 +561,7 @@ export const de: Dictionary = {
       bulkshutdown: "Mehrere Gäste herunterfahren",
       bulkmigrate: "Mehrere VMs migrieren",
       download: "Herunterladen",
+      protect: "Absichern",
       replicate: "Replikationsjob {id} ausführen",
       replicaverify: "Replikat von Job {id} prüfen",
       noderename: "Knoten in {id} umbenennen",

@@ -257,8 +257,7 @@ export const deGuest: Shape<typeof enGuest> = {
     copy: "Eine neue VM mit neuen Netzwerkadressen wird erstellt.",
     running: (name) => `${name} läuft. Fahren Sie die VM zuerst herunter, oder geben Sie eine andere ID ein.`,
     sameStorage: "wie in der Sicherung",
-    away: (node, vmid) =>
-      `Die Sicherung liegt auf dem Knoten ${node}, also entsteht die neue VM dort. Um VM ${vmid} selbst wiederherzustellen, migrieren Sie sie zuerst nach ${node}.`,
+    away: (from, to) => `Liegt die Sicherung nur auf ${from}, wird sie über das Netz an ${to} übertragen.`,
     start: "VM danach starten",
     protect: "Anheften",
     protectOf: (when) => `Sicherung vom ${when} anheften`,

@@ -69,6 +69,7 @@ export const deLists: Shape<typeof enLists> = {
       shutdown: "Herunterfahren",
       migrate: "Migrieren…",
       backup: "Sichern…",
+      protect: "Absichern…",
       tags: "Tags…",
       pool: "Pool…",
     },

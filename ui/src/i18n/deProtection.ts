@@ -26,10 +26,16 @@ export const deProtection: ProtectionText = {
     },
     needless: "Die VM braucht kein Replikat, weil sie keine lokalen Disks hat.",
     obstacles: {
+      template: () => "Eine Vorlage läuft nie.",
+      offline: (node) => `${node} antwortet nicht.`,
+      "old-node": (node) => `${node} braucht dafür ein neueres Kvorum. Aktualisieren Sie den Knoten zuerst.`,
+      "no-snapshots": (storages) =>
+        `Ein Replikat braucht Snapshots, und diese Storages haben keine: ${storages}. Verschieben Sie die Disks.`,
+      "silent-storage": (storage) => `Das Storage ${storage} antwortet nicht.`,
       alone: () => "Dafür ist ein zweiter Knoten nötig.",
-      needsReplica: () => "HA braucht ein Replikat, weil die VM lokale Disks hat.",
-      noStorage: () => "Kein Storage dieses Knotens nimmt Sicherungen auf.",
-      noTarget: (storages) => `Kein anderer Knoten ist online und hat diese Storages: ${storages}.`,
+      "needs-replica": () => "HA braucht ein Replikat, weil die VM lokale Disks hat.",
+      "no-storage": () => "Kein Storage dieses Knotens nimmt Sicherungen auf.",
+      "no-target": (storages) => `Kein anderer Knoten ist online und hat diese Storages: ${storages}.`,
       excluded: (disks) =>
         `Die Replikation lässt diese lokalen Disks aus: ${disks}. Nehmen Sie sie auf, oder verschieben Sie sie auf ein gemeinsames Storage.`,
       bound: (mounts) =>
@@ -37,24 +43,52 @@ export const deProtection: ProtectionText = {
       unfit: (reason) => `Kein anderer Knoten könnte die VM starten: ${reason}.`,
     },
     open: (tab) => `${tab} öffnen`,
-    noMajority: (node) =>
-      `Ohne ${node} haben die anderen Knoten kein Quorum, HA könnte also nichts starten. Fügen Sie erst einen Knoten oder ein QDevice hinzu.`,
-    localStorage: (node) =>
-      `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
+    noneLacks: "Das fehlt keinem dieser Gäste.",
+    gets: (names) => `Für ${names}.`,
+    spread: "auf die Knoten verteilen",
+    bestStorage: "je Gast das sicherste",
+    retention: "Aufbewahren",
+    retentions: {
+      "keep-daily=3": "3 tägliche",
+      "keep-daily=7,keep-weekly=4": "7 tägliche, 4 wöchentliche",
+      "keep-daily=7,keep-weekly=4,keep-monthly=12": "7 tägliche, 4 wöchentliche, 12 monatliche",
+    },
+    space: {
+      full: (count, size) =>
+        `Bei ${count} Ständen brauchen die Sicherungen für die heutigen Daten bis zu ${size}.`,
+      shared: (size) =>
+        `Die Sicherungen brauchen für die heutigen Daten bis zu ${size}, danach nur die Änderungen.`,
+      free: (storage, size) => `Das Storage ${storage} hat ${size} frei.`,
+      short: "Bewahren Sie weniger auf, oder wählen Sie ein anderes Storage.",
+    },
+    existing: {
+      label: (count) => (count === 1 ? "1 vorhandene Sicherung" : `${count} vorhandene Sicherungen`),
+      keep: "Dauerhaft behalten",
+      prune: "Mit der Zeit vom Job löschen lassen",
+      hint: "Der Job löscht, was er nicht mehr aufbewahrt, auch Sicherungen, die nicht von ihm stammen.",
+    },
+    warnings: {
+      "no-majority": (node) =>
+        `Ohne ${node} haben die anderen Knoten kein Quorum, HA könnte also nichts starten. Fügen Sie erst einen Knoten oder ein QDevice hinzu.`,
+      "same-storage": (storage) =>
+        `Die Sicherungen liegen neben den Disks auf ${storage}. Ein Defekt kann beides zerstören, und ein volles Storage hält seine Gäste an.`,
+      "same-node": (node) =>
+        `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
+    },
     note: (step) => {
       switch (step.kind) {
         case "eject":
-          return `Die CD wird ausgeworfen, weil sie anderen Knoten fehlt: ${step.drives.map(([, cd]) => cd).join(", ")}`;
-        case "enableJob":
-          return `Der deaktivierte Job wird wieder aktiviert und überschreibt sein Replikat auf ${step.target}.`;
-        case "enableHa":
+          return `Die CD wird ausgeworfen, weil sie anderen Knoten fehlt: ${step.volumes.join(", ")}`;
+        case "enable-job":
+          return `Der deaktivierte Job wird wieder aktiviert und überschreibt sein Replikat auf ${step.settings.target}.`;
+        case "enable-ha":
           return `HA wird auf ${step.nodes.join(", ")} dauerhaft aktiviert.`;
         case "manage":
-          return step.state === "stopped" ? "Die VM bleibt aus, bis Sie sie starten." : "";
+          return step.settings.state === "stopped" ? "Die VM bleibt aus, bis Sie sie starten." : "";
         case "schedule":
-          return "Ein Job läuft jede Nacht um 02:00. Die Aufbewahrung richtet sich nach dem Storage.";
-        case "backUp":
-          return "Eine Sicherung startet sofort.";
+          return `Ein Job läuft jede Nacht um ${step.settings.schedule}.`;
+        case "back-up":
+          return "Als letzter Schritt folgt eine Sicherung.";
         default:
           return "";
       }
@@ -63,27 +97,29 @@ export const deProtection: ProtectionText = {
       switch (step.kind) {
         case "eject":
           return "CD auswerfen";
-        case "addJob":
-          return `Replikationsjob nach ${step.target} anlegen`;
-        case "enableJob":
-          return `Replikationsjob nach ${step.target} aktivieren`;
+        case "add-job":
+          return `Replikationsjob nach ${step.settings.target} anlegen`;
+        case "enable-job":
+          return `Replikationsjob nach ${step.settings.target} aktivieren`;
         case "replicate":
-          return `Disks nach ${step.target} kopieren`;
-        case "enableHa":
+          return `Disks nach ${step.settings.target} kopieren`;
+        case "enable-ha":
           return `HA auf ${step.nodes.join(", ")} aktivieren`;
         case "manage":
           return "VM in HA aufnehmen";
+        case "keep":
+          return "Vorhandene Sicherungen dauerhaft behalten";
         case "schedule":
           return "Nächtliche Sicherung einrichten";
-        case "backUp":
-          return `Auf ${step.storage} sichern`;
+        case "back-up":
+          return `Auf ${step.settings.storage} sichern`;
       }
     },
-    failed: (step, reason) => `${step}: ${reason}\nDie Schritte davor bleiben erledigt.`,
-    haSilent: (nodes) => `Die HA-Dienste auf ${nodes} melden sich nicht. Sehen Sie dort ins Systemprotokoll.`,
-    copying: "Alles ist eingerichtet. Das Kopieren läuft weiter, wenn Sie dieses Fenster schließen.",
-    incomplete:
-      "Alles ist eingerichtet, aber eine Kopie ist fehlgeschlagen. Beheben Sie die Ursache, und öffnen Sie diesen Dialog erneut.",
+    failed: (reason) => `${reason}\nDie Schritte davor bleiben erledigt.`,
+    stopped:
+      "Sie haben den Task gestoppt. Die Schritte davor bleiben erledigt, und ein Replikationsjob kopiert weiter.",
+    goesOn: "Der Task läuft weiter, wenn Sie dieses Fenster schließen.",
+    log: "Protokoll zeigen",
     finished: "Alle Schritte sind erledigt.",
   },
   deleted: {

@@ -253,8 +253,8 @@ export const enGuest = {
     copy: "A new VM is created, with new network addresses.",
     running: (name: string) => `${name} is running. Shut it down first, or enter another ID.`,
     sameStorage: "as in the backup",
-    away: (node: string, vmid: number) =>
-      `The backup is on node ${node}, so the new VM is created there. To restore VM ${vmid} itself, migrate it to ${node} first.`,
+    away: (from: string, to: string) =>
+      `If only ${from} has the backup, it sends it to ${to} over the network.`,
     start: "Start the VM afterwards",
     protect: "Pin",
     protectOf: (when: string) => `Pin the backup of ${when}`,

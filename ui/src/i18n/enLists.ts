@@ -72,6 +72,7 @@ export const enLists = {
       shutdown: "Shutdown",
       migrate: "Migrate…",
       backup: "Back up…",
+      protect: "Protect…",
       tags: "Tags…",
       pool: "Pool…",
     },

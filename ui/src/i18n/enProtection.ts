@@ -22,10 +22,16 @@ export const enProtection = {
     },
     needless: "The VM needs no replica, because it has no local disks.",
     obstacles: {
+      template: () => "A template never runs.",
+      offline: (node: string) => `${node} does not answer.`,
+      "old-node": (node: string) => `${node} needs a newer Kvorum for this. Update it first.`,
+      "no-snapshots": (storages: string) =>
+        `These storages have no snapshots, which a replica needs: ${storages}. Move the disks.`,
+      "silent-storage": (storage: string) => `The storage ${storage} does not answer.`,
       alone: () => "This needs a second node.",
-      needsReplica: () => "HA needs a replica, because the VM has local disks.",
-      noStorage: () => "No storage of the VM's node takes backups.",
-      noTarget: (storages: string) => `No other node is online and has these storages: ${storages}.`,
+      "needs-replica": () => "HA needs a replica, because the VM has local disks.",
+      "no-storage": () => "No storage of the VM's node takes backups.",
+      "no-target": (storages: string) => `No other node is online and has these storages: ${storages}.`,
       excluded: (disks: string) =>
         `Replication leaves out these local disks: ${disks}. Include them, or move them to a shared storage.`,
       bound: (mounts: string) =>
@@ -33,24 +39,51 @@ export const enProtection = {
       unfit: (reason: string) => `No other node could start the VM: ${reason}.`,
     },
     open: (tab: string) => `Open ${tab}`,
-    noMajority: (node: string) =>
-      `Without ${node}, the other nodes have no quorum, so HA could start nothing. Add a node or a QDevice first.`,
-    localStorage: (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
+    noneLacks: "None of these guests lacks it.",
+    gets: (names: string) => `For ${names}.`,
+    spread: "spread over the nodes",
+    bestStorage: "the safest for each guest",
+    retention: "Backups to keep",
+    retentions: {
+      "keep-daily=3": "3 daily",
+      "keep-daily=7,keep-weekly=4": "7 daily, 4 weekly",
+      "keep-daily=7,keep-weekly=4,keep-monthly=12": "7 daily, 4 weekly, 12 monthly",
+    },
+    space: {
+      full: (count: number, size: string) =>
+        `With ${count} kept, the backups need up to ${size} for today's data.`,
+      shared: (size: string) => `The backups need up to ${size} for today's data, and then only its changes.`,
+      free: (storage: string, size: string) => `The storage ${storage} has ${size} free.`,
+      short: "Keep fewer, or choose another storage.",
+    },
+    existing: {
+      label: (count: number) => (count === 1 ? "1 existing backup" : `${count} existing backups`),
+      keep: "Keep for good",
+      prune: "Let the job delete in time",
+      hint: "The job deletes what it no longer keeps, also backups that it has not made.",
+    },
+    warnings: {
+      "no-majority": (node: string) =>
+        `Without ${node}, the other nodes have no quorum, so HA could start nothing. Add a node or a QDevice first.`,
+      "same-storage": (storage: string) =>
+        `The backups lie beside the disks on ${storage}. One fault can destroy both, and a full storage pauses its guests.`,
+      "same-node": (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
+    },
     /** Returns what the user should know about a step before it runs, or "". */
     note: (step: Step): string => {
       switch (step.kind) {
         case "eject":
-          return `The CD will be ejected, because other nodes lack it: ${step.drives.map(([, cd]) => cd).join(", ")}`;
-        case "enableJob":
-          return `The disabled job will be enabled again, and will overwrite its replica on ${step.target}.`;
-        case "enableHa":
+          return `The CD will be ejected, because other nodes lack it: ${step.volumes.join(", ")}`;
+        case "enable-job":
+          return `The disabled job will be enabled again, and will overwrite its replica on ${step.settings.target}.`;
+        case "enable-ha":
           return `HA will be enabled on ${step.nodes.join(", ")}, now and at every boot.`;
         case "manage":
-          return step.state === "stopped" ? "The VM stays off until you start it." : "";
+          return step.settings.state === "stopped" ? "The VM stays off until you start it." : "";
         case "schedule":
-          return "A job runs every night at 02:00, and keeps as many backups as the storage says.";
-        case "backUp":
-          return "One backup starts now.";
+          return `A job runs every night at ${step.settings.schedule}.`;
+        case "back-up":
+          return "One backup follows as the last step.";
         default:
           return "";
       }
@@ -59,26 +92,28 @@ export const enProtection = {
       switch (step.kind) {
         case "eject":
           return "Eject the CD";
-        case "addJob":
-          return `Add a replication job to ${step.target}`;
-        case "enableJob":
-          return `Enable the replication job to ${step.target}`;
+        case "add-job":
+          return `Add a replication job to ${step.settings.target}`;
+        case "enable-job":
+          return `Enable the replication job to ${step.settings.target}`;
         case "replicate":
-          return `Copy the disks to ${step.target}`;
-        case "enableHa":
+          return `Copy the disks to ${step.settings.target}`;
+        case "enable-ha":
           return `Enable HA on ${step.nodes.join(", ")}`;
         case "manage":
           return "Put the VM under HA";
+        case "keep":
+          return "Keep the existing backups for good";
         case "schedule":
           return "Schedule a backup for every night";
-        case "backUp":
-          return `Back up to ${step.storage}`;
+        case "back-up":
+          return `Back up to ${step.settings.storage}`;
       }
     },
-    failed: (step: string, reason: string) => `${step}: ${reason}\nThe earlier steps stay done.`,
-    haSilent: (nodes: string) => `The HA services on ${nodes} don't report. Look at the system log there.`,
-    copying: "All is set up. The copying goes on if you close this window.",
-    incomplete: "All is set up, but a copy has failed. Mend the cause, and open this dialog again.",
+    failed: (reason: string) => `${reason}\nThe earlier steps stay done.`,
+    stopped: "You have stopped the task. The earlier steps stay done, and a replication job goes on copying.",
+    goesOn: "The task goes on if you close this window.",
+    log: "Show the log",
     finished: "All steps are done.",
   },
   deleted: {

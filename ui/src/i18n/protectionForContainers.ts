@@ -14,12 +14,12 @@ export const enProtectionForContainers: Rewording<ProtectionText> = {
     done: { ha: "HA manages the container.", backup: "A job backs the container up." },
     needless: "The container needs no replica, because it has no local volumes.",
     obstacles: {
-      needsReplica: () => "HA needs a replica, because the container has local volumes.",
-      noStorage: () => "No storage of the container's node takes backups.",
+      "needs-replica": () => "HA needs a replica, because the container has local volumes.",
+      "no-storage": () => "No storage of the container's node takes backups.",
       unfit: (reason) => `No other node could start the container: ${reason}.`,
     },
     note: (step) =>
-      step.kind === "manage" && step.state === "stopped"
+      step.kind === "manage" && step.settings.state === "stopped"
         ? "The container stays off until you start it."
         : enProtection.protect.note(step),
     step: (step) => (step.kind === "manage" ? "Put the container under HA" : enProtection.protect.step(step)),
@@ -56,11 +56,11 @@ export const deProtectionForContainers: Rewording<ProtectionText> = {
     done: { ha: "HA verwaltet den Container.", backup: "Ein Job sichert den Container." },
     needless: "Der Container braucht kein Replikat, weil er keine lokalen Volumes hat.",
     obstacles: {
-      needsReplica: () => "HA braucht ein Replikat, weil der Container lokale Volumes hat.",
+      "needs-replica": () => "HA braucht ein Replikat, weil der Container lokale Volumes hat.",
       unfit: (reason) => `Kein anderer Knoten könnte den Container starten: ${reason}.`,
     },
     note: (step) =>
-      step.kind === "manage" && step.state === "stopped"
+      step.kind === "manage" && step.settings.state === "stopped"
         ? "Der Container bleibt aus, bis Sie ihn starten."
         : deProtection.protect.note(step),
     step: (step) => (step.kind === "manage" ? "Container in HA aufnehmen" : deProtection.protect.step(step)),

@@ -1,4 +1,4 @@
-/** Shows how far the steps of "Protect this VM" have come, and what a failure of the node would do now. */
+/** Shows how far the task "Protect" has come, and what a failure of the node would do now. */
 
 import { Alert, Spinner } from "@patternfly/react-core";
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
@@ -6,24 +6,17 @@ import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclam
 import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
 import OutlinedCircleIcon from "@patternfly/react-icons/dist/esm/icons/outlined-circle-icon";
 import { useOutlook } from "../api/ha";
-import { useTasks } from "../api/live";
-import { useReplication, type ReplicationRow } from "../api/replication";
+import type { Plan } from "../api/protect";
+import { useReplication } from "../api/replication";
+import type { TaskReport } from "../api/taskNews";
 import { fatesOf, outcomeText } from "../ha/model";
 import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
 import { SyncLine } from "../replication/sync";
-import { taskState } from "../tasks/model";
 import { labelOf, type Guest } from "../tree/model";
-import type { Step } from "./plan";
-import type { Outcome } from "./steps";
+import { chosenSteps, isDone, PARTS } from "./plan";
 
-export interface Run {
-  steps: readonly Step[];
-  /** One for each step whose request has been answered. */
-  outcomes: readonly Outcome[];
-  /** The replication jobs before the first step, so that an earlier result is not taken for the new one. */
-  jobsBefore: readonly ReplicationRow[];
-}
+const WARNING = "WARN: ";
 
 type State = "waiting" | "running" | "done" | "failed" | "blocked";
 
@@ -45,56 +38,82 @@ export function Mark({ state, label }: { state: State; label?: string }) {
   );
 }
 
-export function Progress({ guest, run: { steps, outcomes, jobsBefore } }: { guest: Guest; run: Run }) {
+interface Line {
+  key: string;
+  state: State;
+  text: string;
+}
+
+interface Props {
+  guests: readonly Guest[];
+  /** The plan with which the task began. Undefined if another window has started it. */
+  first: Plan | undefined;
+  /** What is left of that plan. */
+  latest: Plan | undefined;
+  /** The report of a task that runs or has succeeded. */
+  report: TaskReport;
+}
+
+export function Progress({ guests, first, latest, report }: Props) {
   const t = useText();
   const { protect: p } = useProtectionText();
+  const isFinished = report.exit !== undefined;
+  const [only] = guests.length === 1 ? guests : [];
+  const rows = (first?.guests ?? []).flatMap((guest): Line[] => {
+    const later = latest?.guests.find(({ vmid }) => vmid === guest.vmid);
+    const steps = PARTS.flatMap((part) => chosenSteps(guest, part).map((step) => [part, step] as const));
+    const next = isFinished ? -1 : steps.findIndex(([part, step]) => !isDone(later, part, step));
+    const all = steps.map(([, step], index) => {
+      const state: State = next < 0 || index < next ? "done" : index === next ? "running" : "waiting";
+      return { key: step.kind, state, text: p.step(step) };
+    });
+    if (only || all.length === 0) return all;
+    // A node takes its guests in turn, so a plan can't tell whether a guest's next step has begun.
+    const name = guests.filter(({ vmid }) => vmid === guest.vmid).map(labelOf)[0] ?? guest.label;
+    const state: State = next < 0 ? "done" : "waiting";
+    return [{ key: guest.label, state, text: next < 0 ? name : `${name}: ${all[next]?.text ?? ""}` }];
+  });
+  return (
+    <>
+      {rows.length > 0 && (
+        <ol className="kv-checklist">
+          {rows.map(({ key, state, text }) => (
+            <li key={key}>
+              <Mark state={state} />
+              <div>{text}</div>
+            </li>
+          ))}
+        </ol>
+      )}
+      {!isFinished && (
+        <progress className="kv-protecting" value={report.progress} aria-label={t.tasks.progress} />
+      )}
+      {report.lines
+        .filter((line) => line.t.startsWith(WARNING))
+        .map((line) => (
+          <Alert key={line.n} isInline variant="warning" title={line.t.slice(WARNING.length)} />
+        ))}
+      <p role="status">
+        {isFinished ? p.finished : p.goesOn}
+        {isFinished && only && <Outcome guest={only} />}
+      </p>
+    </>
+  );
+}
+
+function Outcome({ guest }: { guest: Guest }) {
+  const t = useText();
   const jobs = useReplication(guest.node, guest.vmid).data;
-  const tasks = useTasks().data;
   const fate = useOutlook()
     .data?.filter(({ node }) => node === guest.node)
     .flatMap(fatesOf)
     .find(({ vmid }) => vmid === guest.vmid);
-  const stateOf = (step: Step, index: number): [State, error?: string | undefined] => {
-    const outcome = outcomes[index];
-    if (outcome === undefined) return [index === outcomes.length ? "running" : "waiting"];
-    if (step.kind === "replicate") {
-      const [before, job] = [jobsBefore, jobs].map((rows) => rows?.find(({ id }) => id === step.id));
-      if ((job?.last_sync ?? 0) > (before?.last_sync ?? 0)) return ["done"];
-      return job?.fail_count && job.pid === undefined ? ["failed", job.error] : ["running"];
-    }
-    if (outcome.upid === undefined) return ["done"];
-    const task = tasks?.find(({ upid }) => upid === outcome.upid);
-    if (task?.endtime === undefined) return ["running"];
-    return taskState(task) === "failed" ? ["failed", task.status] : ["done"];
-  };
-  const rows = steps.map((step, index) => [step, ...stateOf(step, index)] as const);
-  const has = (state: State) => rows.some((row) => row[1] === state);
-  const summary = has("failed") ? p.incomplete : has("running") ? p.copying : p.finished;
   return (
     <>
-      <ol className="kv-checklist">
-        {rows.map(([step, state, error]) => (
-          <li key={step.kind}>
-            <Mark state={state} />
-            <div>
-              {p.step(step)}
-              {error && <p className="kv-bad">{error}</p>}
-            </div>
-          </li>
-        ))}
-      </ol>
-      {outcomes
-        .flatMap(({ warnings = [] }) => warnings)
-        .map((warning) => (
-          <Alert key={warning} isInline variant="warning" title={warning} />
-        ))}
-      <p role="status">
-        {outcomes.length === steps.length && summary}
-        <SyncLine job={jobs?.find(({ sync_state }) => sync_state !== undefined)} />
-        {summary === p.finished && fate?.target !== undefined && (
-          <span className="kv-line">{`${t.ha.outlook.of(guest.node)}: ${labelOf(guest)} ${outcomeText(fate, t)}.`}</span>
-        )}
-      </p>
+      <SyncLine job={jobs?.find(({ sync_state }) => sync_state !== undefined)} />
+      {fate?.target !== undefined && (
+        <span className="kv-line">{`${t.ha.outlook.of(guest.node)}: ${labelOf(guest)} ${outcomeText(fate, t)}.`}</span>
+      )}
     </>
   );
 }

@@ -1,254 +1,191 @@
-/** "Protect this VM": gives a guest a replica, HA and backups, whichever of them it lacks. */
+/** "Protect": shows the server's plan for one guest or many, and then follows the server's task. */
 
-import { useState, type ReactNode } from "react";
-import { Alert, Checkbox } from "@patternfly/react-core";
-import { takesBackups, useLastBackups } from "../api/backup";
-import { useJobs } from "../api/backupJobs";
-import { useStorages } from "../api/guest";
-import { useHaResources, useHaStatus, useOutlook } from "../api/ha";
-import { refreshAll, useGuestConfig, useMigrationCheck } from "../api/live";
-import { useReplication } from "../api/replication";
-import { useRights } from "../api/rights";
-import { MountGaps } from "../guest/MountGaps";
-import { mountGaps } from "../guest/mounts";
-import { readHa } from "../ha/model";
+import { useEffect, useState } from "react";
+import { Button } from "@patternfly/react-core";
+import { stopTask } from "../api/actions";
+import { refreshAll, useTasks } from "../api/live";
+import { protectGuests, usePlan, type Choices, type Plan } from "../api/protect";
+import type { TaskReport } from "../api/taskNews";
+import { useTaskReport } from "../api/taskStream";
+import { useSentence } from "../errors/sentences";
+import { MountGaps, useMountGaps } from "../guest/MountGaps";
 import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
-import { ModeField } from "../replication/ModeField";
-import { isOutOfSync } from "../replication/model";
-import { SyncLine } from "../replication/sync";
 import { Dialog } from "../shell/Dialog";
-import { plain, SelectField, toOptions } from "../shell/fields";
 import { useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
-import { hrefOf, tabFor } from "../shell/route";
-import { isVm, labelOf, sidOf, type Cluster, type Guest } from "../tree/model";
-import { PARTS, planFor, type Choices, type Facts, type Obstacle, type Part, type Plan } from "./plan";
-import { Mark, Progress, type Run } from "./Progress";
-import { carryOut } from "./steps";
+import { useTaskFocus } from "../tasks/focus";
+import { endState, readUpid, taskState } from "../tasks/model";
+import { isVm, labelOf, type Guest } from "../tree/model";
+import { Parts } from "./Parts";
+import { isChosen, PARTS } from "./plan";
+import { Progress } from "./Progress";
 import "./protection.css";
 
+/** No event says which steps are done. A plan for many guests takes the server longer. */
+const POLL_MS = 1_500;
+const POLL_MS_PER_GUEST = 100;
+
 interface Props {
-  guest: Guest;
-  cluster: Cluster;
+  guests: readonly Guest[];
   onClose: () => void;
 }
 
-export function ProtectDialog({ guest, cluster, onClose }: Props) {
-  const p = useProtectionText();
-  const { facts, error } = useFacts(guest, cluster);
-  const [choices, setChoices] = useState<Choices>({ wanted: {}, mode: "async", schedule: "*/5" });
+interface Run {
+  upid: string;
+  /** The plan and the choices with which the task began, if this dialog has started it. */
+  plan?: Plan;
+  choices?: Choices;
+}
+
+/** How the last task has failed. */
+type Setback = Pick<TaskReport, "exit" | "cause"> & { upid: string; wasStopped: boolean };
+
+export function ProtectDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
+  return <ProtectGuests guests={[guest]} onClose={onClose} />;
+}
+
+export function ProtectGuests({ guests, onClose }: Props) {
+  const t = useText();
+  const { protect: p } = useProtectionText();
+  const [choices, setChoices] = useState<Choices>({});
   const [run, setRun] = useState<Run>();
+  const [setback, setSetback] = useState<Setback>();
+  const [only] = guests.length === 1 ? guests : [];
+  const earlier = useTasks().data?.find(
+    (task) => task.type === "protect" && task.id === String(only?.vmid) && taskState(task) === "running",
+  );
+  if (earlier && !run && !setback) setRun({ upid: earlier.upid });
+  const count = guests.every(isVm) ? t.bulk.count : t.bulk.countGuests;
+  const shared = { guests, onClose, title: p.title(only ? labelOf(only) : count(guests.length)) };
+  if (!run) return <Form {...shared} {...{ choices, setback }} onChange={setChoices} onStart={setRun} />;
+  const fail = (next: Setback) => {
+    setSetback(next);
+    setRun(undefined);
+  };
+  return <Following key={run.upid} {...shared} run={run} onFail={fail} />;
+}
+
+interface FormProps extends Props {
+  title: string;
+  choices: Choices;
+  setback: Setback | undefined;
+  onChange: (choices: Choices) => void;
+  onStart: (run: Run) => void;
+}
+
+function Form({ guests, title, choices, setback, onChange, onStart, onClose }: FormProps) {
+  const { protect: p } = useProtectionText();
+  const vmids = guests.map(({ vmid }) => vmid);
+  const { data: plan, error, isPlaceholderData } = usePlan(vmids, choices);
   const { attempt, failure, working } = useAttempt();
-  const title = p.protect.title(labelOf(guest));
-  if (run) {
+  const sentence = useSentence(setback?.cause);
+  const reason = setback?.wasStopped ? p.stopped : sentence && p.failed(sentence);
+  const earlier = setback && {
+    message: reason ?? setback.exit ?? "",
+    details: sentence && setback.exit,
+    coded: setback.cause,
+  };
+  const state = { failure: failure ?? error?.message ?? earlier, working };
+  if (!plan) {
     return (
-      <Dialog title={title} attempt={{ failure, working }} onClose={onClose}>
-        <Progress guest={guest} run={run} />
-      </Dialog>
-    );
-  }
-  if (!facts) {
-    return (
-      <Dialog title={title} attempt={{ failure: error?.message, working }} onClose={onClose}>
+      <Dialog title={title} attempt={state} onClose={onClose}>
         {!error && <Loading />}
       </Dialog>
     );
   }
-  const plan = planFor(facts, choices);
   const submit = () =>
     attempt(async () => {
-      let progress: Run = { steps: plan.steps, outcomes: [], jobsBefore: facts.jobs };
-      setRun(progress);
-      for (const step of plan.steps) {
-        try {
-          const outcome = await carryOut(step, facts, choices, p);
-          progress = { ...progress, outcomes: [...progress.outcomes, outcome] };
-          setRun(progress);
-        } catch (cause) {
-          // The form returns with a new plan, which leaves out what has been done.
-          await refreshAll();
-          setRun(undefined);
-          throw new Error(p.protect.failed(p.protect.step(step), (cause as Error).message), { cause });
-        }
-      }
+      // The dialog has said why these parts are left out, so the task needn't warn about them.
+      const leftOut = PARTS.filter((part) => !isChosen(plan, part)).map((part) => [part, 0] as const);
+      const sent = { ...choices, ...Object.fromEntries(leftOut) };
+      onStart({ upid: await protectGuests(vmids, sent), plan, choices: sent });
     });
-  const isComplete = PARTS.every((part) => plan[part].steps.length === 0);
+  const isComplete = plan.guests.every((guest) => PARTS.every((part) => guest[part].steps.length === 0));
+  const isAsking = plan.guests.some(({ at_risk }) => at_risk.length > 0) && !choices["prune-existing"];
   return (
     <Dialog
       title={title}
-      attempt={{ failure, working }}
-      submit={isComplete ? undefined : failure === undefined ? p.protect.submit : p.protect.again}
-      ready={plan.steps.length > 0}
+      attempt={state}
+      submit={isComplete ? undefined : setback ? p.again : p.submit}
+      ready={!isPlaceholderData && !isAsking && PARTS.some((part) => isChosen(plan, part))}
       onSubmit={() => void submit()}
       onClose={onClose}
+      more={setback && <LogButton upid={setback.upid} onClose={onClose} />}
     >
-      <Parts facts={facts} plan={plan} choices={choices} onChange={setChoices} onLeave={onClose} />
-      <MountGaps gaps={mountGaps(facts.config)} />
+      <Parts guests={guests} plan={plan} choices={choices} onChange={onChange} onLeave={onClose} />
+      {guests.length === 1 && guests[0] && <Gaps guest={guests[0]} />}
     </Dialog>
   );
 }
 
-/** Returns all that the plan needs; undefined until every answer is there. */
-function useFacts(guest: Guest, cluster: Cluster): { facts?: Facts; error?: Error | undefined } {
-  const { node, vmid } = guest;
-  const may = useRights();
-  const config = useGuestConfig(guest);
-  const check = useMigrationCheck(guest);
-  const jobs = useReplication(node, vmid);
-  const status = useHaStatus();
-  const resources = useHaResources();
-  const outlook = useOutlook();
-  const backupJobs = useJobs();
-  const lastBackups = useLastBackups();
-  const storages = useStorages(node);
-  const answers = [config, check, jobs, status, resources, outlook, backupJobs, lastBackups, storages];
-  const missing = answers.filter(({ data, isPlaceholderData }) => data === undefined || isPlaceholderData);
-  if (missing.length > 0) return { error: missing.find(({ error }) => error)?.error ?? undefined };
-  const usable = (storages.data ?? []).filter(({ active }) => active);
-  const remote = usable.filter(({ shared, type }) => Boolean(shared) || type === "restic");
-  const facts: Facts = {
-    guest,
-    cluster,
-    may,
-    config: config.data ?? {},
-    check: check.data ?? null,
-    jobs: jobs.data ?? [],
-    ha: readHa(status.data ?? [], cluster.nodes),
-    resource: resources.data?.find(({ sid }) => sid === sidOf(guest)),
-    outlook: outlook.data?.find((row) => row.node === node),
-    backupJobs: backupJobs.data ?? [],
-    lastBackup: lastBackups.data?.find((row) => row.vmid === vmid),
-    storages: takesBackups(usable).map((name) => ({
-      name,
-      isLocal: !remote.some(({ storage }) => storage === name),
-    })),
-  };
-  return { facts };
+function Gaps({ guest }: { guest: Guest }) {
+  return <MountGaps gaps={useMountGaps(guest)} />;
 }
 
-interface PartsProps {
-  facts: Facts;
-  plan: Plan;
-  choices: Choices;
-  onChange: (choices: Choices) => void;
-  /** Is called when a link leads to another view. */
-  onLeave: () => void;
+interface FollowingProps extends Props {
+  title: string;
+  run: Run;
+  onFail: (setback: Setback) => void;
 }
 
-function Parts({ facts, plan, choices, onChange, onLeave }: PartsProps) {
+function Following({ guests, title, run, onFail, onClose }: FollowingProps) {
   const t = useText();
-  const { protect: p } = useProtectionText();
-  const { node } = facts.guest;
-  const newJob = plan.replica.steps.find((step) => step.kind === "addJob");
-  const schedule = plan.backup.steps.find((step) => step.kind === "schedule");
-  const notes = (part: Part) =>
-    plan[part].steps.flatMap((step) => {
-      const note = p.note(step);
-      return note === "" ? [] : [<p key={step.kind}>{note}</p>];
-    });
-  const details: Record<Part, ReactNode> = {
-    replica: newJob && "target" in newJob && (
-      <>
-        <div className="kv-part-fields">
-          <SelectField
-            id="target"
-            label={t.replication.target}
-            value={newJob.target}
-            options={plain(plan.targets)}
-            onChange={(target) => onChange({ ...choices, target })}
-          />
-          <SelectField
-            id="schedule"
-            label={t.replication.schedule}
-            value={choices.schedule}
-            options={toOptions(t.replication.schedules)}
-            onChange={(value) => onChange({ ...choices, schedule: value })}
-          />
-        </div>
-        {isVm(facts.guest) && (
-          <ModeField value={choices.mode} onChange={(mode) => onChange({ ...choices, mode })} />
-        )}
-      </>
-    ),
-    ha: <p>{t.ha.enableText}</p>,
-    backup: schedule && (
-      <SelectField
-        id="storage"
-        label={t.column.storage}
-        value={schedule.storage}
-        options={plain(facts.storages.map(({ name }) => name))}
-        hint={facts.storages.find(({ name }) => name === schedule.storage)?.isLocal && p.localStorage(node)}
-        onChange={(storage) => onChange({ ...choices, storage })}
-      />
-    ),
+  const { upid } = run;
+  const node = readUpid(upid)?.node ?? "";
+  const report = useTaskReport(node, upid);
+  const { exit, cause } = report;
+  const vmids = guests.map(({ vmid }) => vmid);
+  const isWatched = run.plan !== undefined && exit === undefined;
+  const latest = usePlan(
+    vmids,
+    run.choices ?? {},
+    isWatched && POLL_MS + POLL_MS_PER_GUEST * vmids.length,
+  ).data;
+  const { attempt, failure, working } = useAttempt();
+  const [wasStopped, setStopped] = useState(false);
+  const hasFailed = endState(exit) === "failed";
+  useEffect(() => {
+    if (exit !== undefined) void refreshAll();
+  }, [exit]);
+  useEffect(() => {
+    if (hasFailed) onFail({ upid, exit, cause, wasStopped });
+  }, [hasFailed, upid, exit, cause, wasStopped, onFail]);
+  const stop = () => {
+    setStopped(true);
+    void attempt(() => stopTask(node, upid));
   };
-  const done = { ...p.done, replica: plan.hasLocalDisks ? p.done.replica : p.needless };
-  return PARTS.map((part) => {
-    const { steps, obstacle, isChosen } = plan[part];
-    const lagging = part === "replica" ? facts.jobs.find(isOutOfSync) : undefined;
-    if (steps.length === 0) {
-      return (
-        <div key={part} className="kv-part" role="group" aria-label={p.parts[part]}>
-          <Mark state={obstacle || lagging ? "blocked" : "done"} />
-          <div>
-            <strong>{p.parts[part]}</strong>
-            <p>
-              {obstacle ? <Reason obstacle={obstacle} guest={facts.guest} onLeave={onLeave} /> : done[part]}
-            </p>
-            <SyncLine job={lagging} />
-          </div>
-        </div>
-      );
-    }
-    return (
-      <div key={part} className="kv-part" role="group" aria-label={p.parts[part]}>
-        <Checkbox
-          id={`part-${part}`}
-          aria-labelledby={`part-${part}-label`}
-          isChecked={isChosen}
-          onChange={(_, on) => onChange({ ...choices, wanted: { ...choices.wanted, [part]: on } })}
-        />
-        <div>
-          <label id={`part-${part}-label`} htmlFor={`part-${part}`}>
-            {p.parts[part]}
-          </label>
-          <p>{p.texts[part]}</p>
-          {part === "ha" && plan.lacksMajority && (
-            <Alert isInline isPlain variant="warning" title={p.noMajority(node)} />
-          )}
-          {isChosen && details[part]}
-          {isChosen && notes(part)}
-        </div>
-      </div>
-    );
-  });
-}
-
-/** The tabs of the datacenter that mend an obstacle. The others are mended in the guest's hardware. */
-const REMEDY_TABS: Partial<Record<Obstacle["kind"], "cluster" | "storage">> = {
-  alone: "cluster",
-  noStorage: "storage",
-  noTarget: "storage",
-};
-
-/** Says why a part is not possible, and links to the view that mends it. */
-function Reason({ obstacle, guest, onLeave }: { obstacle: Obstacle; guest: Guest; onLeave: () => void }) {
-  const t = useText();
-  const { protect: p } = useProtectionText();
-  if (obstacle.kind === "right") return t.rights.lacks(obstacle.value);
-  if (obstacle.kind === "needsReplica") return p.obstacles.needsReplica();
-  const tab = REMEDY_TABS[obstacle.kind];
-  const devices = tabFor(guest.type, "hardware");
   return (
-    <>
-      {p.obstacles[obstacle.kind]("value" in obstacle ? obstacle.value : "")}{" "}
-      <a
-        href={hrefOf(tab ? { view: "datacenter", tab } : { view: "guest", vmid: guest.vmid, tab: devices })}
-        onClick={onLeave}
-      >
-        {p.open(t.tab[tab ?? devices])}
-      </a>
-    </>
+    <Dialog
+      title={title}
+      attempt={{ failure: failure ?? report.error?.message, working }}
+      onClose={onClose}
+      more={
+        <>
+          {exit === undefined && (
+            <Button variant="secondary" isDisabled={working} onClick={stop}>
+              {t.tasks.stop}
+            </Button>
+          )}
+          <LogButton upid={upid} onClose={onClose} />
+        </>
+      }
+    >
+      {!hasFailed && <Progress guests={guests} first={run.plan} latest={latest} report={report} />}
+    </Dialog>
+  );
+}
+
+function LogButton({ upid, onClose }: { upid: string; onClose: () => void }) {
+  const { protect: p } = useProtectionText();
+  const { show } = useTaskFocus();
+  const open = () => {
+    show(upid);
+    onClose();
+  };
+  return (
+    <Button variant="link" onClick={open}>
+      {p.log}
+    </Button>
   );
 }

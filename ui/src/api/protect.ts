@@ -1,0 +1,30 @@
+/** The requests of "Protect": its plan, and its task. */
+
+import { keepPreviousData, useQuery } from "@tanstack/react-query";
+import type { Answer } from "./answers";
+import { call } from "./client";
+import { startTask } from "./live";
+
+const PATH = "/kvorum/cluster/protect";
+
+export type Plan = Answer<typeof PATH>;
+
+/** The parameters that the user has set. The server proposes the others. */
+export type Choices = Partial<
+  Record<"replica" | "ha" | "backup", 0 | 1> &
+    Record<"target" | "mode" | "replica-schedule" | "storage" | "prune-backups" | "prune-existing", string>
+>;
+
+/** Returns the steps that the guests lack. After a change of the choices, the last plan stays meanwhile. */
+export const usePlan = (vmids: readonly number[], choices: Choices, pollMs: number | false = false) =>
+  useQuery({
+    queryKey: ["protect", vmids, choices],
+    refetchInterval: pollMs,
+    queryFn: () => call("GET", PATH, { vms: vmids.join(), ...choices }),
+    placeholderData: keepPreviousData,
+    gcTime: 0,
+  });
+
+/** Starts the task, and returns its UPID. */
+export const protectGuests = (vmids: readonly number[], choices: Choices): Promise<string> =>
+  startTask("POST", PATH, { vms: vmids.join(), ...choices });

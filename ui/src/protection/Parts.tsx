@@ -1,0 +1,251 @@
+/** Shows the plan of "Protect" part by part, with the choices that the user can change. */
+
+import { Alert, Checkbox } from "@patternfly/react-core";
+import type { Choices, Plan } from "../api/protect";
+import { useProtectionText } from "../i18n/protection";
+import { useLanguage, useText } from "../i18n/text";
+import { bytes } from "../i18n/units";
+import { ModeField } from "../replication/ModeField";
+import { isOutOfSync } from "../replication/model";
+import { SyncLine, useSyncJobs } from "../replication/sync";
+import { plain, SelectField, toOptions } from "../shell/fields";
+import { hrefOf, tabFor } from "../shell/route";
+import { isVm, labelsOf, type Guest } from "../tree/model";
+import { chosenSteps, common, isChosen, PARTS, type GuestPlan, type Obstacle, type Part } from "./plan";
+import { Mark } from "./Progress";
+
+const MAX_NAMED = 8;
+
+interface Props {
+  guests: readonly Guest[];
+  plan: Plan;
+  choices: Choices;
+  onChange: (choices: Choices) => void;
+  /** Is called when a link leads to another view. */
+  onLeave: () => void;
+}
+
+export function Parts(props: Props) {
+  return PARTS.map((part) => <OnePart key={part} part={part} {...props} />);
+}
+
+function OnePart({ part, ...props }: Props & { part: Part }) {
+  const t = useText();
+  const { protect: p } = useProtectionText();
+  const { guests, plan, choices, onChange } = props;
+  const open = plan.guests.filter((guest) => guest[part].steps.length > 0);
+  const isBlocked = plan.guests.some((guest) => guest[part].obstacle);
+  const lagging = [...useSyncJobs(part === "replica" ? guests : []).values()].filter(
+    (job) => isOutOfSync(job) && guests.some(({ vmid }) => vmid === parseInt(job.id)),
+  );
+  if (open.length === 0) {
+    const done = plan.guests[0]?.[part].state === "needless" ? p.needless : p.done[part];
+    return (
+      <div className="kv-part" role="group" aria-label={p.parts[part]}>
+        <Mark state={isBlocked || lagging.length > 0 ? "blocked" : "done"} />
+        <div>
+          <strong>{p.parts[part]}</strong>
+          {!isBlocked && <p>{guests.length > 1 ? p.noneLacks : done}</p>}
+          <Obstacles part={part} {...props} />
+          {lagging.map((job) => (
+            <SyncLine key={job.id} job={job} />
+          ))}
+        </div>
+      </div>
+    );
+  }
+  const isOn = choices[part] === undefined ? isChosen(plan, part) : choices[part] === 1;
+  const chosen = open.filter((guest) => guest[part].state === "chosen");
+  const notes = chosen.flatMap((guest) => guest[part].steps.map(p.note));
+  const warnings = open.flatMap((guest) => guest[part].warnings).filter(() => isOn || part === "ha");
+  return (
+    <div className="kv-part" role="group" aria-label={p.parts[part]}>
+      <Checkbox
+        id={`part-${part}`}
+        aria-labelledby={`part-${part}-label`}
+        isChecked={isOn}
+        onChange={(_, on) => onChange({ ...choices, [part]: on ? 1 : 0 })}
+      />
+      <div>
+        <label id={`part-${part}-label`} htmlFor={`part-${part}`}>
+          {p.parts[part]}
+        </label>
+        <p>{p.texts[part]}</p>
+        {guests.length > 1 && chosen.length > 0 && <p>{p.gets(namesOf(chosen, guests))}</p>}
+        {isOn && part === "replica" && <ReplicaFields {...props} />}
+        {isOn && part === "ha" && <p>{t.ha.enableText}</p>}
+        {isOn && part === "backup" && <BackupFields {...props} />}
+        {[...new Set(notes)].map((note) => note && <p key={note}>{note}</p>)}
+        {[...new Set(warnings.map(({ code, value }) => p.warnings[code](value)))].map((text) => (
+          <Alert key={text} component="p" isInline variant="warning" title={text} />
+        ))}
+        <Obstacles part={part} {...props} />
+      </div>
+    </div>
+  );
+}
+
+const namesOf = (plans: readonly GuestPlan[], guests: readonly Guest[]): string =>
+  labelsOf(
+    guests.filter(({ vmid }) => plans.some((plan) => plan.vmid === vmid)),
+    MAX_NAMED,
+  );
+
+/** Returns the guests that get a step of this kind, each with the step's settings. */
+const getting = (plan: Plan, part: Part, kind: string) =>
+  plan.guests.flatMap((guest) =>
+    chosenSteps(guest, part).flatMap((step) => (step.kind === kind ? [{ guest, ...step.settings }] : [])),
+  ) as ({ guest: GuestPlan } & Partial<Record<keyof Choices | "schedule", string>>)[];
+
+function ReplicaFields({ guests, plan, choices, onChange }: Props) {
+  const t = useText();
+  const { protect: p } = useProtectionText();
+  const added = getting(plan, "replica", "add-job");
+  const [first] = added;
+  if (first === undefined) return null;
+  const spread = added.length > 1 ? [{ value: "", label: p.spread }] : [];
+  return (
+    <>
+      <div className="kv-part-fields">
+        <SelectField
+          id="target"
+          label={t.replication.target}
+          value={choices.target ?? (added.length > 1 ? "" : (first.target ?? ""))}
+          options={[...spread, ...plain([...new Set(added.flatMap(({ guest }) => guest.targets))])]}
+          onChange={(target) => onChange({ ...choices, target: target || undefined })}
+        />
+        <SelectField
+          id="schedule"
+          label={t.replication.schedule}
+          value={choices["replica-schedule"] ?? first.schedule ?? ""}
+          options={toOptions(t.replication.schedules)}
+          onChange={(schedule) => onChange({ ...choices, "replica-schedule": schedule })}
+        />
+      </div>
+      {guests.some(isVm) && (
+        <ModeField
+          value={choices.mode === "sync" ? "sync" : "async"}
+          onChange={(mode) => onChange({ ...choices, mode })}
+        />
+      )}
+    </>
+  );
+}
+
+function BackupFields({ plan, choices, onChange }: Props) {
+  const { t, language } = useLanguage();
+  const { protect: p } = useProtectionText();
+  const scheduled = getting(plan, "backup", "schedule");
+  const [first] = scheduled;
+  if (first === undefined) return null;
+  const differ = scheduled.some(({ storage }) => storage !== first.storage);
+  const best = differ ? [{ value: "", label: p.bestStorage }] : [];
+  const existing = plan.guests.flatMap(({ at_risk }) => at_risk).length;
+  return (
+    <>
+      <div className="kv-part-fields">
+        <SelectField
+          id="storage"
+          label={t.column.storage}
+          value={choices.storage ?? (differ ? "" : (first.storage ?? ""))}
+          options={[...best, ...plain(common(scheduled.map(({ guest }) => guest.storages)))]}
+          // The answer about existing backups was given for another storage.
+          onChange={(storage) =>
+            onChange({ ...choices, storage: storage || undefined, "prune-existing": undefined })
+          }
+        />
+        <SelectField
+          id="prune-backups"
+          label={p.retention}
+          value={choices["prune-backups"] ?? first["prune-backups"] ?? ""}
+          options={toOptions(p.retentions)}
+          onChange={(rules) => onChange({ ...choices, "prune-backups": rules })}
+        />
+      </div>
+      {plan.space.map(({ storage, node, backups = 1, need, free, deduplicates, fits }) => {
+        const place = node === undefined ? storage : t.backup.on(storage, node);
+        const size = bytes(need, language);
+        const needs = deduplicates ? p.space.shared(size) : p.space.full(backups, size);
+        const text = free === undefined ? needs : `${needs} ${p.space.free(place, bytes(free, language))}`;
+        if (fits) return <p key={place}>{text}</p>;
+        return (
+          <Alert key={place} component="p" isInline variant="warning" title={`${text} ${p.space.short}`} />
+        );
+      })}
+      {existing > 0 && (
+        <SelectField
+          id="prune-existing"
+          label={p.existing.label(existing)}
+          value={choices["prune-existing"] ?? ""}
+          options={[
+            { value: "", label: t.hardware.choose },
+            { value: "0", label: p.existing.keep },
+            { value: "1", label: p.existing.prune },
+          ]}
+          hint={p.existing.hint}
+          onChange={(answer) => onChange({ ...choices, "prune-existing": answer || undefined })}
+        />
+      )}
+    </>
+  );
+}
+
+/** Says why a part is not possible, once for all guests with the same reason. */
+function Obstacles({ part, guests, plan, onLeave }: Props & { part: Part }) {
+  const groups = new Map<string, { obstacle: Obstacle; plans: GuestPlan[] }>();
+  for (const guest of plan.guests) {
+    const { obstacle } = guest[part];
+    const key = `${obstacle?.code} ${obstacle?.value}`;
+    if (obstacle) groups.set(key, { obstacle, plans: [...(groups.get(key)?.plans ?? []), guest] });
+  }
+  return [...groups].map(([key, { obstacle, plans }]) => (
+    <p key={key}>
+      {guests.length > 1 && <strong>{namesOf(plans, guests)}: </strong>}
+      <Reason
+        obstacle={obstacle}
+        guest={guests.find(({ vmid }) => plans.length === 1 && vmid === plans[0]?.vmid)}
+        onLeave={onLeave}
+      />
+    </p>
+  ));
+}
+
+/** The tab that mends an obstacle: one of the datacenter, or the guest's hardware. */
+const REMEDIES: Partial<Record<Obstacle["code"], "cluster" | "storage" | "hardware">> = {
+  alone: "cluster",
+  "no-storage": "storage",
+  "no-target": "storage",
+  "silent-storage": "storage",
+  "no-snapshots": "hardware",
+  excluded: "hardware",
+  bound: "hardware",
+  unfit: "hardware",
+};
+
+interface ReasonProps {
+  obstacle: Obstacle;
+  /** Undefined if several guests have the obstacle. */
+  guest: Guest | undefined;
+  onLeave: () => void;
+}
+
+function Reason({ obstacle: { code, value }, guest, onLeave }: ReasonProps) {
+  const t = useText();
+  const { protect: p } = useProtectionText();
+  if (code === "right") return t.rights.lacks(value);
+  const remedy = REMEDIES[code];
+  const route =
+    remedy === "hardware"
+      ? guest && ({ view: "guest", vmid: guest.vmid, tab: tabFor(guest.type, "hardware") } as const)
+      : remedy && ({ view: "datacenter", tab: remedy } as const);
+  return (
+    <>
+      {p.obstacles[code](value)}{" "}
+      {route && (
+        <a href={hrefOf(route)} onClick={onLeave}>
+          {p.open(t.tab[route.tab])}
+        </a>
+      )}
+    </>
+  );
+}
