@@ -73,7 +73,7 @@ def _application(nodes: ThreeNodes, retouch: Retouch) -> web.Application:
             answer = await nodes.call("GET", request.path.removeprefix("/api2/png"))
         except KvorumError as error:
             return replies.failure(error, "json")
-        return web.FileResponse(answer["filename"])
+        return web.FileResponse(answer["data"]["filename"])
 
     app = web.Application(middlewares=[conformance.middleware])
     app.router.add_post("/api2/json/access/ticket", ticket)
