@@ -84,6 +84,7 @@ class BackupLister:
             while True:
                 self._wake.clear()
                 try:
+                    self._forget_removed_storages()
                     self._start_listings(group)
                     await self._publish()
                 except KvorumError as error:
@@ -96,6 +97,11 @@ class BackupLister:
         async for change in self._store.watch():
             if change.path in (overdue.FILE, "storage.cfg"):
                 self._wake.set()
+
+    def _forget_removed_storages(self) -> None:
+        changes = self._storages.volumes.backup_changes
+        for id in changes.keys() - {entry.id for entry in self._storages.config().entries}:
+            del changes[id]
 
     def _start_listings(self, group: asyncio.TaskGroup) -> None:
         wanted, now = self._own_storages(), time.monotonic()
