@@ -78,6 +78,14 @@ async def test_the_public_services_are_the_defaults() -> None:
         assert request.headers.get("Authorization") == ("Bearer tk_1" if preset == "ntfy" else None)
 
 
+async def test_a_test_makes_the_phone_ring_but_other_information_does_not() -> None:
+    await (node := Node()).add("ntfy", topic="a")
+    target = configuration(node.store).targets["phone"]
+    for type, priority in (("test", 3), ("vzdump", 2)):  # ntfy shows no banner below 3
+        request = webhook.request(target, Notification("Hello", "", "info", 0, {"type": type}))
+        assert json.loads(request.body or b"")["priority"] == priority
+
+
 async def test_mail_needs_only_an_address_a_server_and_a_password() -> None:
     values = {"mailto": "max@example.com", "server": "127.0.0.1", "password": "right"}
     await (node := Node()).add("mail", **values)
