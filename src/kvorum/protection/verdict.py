@@ -168,7 +168,7 @@ class Verdict:
     test: Finding | None
     """The last restore test of a backup that still exists. ``None`` if no backup is known."""
     newest_backup: int | None
-    """The start of the newest backup that a storage lists, in Unix seconds."""
+    """The start of the newest backup, in Unix seconds. The record counts where Kvorum can't look."""
 
     @property
     def type(self) -> GuestType:
@@ -196,13 +196,15 @@ def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
     """Returns a guest's verdict."""
     backups = sorted(stock.backups(facts.vmid, facts.token), key=lambda each: -each[1].time)
     moves = facts.has_peers and not facts.layout.is_template
+    newest = backups[0][1].time if backups else 0
+    doubt = _doubt(facts, stock, newest)
     return Verdict(
         facts,
-        (_backup_state(facts, stock, backups, now), *_backup_gaps(facts, stock, backups, now)),
+        (_backup_state(facts, backups, doubt, now), *_backup_gaps(facts, stock, backups, now)),
         tuple(_replicas(facts, stock)) if moves else (),
         tuple(_ha(facts)) if moves else (),
         _test([entry for _, entry in backups]),
-        backups[0][1].time if backups else None,
+        max(newest, int(facts.record.last_success) if doubt else 0) or None,
     )
 
 
@@ -212,7 +214,7 @@ _Backups = Sequence[tuple[Place, Entry]]
 """A guest's newest backup in each place, the newest first."""
 
 
-def _backup_state(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Finding:
+def _backup_state(facts: Facts, backups: _Backups, doubt: Finding | None, now: float) -> Finding:
     record, newest = facts.record, backups[0][1].time if backups else 0
 
     def about_newest(code: Code, level: Level) -> Finding:
@@ -225,7 +227,7 @@ def _backup_state(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
     if record.last_failure:
         return Finding(Code.BACKUP_FAILED, Level.BROKEN, int(record.last_failure))
     # A job needs time for its first run. Until the record says when it began, it has just been added.
-    since, doubt = record.covered_since or now, _doubt(facts, stock, newest)
+    since = record.covered_since or now
     this_hour = now // 3600 * 3600  # keeps the results in the cache
     has_job = any(job.runs_here and overdue_at(job.event, this_hour) < math.inf for job in facts.jobs)
     if has_job and record.last_success and not newest and not doubt:
@@ -324,8 +326,6 @@ def _replica(replica: Freshness) -> Finding:
         return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=sync.percent)
     if sync is not None and sync.state is SyncState.ALONE:
         return Finding(Code.REPLICA_ALONE, Level.BROKEN, sync.since or None, node=node, reason=sync.reason)
-    if replica.catching_up is not None:
-        return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=replica.catching_up)
     if replica.catching_up is not None:
         return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=replica.catching_up)
     if neglect is Neglect.FAILING:

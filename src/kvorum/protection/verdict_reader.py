@@ -91,7 +91,18 @@ class Verdicts:
 
     def of_backups(self, vmids: Collection[int]) -> dict[int, Verdict]:
         """Like ``of``, but cheaper: the verdicts say nothing about replicas and HA."""
-        stock, now = self._read_stock(), time.time()
+        return self._of_backups(vmids, self._read_stock())
+
+    async def of_all_backups(self) -> dict[int, Verdict]:
+        """Like ``of_backups``, for all guests."""
+        stock, vmids, found = self._read_stock(), list(self._owners()), dict[int, Verdict]()
+        for start in range(0, len(vmids), _BATCH):
+            found |= self._of_backups(vmids[start : start + _BATCH], stock)
+            await asyncio.sleep(0)
+        return found
+
+    def _of_backups(self, vmids: Collection[int], stock: Stock) -> dict[int, Verdict]:
+        now = time.time()
         return {each.vmid: judge(replace(each, has_peers=False), stock, now) for each in self._facts(vmids)}
 
     async def of_all(self, voters: Shape) -> Mapping[int, Verdict]:

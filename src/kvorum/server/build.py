@@ -34,7 +34,6 @@ from kvorum.access import (
     find_realm,
 )
 from kvorum.backup import service as backup_service
-from kvorum.backup.jobs import watch as backup_watch
 from kvorum.backup.restore.containers import RemoteTars, StoredBlocks
 from kvorum.backup.restore.remote import Exports, RemoteArchives
 from kvorum.backup.restore.requests import RestoreWork
@@ -163,6 +162,7 @@ from kvorum.notifications.states import TargetStates
 from kvorum.problems import notices as problem_notices
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
+from kvorum.protection import overdue_notices
 from kvorum.protection import problems as backup_problems
 from kvorum.protection.backup_lister import BackupLister
 from kvorum.protection.setup.steps import Steps
@@ -688,7 +688,6 @@ def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Pac
     reporter = BackupReporter(store, notifications.notifier, add(DefaultsFile, DefaultsFile()))
     backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds, views))
     jobs = add(BackupJobs, BackupJobs(manager, backups, reporter, state / "backup-runs"))
-    backup_watch.register(notifications.conditions, store)
     part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter, base.warn)
     return _Package([views.finisher, holds.finisher, tests.finisher, jobs.finisher], part)
 
@@ -810,6 +809,7 @@ def _verdicts(base: _Base) -> Part:
     store, services, check = base.store, base.services, backup_problems.CHECK
     verdicts = services.add(Verdicts, Verdicts(store, services.get(Prospects)))
     services.checks.add(check, partial(backup_problems.find_problems, store, verdicts))
+    overdue_notices.register(services.get(Conditions), store, verdicts)
     return BackupLister(store, base.storages, partial(services.checks.run_soon, check)).running()
 
 

@@ -77,6 +77,17 @@ async def test_an_unknown_value_is_absent(world: World) -> None:
     assert tested == {"100": 1} and values["kvorum_guest_backup_level", "web", "n1", "100"] == 2, "no job"
 
 
+@pytest.mark.parametrize("storage", ["asleep", ""], ids=["a disabled storage", "a dumpdir"])
+async def test_a_backup_that_cannot_be_listed_keeps_its_age(world: World, storage: str) -> None:
+    began = time.time() - 3600
+    await world.store.write("storage.cfg", "dir: asleep\n\tpath /nas\n\tcontent backup\n\tdisable\n")
+    record = overdue.BackupState(1, began, 0, began + 60, storage, "n1")
+    await world.store.write(overdue.FILE, overdue.encode({100: record}))
+    values = await scrape(world)
+    assert 3600 <= values["kvorum_guest_backup_age_seconds", "web", "n1", "100"] < 7200
+    assert values["kvorum_guest_backup_level", "web", "n1", "100"] == 1
+
+
 async def test_only_prometheus_gets_sizes_of_a_dead_storage_as_in_version_0_2(world: World) -> None:
     values = await scrape(world)
     for name in ("up", "used_bytes", "size_bytes"):

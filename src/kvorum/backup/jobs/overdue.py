@@ -119,6 +119,7 @@ def overdue_at(event: CalendarEvent, backup: float) -> float:
     return max(run.timestamp() + grace_s, backup + _shortest_interval(event, run))
 
 
+@functools.lru_cache(maxsize=256)  # the guests of a job share its runs
 def _shortest_interval(event: CalendarEvent, run: datetime.datetime) -> float:
     """Returns the shortest interval between the next few runs, starting at ``run``, in seconds.
 

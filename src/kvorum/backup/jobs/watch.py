@@ -1,16 +1,13 @@
-"""Keeps the record of the guests' past backups, and sends one notification about each overdue backup."""
+"""Keeps the record of the guests' past backups."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable
 
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, overdue, updated_states
 from kvorum.core.sections import Section
-from kvorum.guests import owners, read_records
-from kvorum.notifications import Event
-from kvorum.notifications.conditions import Conditions
+from kvorum.guests import owners
 from kvorum.store import Edit, Store, edit_files
 
 
@@ -43,17 +40,7 @@ def answers_for(store: Store, job: Section) -> bool:
     return store.node == job.options.get("node", min(online, default=store.node))
 
 
-def register(conditions: Conditions, store: Store) -> None:
-    """Register the periodic check that sends notifications about overdue backups."""
-
-    async def check(notified: Collection[str], now: float) -> Collection[str]:
-        await _update(store, now)
-        return {str(vmid) for vmid in overdue_now(store, now)}
-
-    conditions.add("backup-overdue", check, lambda vmids: _event(store, vmids))
-
-
-async def _update(store: Store, now: float) -> None:
+async def record_coverage(store: Store, now: float) -> None:
     """Record which guests the jobs cover now."""
 
     def change(edit: Edit) -> None:
@@ -64,14 +51,3 @@ async def _update(store: Store, now: float) -> None:
             edit.write(FILE, encode(updated))
 
     await edit_files(store, change, who="root@pam")
-
-
-def _event(store: Store, vmids: Sequence[str]) -> Event:
-    states, owner_of = last_backups(store), owners(store.guests())
-    names = {guest.vmid: guest.name for guests in read_records(store).values() for guest in guests}
-    guests = []
-    for vmid in map(int, vmids):
-        last_good = states.get(vmid, BackupState()).last_success
-        last = time.strftime("%Y-%m-%d %H:%M", time.localtime(last_good)) if last_good else ""
-        guests.append({"vmid": vmid, "name": names.get(vmid) or "", "node": owner_of.get(vmid), "last": last})
-    return Event("backup-overdue", "warning", {}, {"guests": guests})
