@@ -31,10 +31,6 @@ async def test(request: web.Request) -> web.Response:
     return refuse(500, notifications.failure) if notifications.failure else data(None)
 
 
-async def last_backups(request: web.Request) -> web.Response:
-    return data([{"node": "pve"} | row for row in request.app[WORLD].notifications.last])
-
-
 async def sendmail(request: web.Request) -> web.Response:
     return data(int(request.app[WORLD].notifications.has_sendmail))
 
@@ -50,7 +46,6 @@ async def status(request: web.Request) -> web.Response:
 def add_routes(app: web.Application, api: str) -> None:
     """Add all paths of notifications."""
     path = f"{api}/cluster/notifications"
-    app.router.add_get(f"{api}/kvorum/cluster/backups", last_backups)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/sendmail", sendmail)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/status", status)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/presets", presets)

@@ -1,10 +1,9 @@
 /** The requests for a guest's backups. */
 
 import { useQuery } from "@tanstack/react-query";
-import type { Having, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import type { StorageRow, VolumeRow } from "./guest";
-import { callAndRefresh, refreshAll, useLive } from "./live";
+import { callAndRefresh, refreshAll } from "./live";
 import { nodePath } from "./paths";
 
 const POLL_MS = 15_000;
@@ -79,8 +78,3 @@ export async function protect(node: string, volid: string, isProtected: boolean)
   const path = `${nodePath(node)}/storage/${storage}/content/${encodeURIComponent(volid)}` as const;
   await callAndRefresh("PUT", path, { protected: isProtected ? 1 : 0 });
 }
-
-export type LastBackup = Having<Row<"/kvorum/cluster/backups">, "vmid" | "overdue">;
-
-/** Returns each VM's last good backup. The list is empty if the server is too old to have this method. */
-export const useLastBackups = () => useLive(["last backups"], "/kvorum/cluster/backups", { missing: [] });

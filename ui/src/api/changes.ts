@@ -94,7 +94,6 @@ const TASK_KEYS: KeyPrefix[] = [
   ["history"],
   ["backups"],
   ["replication"],
-  ["last backups"],
 ];
 const CERTIFICATE_FILE = /^nodes\/([^/]+)\/[^/]+-ssl\.pem$/;
 const GUEST_FILE = /^nodes\/[^/]+\/(?:qemu-server|lxc)\/(\d+)\.conf$/;
@@ -108,7 +107,6 @@ const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["domains.cfg", [["realms"]]],
   ["datacenter.cfg", [["options"]]],
   ["storage.cfg", [["storage entries"], ["storages"]]],
-  ["backup-state.json", [["last backups"]]],
   ["failures.jsonl", [["failures"]]],
   ["acknowledged-problems.json", [["problems"]]],
   ["jobs.cfg", [["backup jobs"], ["realm-sync"]]],
