@@ -193,6 +193,29 @@ async def test_a_preview_is_shared_while_it_is_fresh_and_goes_with_the_guest(nod
     assert [p.name for p in node.paths.guests_run.iterdir()] == ["100.log"]
 
 
+async def test_previews_of_a_paused_guest_dont_pile_up_in_qemu(node: Node) -> None:
+    await start(node)
+    guest, path = node.manager.require_running(100), node.paths.guests_run / "100.preview.png"
+
+    async def look(after_s: float) -> None:
+        os.utime(path, (earlier := path.stat().st_mtime - after_s, earlier))
+        await preview.write_preview(guest, path)
+
+    def dumps() -> list[int]:
+        descriptors = Path(f"/proc/{guest.process.pid}/fd").iterdir()
+        return [each.stat().st_size for each in descriptors if "memfd:screen" in str(each.readlink())]
+
+    await preview.write_preview(guest, path)
+    await guest.monitor.execute("stop")
+    for _ in range(40):
+        await look(after_s=5)
+    assert len(dumps()) <= 7 and not any(dumps())
+    await guest.monitor.execute("cont")
+    path.write_bytes(b"old")
+    await look(after_s=5)
+    assert path.read_bytes()[:4] == b"\x89PNG" and dumps() == []
+
+
 def test_a_large_display_is_shrunk_by_whole_steps() -> None:
     width, height = 1921, 7
     pixels = bytes(value for y in range(height) for x in range(width) for value in (x % 256, y, 9))

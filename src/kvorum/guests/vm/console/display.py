@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Literal
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
@@ -20,6 +21,8 @@ from kvorum.guests.vm.console.passing import HANDSHAKE_DEADLINE_S, connected, re
 from kvorum.guests.vm.console.rfb import ByteStream, handshake_with_client, handshake_with_qemu
 from kvorum.interface import WebSocket
 
+_DUMP = "screendump"
+_dumping = KeyedLocks[int]()
 _numbers = itertools.count()
 
 
@@ -70,10 +73,18 @@ async def write_screenshot(guest: RunningGuest, path: Path) -> None:
 
 async def dump_screen(guest: RunningGuest, descriptor: int, format: Literal["png", "ppm"]) -> None:
     """Let QEMU write its display to a file that is open for writing. Raises ``GuestError``."""
-    number = int((await guest.monitor.send_fd(descriptor, "add-fd", {}))["fdset-id"])
-    try:
-        await guest.monitor.execute("screendump", {"filename": f"/dev/fdset/{number}", "format": format})
-    except QmpRefused as error:
-        raise GuestError(f"VM {guest.vmid} has no display for a screenshot ({error})") from error
-    finally:
-        await guest.monitor.execute("remove-fd", {"fdset-id": number})
+    async with _dumping[guest.vmid]:
+        number = int((await guest.monitor.send_fd(descriptor, "add-fd", {"opaque": _DUMP}))["fdset-id"])
+        try:
+            await guest.monitor.execute("screendump", {"filename": f"/dev/fdset/{number}", "format": format})
+        except QmpRefused as error:
+            raise GuestError(f"VM {guest.vmid} has no display for a screenshot ({error})") from error
+        finally:
+            for each in await open_dumps(guest):
+                await guest.monitor.execute("remove-fd", {"fdset-id": each})
+
+
+async def open_dumps(guest: RunningGuest) -> list[int]:
+    """Returns the fd sets of the dumps that QEMU has open. QEMU 7.2 closes none while a guest is paused."""
+    sets = await guest.monitor.execute("query-fdsets")
+    return [each["fdset-id"] for each in sets if any(fd.get("opaque") == _DUMP for fd in each["fds"])]

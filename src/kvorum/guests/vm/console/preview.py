@@ -17,7 +17,7 @@ from pathlib import Path
 
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.vm.console.display import dump_screen
+from kvorum.guests.vm.console.display import dump_screen, open_dumps
 
 MAX_SIDE = 800
 """The largest width and height of a preview, in pixels. A text screen keeps all its 720 columns."""
@@ -28,25 +28,33 @@ _HEADER = re.compile(rb"P6\s(\d{1,5}) (\d{1,5})\s255\s")
 
 async def write_preview(guest: RunningGuest, path: Path) -> None:
     """Write a preview to ``path`` as PNG, atomically, unless it has a fresh one. Raises ``GuestError``."""
-    if _is_fresh(path):
+    if _is_fresh(path, FRESH_S) or _is_fresh(path, await _paused_fresh_s(guest)):
         return
     with os.fdopen(os.memfd_create("screen", os.MFD_CLOEXEC), "rb") as dump:
         # QEMU takes only a descriptor that is open for writing alone.
         for_qemu = os.open(f"/proc/self/fd/{dump.fileno()}", os.O_WRONLY | os.O_CLOEXEC)
         try:
             await dump_screen(guest, for_qemu, "ppm")
-        finally:
-            os.close(for_qemu)
-        try:
             picture = await asyncio.to_thread(lambda: shrink(dump.read()))
         except ValueError as error:
             raise GuestError(f"VM {guest.vmid}: {error}") from error
+        finally:
+            os.ftruncate(for_qemu, 0)  # QEMU may keep the file open
+            os.close(for_qemu)
     _replace(path, picture)
 
 
-def _is_fresh(path: Path) -> bool:
+async def _paused_fresh_s(guest: RunningGuest) -> float:
+    """Returns how long a paused guest's preview lasts. That doubles with each dump that QEMU can't close."""
+    dumps = len(await open_dumps(guest))
+    if not dumps or (await guest.monitor.execute("query-status"))["running"]:
+        return 0.0
+    return FRESH_S * (1 << min(dumps, 30))
+
+
+def _is_fresh(path: Path, fresh_s: float) -> bool:
     try:
-        return 0 <= time.time() - path.stat().st_mtime < FRESH_S
+        return 0 <= time.time() - path.stat().st_mtime < fresh_s
     except FileNotFoundError:
         return False
 

@@ -163,8 +163,8 @@ async def screenshot(ctx: Context, p: VmPath) -> Download[Picture]:
 async def preview(ctx: Context, p: PreviewParameters) -> Download[Picture]:
     """Get a small picture of a running VM's display, as a PNG image.
 
-    The picture is at most 800 pixels wide and high, and at most two seconds old. It disturbs the VM less than
-    a screenshot does.
+    The picture is at most 800 pixels wide and high, and at most two seconds old unless the VM is paused. It
+    disturbs the VM less than a screenshot does.
     """
     from kvorum.guests.vm.console.preview import write_preview
 
