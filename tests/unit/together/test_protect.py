@@ -169,6 +169,31 @@ async def test_existing_backups_are_pruned_only_with_consent_and_other_jobs_stay
     assert unchanged == old and new["vmid"] == "100,101"
 
 
+async def test_a_job_that_cant_reach_its_storage_does_not_count_as_done(three_nodes: ThreeNodes) -> None:
+    nodes, request = three_nodes, {"vms": 100, "replica": 0, "ha": 0}
+    await nodes.create(100, "n1", scsi0="local:0.01")
+    await nodes.call("POST", "/cluster/backup", {"vmid": 100, "storage": "shared", "schedule": "02:00"})
+    await nodes.call("PUT", "/storage/shared", {"nodes": "n2,n3"})
+    task = await nodes.run("POST", PATH, request)
+    assert task.status.startswith("WARNINGS"), task.log
+    assert "no backup: its job writes to storage 'shared', which takes no backups on node 'n1'" in task.log
+    await nodes.call("POST", "/cluster/backup", {"vmid": 100, "storage": "local", "schedule": "02:00"})
+    assert await steps(nodes, 100, replica=0, ha=0) == ["back-up"]
+
+
+async def test_the_plan_names_a_node_whose_backups_it_cant_ask_about(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+
+    async def unlisted(storage: str) -> list[str]:
+        (guest,) = (await nodes.call("GET", PATH, {"vms": 100, "storage": storage}))["guests"]
+        return [each["value"] for each in guest["backup"]["warnings"] if each["code"] == "unlisted"]
+
+    await nodes.create(100, "n1", scsi0="shared:0.01")
+    assert await unlisted("local") == []
+    await nodes["n3"].kill()
+    assert (await unlisted("local"), await unlisted("shared")) == (["n3"], [])
+
+
 async def test_each_step_needs_the_callers_own_rights(three_nodes: ThreeNodes) -> None:
     nodes, user = three_nodes, "anna@pve"
     await create_filled(nodes, 100, "n2", 3)

@@ -1266,12 +1266,12 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage";
             message: string;
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted";
             message: string;
             value: string;
           }>;
@@ -1287,12 +1287,12 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage";
             message: string;
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted";
             message: string;
             value: string;
           }>;
@@ -1308,12 +1308,12 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage";
             message: string;
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted";
             message: string;
             value: string;
           }>;

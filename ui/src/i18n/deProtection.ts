@@ -32,6 +32,8 @@ export const deProtection: ProtectionText = {
       "no-snapshots": (storages) =>
         `Ein Replikat braucht Snapshots, und diese Storages haben keine: ${storages}. Verschieben Sie die Disks.`,
       "silent-storage": (storage) => `Das Storage ${storage} antwortet nicht.`,
+      "job-storage": (storage) =>
+        `Der Sicherungsjob schreibt auf ${storage}, das auf diesem Knoten keine Sicherungen aufnimmt.`,
       alone: () => "Dafür ist ein zweiter Knoten nötig.",
       "needs-replica": () => "HA braucht ein Replikat, weil die VM lokale Disks hat.",
       "no-storage": () => "Kein Storage dieses Knotens nimmt Sicherungen auf.",
@@ -72,6 +74,8 @@ export const deProtection: ProtectionText = {
         `Ohne ${node} haben die anderen Knoten kein Quorum, HA könnte also nichts starten. Fügen Sie erst einen Knoten oder ein QDevice hinzu.`,
       "same-storage": (storage) =>
         `Die Sicherungen liegen neben den Disks auf ${storage}. Ein Defekt kann beides zerstören, und ein volles Storage hält seine Gäste an.`,
+      unlisted: (nodes) =>
+        `Die Sicherungen auf ${nodes} lassen sich jetzt nicht auflisten. Zieht der Gast dorthin um, dünnt der Job auch sie aus, sofern sie nicht geschützt sind.`,
       "same-node": (node) =>
         `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
     },

@@ -28,6 +28,8 @@ export const enProtection = {
       "no-snapshots": (storages: string) =>
         `These storages have no snapshots, which a replica needs: ${storages}. Move the disks.`,
       "silent-storage": (storage: string) => `The storage ${storage} does not answer.`,
+      "job-storage": (storage: string) =>
+        `The backup job writes to ${storage}, which takes no backups on this node.`,
       alone: () => "This needs a second node.",
       "needs-replica": () => "HA needs a replica, because the VM has local disks.",
       "no-storage": () => "No storage of the VM's node takes backups.",
@@ -67,6 +69,8 @@ export const enProtection = {
         `Without ${node}, the other nodes have no quorum, so HA could start nothing. Add a node or a QDevice first.`,
       "same-storage": (storage: string) =>
         `The backups lie beside the disks on ${storage}. One fault can destroy both, and a full storage pauses its guests.`,
+      unlisted: (nodes: string) =>
+        `The backups on ${nodes} can't be listed now. If the guest moves there, the job also prunes those, unless they are protected.`,
       "same-node": (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
     },
     /** Returns what the user should know about a step before it runs, or "". */

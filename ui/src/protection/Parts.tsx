@@ -213,6 +213,7 @@ function Obstacles({ part, guests, plan, onLeave }: Props & { part: Part }) {
 /** The tab that mends an obstacle: one of the datacenter, or the guest's hardware. */
 const REMEDIES: Partial<Record<Obstacle["code"], "cluster" | "storage" | "hardware">> = {
   alone: "cluster",
+  "job-storage": "storage",
   "no-storage": "storage",
   "no-target": "storage",
   "silent-storage": "storage",

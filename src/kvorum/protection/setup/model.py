@@ -21,9 +21,9 @@ StepKind = Literal[
 ]
 ObstacleCode = Literal[
     "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
-    "unfit", "needs-replica", "no-storage", "silent-storage",
+    "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage",
 ]  # fmt: skip
-WarningCode = Literal["no-majority", "same-storage", "same-node"]
+WarningCode = Literal["no-majority", "same-storage", "same-node", "unlisted"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,6 +49,8 @@ class Storage:
     is_shared: bool
     deduplicates: bool = False
     answers: bool = True
+    nodes: tuple[str, ...] = ()
+    """The cluster's nodes that have it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +65,8 @@ class Surveyed:
     """Why the storage can't list its backups."""
     backups: Sequence[Backup] = ()
     """The guest's backups there. Of a local storage, those on all nodes."""
+    unlisted: Sequence[str] = ()
+    """The other nodes that have the local storage, but don't list its backups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +89,8 @@ class GuestFacts:
     """Whether the other nodes have quorum without the guest's node."""
     backup_job: Section | None = None
     """A working job that backs the guest up."""
+    lacks_job_storage: bool = False
+    """Whether the storage of ``backup_job`` takes no backups on the guest's node."""
     backup_failed: bool = False
     storages: Sequence[Storage] = ()
     absence: Obstacle | None = None
@@ -305,6 +311,9 @@ def _has_disks(guest: GuestFacts, storage: Storage) -> bool:
 
 def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Step] | Obstacle:
     job, storage = guest.backup_job, backup_storage(guest, cluster, choices)
+    if job is not None and guest.lacks_job_storage:
+        message = f"its job writes to storage '{{}}', which takes no backups on node '{guest.node}'"
+        return _obstacle("job-storage", f"{message}; change the storage or the job", job.options["storage"])
     if storage is None:
         if job is not None:  # it writes to a folder, or to a storage that the caller can't see
             return []
@@ -410,6 +419,13 @@ def _cautions(part: Part, guest: GuestFacts, cluster: ClusterFacts, choices: Cho
         if not storage.is_shared:
             message = f"the backups are lost together with {node}; a file server is safer"
             cautions.append(Caution(code="same-node", message=message, value=node))
+        if guest.surveyed.unlisted and guest.backup_job is None and _kept(choices) is not None:
+            nodes = ", ".join(guest.surveyed.unlisted)
+            message = (
+                f"the backups on '{storage.id}' of {nodes} can't be listed now; "
+                "if the guest moves there, the job prunes those that you have not marked as protected"
+            )
+            cautions.append(Caution(code="unlisted", message=message, value=nodes))
     return cautions
 
 

@@ -14,6 +14,7 @@ from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.core.sections import Section
 from kvorum.guests import owners
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
@@ -33,7 +34,7 @@ from kvorum.protection.setup.survey import StorageSurvey, Survey, is_visible
 from kvorum.replication.jobs import config as replication
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import snapshot_format
-from kvorum.storage import Storages, statistics
+from kvorum.storage import StorageEntry, Storages, statistics
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.store import Store
 from kvorum.store.file_checks import FileChecks
@@ -113,9 +114,14 @@ def _with_surveys(
     listed = [each.storages[name] for each in answers if isinstance(each, Survey) and name in each.storages]
     backups = [backup for each in listed for backup in each.backups if backup.vmid == vmid]
     data_bytes = own.data_bytes.get(str(vmid), 0)
-    return replace(
-        guest, surveyed=Surveyed(vmid in own.running, data_bytes, found.status, found.error, backups)
-    )
+    holders = storage.nodes if storage is not None and not storage.is_shared else ()
+    unlisted = [node for node in holders if not _has_listed(surveys.get(node), name)]
+    surveyed = Surveyed(vmid in own.running, data_bytes, found.status, found.error, backups, unlisted)
+    return replace(guest, surveyed=surveyed)
+
+
+def _has_listed(answer: Survey | Obstacle | None, storage: str) -> bool:
+    return isinstance(answer, Survey) and storage in answer.storages and not answer.storages[storage].error
 
 
 class _Reader:
@@ -155,6 +161,8 @@ class _Reader:
         replicas = (self._freshness.of_job(job) for job in jobs if not (job.disabled or job.removing))
         others = (other for other in store.membership.nodes if other != node)
         last = self._last_backups.get(vmid)
+        covering = (job for job, covered in self._covering if vmid in covered)
+        backup_job = min(covering, key=lambda job: self._lacks_storage(job, node), default=None)
         return GuestFacts(
             config, node, disks,
             without_snapshots=frozenset(
@@ -167,7 +175,8 @@ class _Reader:
             failovers={other: self._fits.failover(vmid, file, other, replicated=True) for other in others},
             ha_state=resource.options.get("state", "started") if resource is not None else None,
             leaves_majority=has_majority(self._shape, without={node}),
-            backup_job=next((job for job, covered in self._covering if vmid in covered), None),
+            backup_job=backup_job,
+            lacks_job_storage=backup_job is not None and self._lacks_storage(backup_job, node),
             backup_failed=last is not None and bool(last.last_failure),
             storages=self._backup_storages(node),
         )  # fmt: skip
@@ -179,13 +188,22 @@ class _Reader:
             return False
         return True
 
+    def _lacks_storage(self, job: Section, node: str) -> bool:
+        if "storage" not in job.options or "script" in job.options:  # a script may enable the storage
+            return False
+        return all(entry.id != job.options["storage"] for entry in self._taking_backups(node))
+
+    def _taking_backups(self, node: str) -> list[StorageEntry]:
+        return [entry for entry in self._entries if "backup" in entry.content and entry.available_on(node)]
+
     def _backup_storages(self, node: str) -> list[Storage]:
         silent = {each.storage for each in self._published.get(node, ()) if not each.available}
+        nodes = sorted(self._ctx.store.membership.nodes)
         return [
-            Storage(entry.id, entry.shared, issubclass(entry.kind, BackupStorage), entry.id not in silent)
-            for entry in self._entries
-            if "backup" in entry.content
-            and entry.available_on(node)
-            and not entry.disabled
-            and is_visible(self._ctx, entry.id)
-        ]
+            Storage(
+                entry.id, entry.shared, issubclass(entry.kind, BackupStorage), entry.id not in silent,
+                tuple(filter(entry.available_on, nodes)),
+            )
+            for entry in self._taking_backups(node)
+            if is_visible(self._ctx, entry.id)
+        ]  # fmt: skip
