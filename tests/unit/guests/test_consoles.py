@@ -193,6 +193,13 @@ async def test_a_preview_is_shared_while_it_is_fresh_and_goes_with_the_guest(nod
     assert [p.name for p in node.paths.guests_run.iterdir()] == ["100.log"]
 
 
+async def test_a_huge_display_gets_no_preview(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    await start(node)
+    monkeypatch.setattr(preview, "MAX_DUMP_BYTES", 1000)
+    with pytest.raises(GuestError, match="too large for a picture"):
+        await preview.write_preview(node.manager.require_running(100), node.paths.guests_run / "picture")
+
+
 async def test_previews_of_a_paused_guest_dont_pile_up_in_qemu(node: Node) -> None:
     await start(node)
     guest, path = node.manager.require_running(100), node.paths.guests_run / "100.preview.png"

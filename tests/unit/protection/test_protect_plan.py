@@ -113,3 +113,9 @@ def test_a_guest_with_a_job_is_backed_up_unless_the_last_run_has_left_a_backup(
     result = planned(guest(backup_job=nightly, backup_failed=failed, surveyed=Surveyed(backups=[backup])))
     assert (result.backup.state, result.at_risk) == (state, [])
     assert "schedule" not in [step.kind for step in result.steps()]
+
+
+@pytest.mark.parametrize(("failed", "state"), [(False, "done"), (True, "blocked")])
+def test_a_job_that_writes_to_a_folder_is_not_done_if_it_has_failed(failed: bool, state: str) -> None:
+    nightly = job("vmid 100;dumpdir /srv/dump;schedule 02:00")
+    assert planned(guest(backup_job=nightly, backup_failed=failed)).backup.state == state

@@ -14,14 +14,17 @@ import psutil
 import pytest
 from backup_server import PASSWORD, USER, backup_server
 from metrics_world import eventually
+from chat_services import chat_services
 from plain_containers import cluster, create, needs_mounts, plain_runner, root_of  # noqa: F401
 from restic_repository import PASSWORD as RESTIC_PASSWORD
 from restic_repository import create_repository, needs_restic
 from three_nodes import TaskFailed, ThreeNodes, until
 
+from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.containers import isolated
 from kvorum.core.errors import KvorumError
+from kvorum.core.sections import Section
 from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.volumes import devices
@@ -193,6 +196,22 @@ async def test_a_backup_says_that_its_guest_is_elsewhere_or_has_stopped(cluster:
     await until(lambda: list(cluster.root.glob("**/*.tar.part")))
     cluster["n1"].service(GuestManager).running(200).ended.set()
     assert "CT 200 stopped while its files were being read" in (await cluster.wait(upid)).log
+
+
+async def test_a_job_backs_up_containers_and_reports_the_one_that_fails(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster, start=1)
+    await create(cluster, 201, hostname="broken")
+    next(cluster["n1"].paths.state.glob("vz/images/201/*.raw")).unlink()
+    async with chat_services() as services:
+        hook = {"name": "hook", "method": "post", "url": f"{services.url}/hook"}
+        await cluster.call("POST", "/cluster/notifications/endpoints/webhook", hook)
+        await cluster.call("POST", "/kvorum/cluster/notifications/targets/hook/problems")
+        job = Section("vzdump", "nightly", {"all": "1", "schedule": "21:00"})
+        await start_job(cluster["n1"].daemon.services, cluster["n1"].store, job)
+        await until(lambda: any(each["fields"]["type"] == "vzdump" for each in services.hooked))
+    (report,) = (each for each in services.hooked if each["fields"]["type"] == "vzdump")
+    assert report["fields"]["job-id"] == "nightly" and "broken" in report["message"]
+    assert [path.name[:15] for path in cluster.root.glob("**/vzdump-lxc-*.tar")] == ["vzdump-lxc-200-"]
 
 
 _DAEMON = """

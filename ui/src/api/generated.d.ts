@@ -1266,7 +1266,7 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed";
             message: string;
             value: string;
           };
@@ -1287,7 +1287,7 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed";
             message: string;
             value: string;
           };
@@ -1308,7 +1308,7 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed";
             message: string;
             value: string;
           };

@@ -34,6 +34,8 @@ export const deProtection: ProtectionText = {
       "silent-storage": (storage) => `Das Storage ${storage} antwortet nicht.`,
       "job-storage": (storage) =>
         `Der Sicherungsjob schreibt auf ${storage}, das auf diesem Knoten keine Sicherungen aufnimmt.`,
+      "job-failed": (job) =>
+        `Die letzte Sicherung des Jobs ${job} ist fehlgeschlagen. Starten Sie ihn erneut.`,
       alone: () => "Dafür ist ein zweiter Knoten nötig.",
       "needs-replica": () => "HA braucht ein Replikat, weil die VM lokale Disks hat.",
       "no-storage": () => "Kein Storage dieses Knotens nimmt Sicherungen auf.",

@@ -30,6 +30,7 @@ export const enProtection = {
       "silent-storage": (storage: string) => `The storage ${storage} does not answer.`,
       "job-storage": (storage: string) =>
         `The backup job writes to ${storage}, which takes no backups on this node.`,
+      "job-failed": (job: string) => `The last backup of the job ${job} has failed. Run that job again.`,
       alone: () => "This needs a second node.",
       "needs-replica": () => "HA needs a replica, because the VM has local disks.",
       "no-storage": () => "No storage of the VM's node takes backups.",

@@ -21,7 +21,7 @@ StepKind = Literal[
 ]
 ObstacleCode = Literal[
     "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
-    "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage",
+    "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed",
 ]  # fmt: skip
 WarningCode = Literal["no-majority", "same-storage", "same-node", "unlisted"]
 

@@ -315,6 +315,8 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
         message = f"its job writes to storage '{{}}', which takes no backups on node '{guest.node}'"
         return _obstacle("job-storage", f"{message}; change the storage or the job", job.options["storage"])
     if storage is None:
+        if job is not None and guest.backup_failed:
+            return _obstacle("job-failed", "the last backup of its job '{}' has failed; run that job", job.id)
         if job is not None:  # it writes to a folder, or to a storage that the caller can't see
             return []
         which = f"storage '{choices.storage}' takes no" if choices.storage else "no storage takes"

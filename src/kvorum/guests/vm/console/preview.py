@@ -19,6 +19,8 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.vm.console.display import dump_screen, open_dumps
 
+MAX_DUMP_BYTES = 128 << 20
+"""Enough for a display of 7680 by 4320 pixels. The guest chooses the size."""
 MAX_SIDE = 800
 """The largest width and height of a preview, in pixels. A text screen keeps all its 720 columns."""
 FRESH_S = 2.0
@@ -35,6 +37,8 @@ async def write_preview(guest: RunningGuest, path: Path) -> None:
         for_qemu = os.open(f"/proc/self/fd/{dump.fileno()}", os.O_WRONLY | os.O_CLOEXEC)
         try:
             await dump_screen(guest, for_qemu, "ppm")
+            if os.fstat(for_qemu).st_size > MAX_DUMP_BYTES:
+                raise ValueError("its display is too large for a picture; open the console")
             picture = await asyncio.to_thread(lambda: shrink(dump.read()))
         except ValueError as error:
             raise GuestError(f"VM {guest.vmid}: {error}") from error
