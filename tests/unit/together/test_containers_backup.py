@@ -13,8 +13,8 @@ from pathlib import Path
 import psutil
 import pytest
 from backup_server import PASSWORD, USER, backup_server
-from metrics_world import eventually
 from chat_services import chat_services
+from metrics_world import eventually
 from plain_containers import cluster, create, needs_mounts, plain_runner, root_of  # noqa: F401
 from restic_repository import PASSWORD as RESTIC_PASSWORD
 from restic_repository import create_repository, needs_restic
