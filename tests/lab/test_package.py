@@ -156,6 +156,21 @@ def test_install_remove_purge(machine: Path) -> None:
     assert (machine / "etc/corosync/corosync.conf").read_text() == sample
     assert not drop_in.exists() and not socket_link.is_symlink()
     assert not (machine / "etc/pam.d/kvorum").exists()
+    assert not list(machine.glob("etc/apt/apt.conf.d/*kvorum*"))
+
+
+def test_apt_never_removes_what_a_bridge_needs(machine: Path) -> None:
+    def removable() -> str:
+        return in_root(machine, ["apt-get", "--simulate", "autoremove"], "autoremove")
+
+    in_root(machine, ["apt-mark", "auto", "bridge-utils"], "mark")
+    assert "Remv bridge-utils" in removable()
+    (machine / "etc/network/interfaces.d").mkdir(parents=True, exist_ok=True)
+    (machine / "etc/network/interfaces.d/bridge").write_text("iface vmbr0 inet dhcp\n\tbridge-ports eno1\n")
+    in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
+    for action in ("--remove", "--purge"):
+        in_root(machine, ["dpkg", action, "kvorum"], "remove")
+        assert "bridge-utils" not in removable()
 
 
 def test_an_admins_corosync_configuration_is_left_alone_and_reported(machine: Path) -> None:

@@ -9,13 +9,19 @@ from kvorum.core.first_use import lazy_getattr
 
 if TYPE_CHECKING:
     from kvorum.cluster.certificates import fingerprint
-    from kvorum.cluster.node_files import ensure_node_files, local_addresses, node_fingerprint
+    from kvorum.cluster.node_files import (
+        default_address,
+        ensure_node_files,
+        local_addresses,
+        node_fingerprint,
+    )
     from kvorum.cluster.quorum import Explanation, Voter, explain
     from kvorum.cluster.status import nodes_text, status_text
 
 __all__ = [
     "Explanation",
     "Voter",
+    "default_address",
     "ensure_node_files",
     "explain",
     "fingerprint",
@@ -29,7 +35,7 @@ __getattr__ = lazy_getattr(
     __name__,
     {
         "certificates": "fingerprint",
-        "node_files": "ensure_node_files local_addresses node_fingerprint",
+        "node_files": "default_address ensure_node_files local_addresses node_fingerprint",
         "quorum": "Explanation Voter explain",
         "status": "nodes_text status_text",
     },

@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil
 
 from kvorum.cluster.admission import HostFacts
-from kvorum.cluster.node_files import local_addresses
+from kvorum.cluster.node_files import default_address, local_addresses
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -63,8 +63,8 @@ class Host:
     async def own_address(self) -> str:
         """Returns this node's default address for link 0: the local address that the node's name resolves to.
 
-        A node with only one address always gets that address. Raises ``KvorumError`` if no address can be
-        chosen.
+        Otherwise it is the node's only IPv4 address, or its only address. Raises ``KvorumError`` if no
+        address can be chosen.
         """
         local = local_addresses()
         loop = asyncio.get_running_loop()
@@ -73,11 +73,8 @@ class Host:
                 resolved = await loop.getaddrinfo(self._store.node, None, type=socket.SOCK_STREAM)
         except (OSError, TimeoutError):
             resolved = []
-        for entry in resolved:
-            if str(entry[4][0]) in local:
-                return str(entry[4][0])
-        if len(local) == 1:
-            return local[0]
+        if address := default_address(local, [str(entry[4][0]) for entry in resolved]):
+            return address
         raise KvorumError(
             f"the name '{self._store.node}' does not resolve to an address of this node "
             f"({', '.join(local)}); correct it in /etc/hosts, or use --link0"

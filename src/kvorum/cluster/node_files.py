@@ -92,6 +92,18 @@ def local_addresses() -> list[str]:
     return sorted(dict.fromkeys(addresses))
 
 
+def default_address(local: Sequence[str], resolved: Sequence[str]) -> str | None:
+    """Returns a node's address for link 0, from its own addresses and those of its name.
+
+    Most routers announce IPv6, whose addresses may change. So the only IPv4 address wins over those.
+    """
+    ipv4 = [address for address in local if ":" not in address]
+    named = [address for address in resolved if address in local]
+    if named:
+        return named[0]
+    return next((group[0] for group in (ipv4, local) if len(group) == 1), None)
+
+
 def node_fingerprint(store: Store, node: str) -> str:
     """Returns the SHA-256 fingerprint of the certificate that a node's web interface uses, or "" if none."""
     file = store.read(f"nodes/{node}/{active_certificate_name(store, node)}.pem")

@@ -67,7 +67,7 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     """Create a cluster with this node as its only member.
 
     By default, the cluster has only link 0. The node finds its address for that link by resolving its own
-    name. A node with only one address uses that address.
+    name. A node with only one IPv4 address uses that address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)
@@ -98,7 +98,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     """Join this node to an existing cluster. Give this node's address for each link of the cluster.
 
     You can omit the address if the cluster has only link 0. The node then finds its address by resolving its
-    own name. A node with only one address uses that address.
+    own name. A node with only one IPv4 address uses that address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)

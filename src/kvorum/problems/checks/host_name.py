@@ -12,7 +12,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from kvorum.cluster import local_addresses
+from kvorum.cluster import default_address, local_addresses
 from kvorum.cluster.current import configuration_of
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.host.probe import Probe
@@ -46,7 +46,7 @@ def judge(names: Names) -> list[Problem]:
         return [_link_unresolved(node, name) for name in unusable]
     if not names.resolved:
         return [_unresolved(node)]
-    if names.links is None and len(names.local) > 1 and set(names.resolved).isdisjoint(names.local):
+    if names.links is None and names.local and default_address(names.local, names.resolved) is None:
         return [_ambiguous(node, ", ".join(names.local))]
     return []
 
