@@ -118,9 +118,10 @@ def _run(arguments: Sequence[str]) -> str:
             env={**os.environ, "LC_ALL": "C"},
         )
     except FileNotFoundError:
-        raise StorageError("ZFS is not installed on this node; install the package zfsutils-linux").because(
-            ErrorCode.PACKAGE_MISSING, package="zfsutils-linux"
-        ) from None
+        raise StorageError(
+            "ZFS is not installed on this node; install the package zfsutils-linux from Debian's contrib "
+            "(see 'Get ZFS' in the manual)"
+        ).because(ErrorCode.PACKAGE_MISSING, package="zfsutils-linux") from None
     except subprocess.TimeoutExpired:
         raise StorageError(f"zfs {arguments[0]} did not answer within {DEADLINE_S:g} s") from None
     stderr = process.stderr.decode(errors="replace").strip()
