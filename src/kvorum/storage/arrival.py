@@ -130,24 +130,24 @@ class IncomingFile:
         self._algorithm = algorithm
         self._access = access
 
-    async def receive(self, chunks: AsyncIterator[bytes]) -> int:
-        """Write the incoming data to the partial file, and return its length in bytes.
+    async def receive(self, chunks: AsyncIterator[bytes], compression: str = "") -> int:
+        """Write the incoming data to the partial file, and return the file's length in bytes.
 
-        On any error, the partial file is removed. Raises ``NoSpace``, ``StorageError``, and whatever
-        ``chunks`` raises.
+        The checksum is that of the data before it is decompressed. On any error, the partial file is removed.
+        Raises ``NoSpace``, ``StorageError``, and whatever ``chunks`` raises.
         """
-        length, batch = 0, bytearray()
+        length, batches = 0, self._batches(chunks)
+        if compression:
+            from kvorum.storage.unpacking import unpacked
+
+            batches = unpacked(batches, compression)
         try:
             await self._access(_prepare, self._path)
             await durable.in_thread(self._begin_intent)
             await self._access(_create, self._partial_path, self._path)
-            async for chunk in chunks:
-                batch += chunk
-                length += len(chunk)
-                if len(batch) >= BATCH_BYTES:
-                    await self._write(bytes(batch))
-                    batch.clear()
-            await self._write(bytes(batch))
+            async for batch in batches:
+                length += len(batch)
+                await self._access(_append, self._partial_path, self._path, batch)
         except BaseException:
             await self.drop()
             raise
@@ -210,10 +210,19 @@ class IncomingFile:
         if self._intent is not None:
             self._incomplete.delete_record(self._intent)
 
-    async def _write(self, data: bytes) -> None:
+    async def _batches(self, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        batch = bytearray()
+        async for chunk in chunks:
+            batch += chunk
+            if len(batch) >= BATCH_BYTES:
+                yield await self._hashed(bytes(batch))
+                batch.clear()
+        yield await self._hashed(bytes(batch))
+
+    async def _hashed(self, data: bytes) -> bytes:
         if self._hash is not None:
             await asyncio.to_thread(self._hash.update, data)
-        await self._access(_append, self._partial_path, self._path, data)
+        return data
 
 
 # These functions access the storage, and may run in another process.

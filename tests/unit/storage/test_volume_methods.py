@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import io
+import lzma
 import re
 import shutil
 import subprocess
@@ -192,6 +193,30 @@ async def test_a_download_comes_in_as_a_task(world: World) -> None:
     )
     with pytest.raises(KvorumError, match=r"'local:iso/x\.iso' already exists"):
         await world.call("POST", "/nodes/n1/storage/local/download-url", params)
+
+
+async def test_a_download_is_decompressed_and_has_the_checksum_of_what_was_sent(world: World) -> None:
+    body, path = lzma.compress(b"data"), "/nodes/n1/storage/local/download-url"
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+        await writer.drain()
+        writer.close()
+
+    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
+        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/x.iso.xz"
+        checksum = {"checksum": hashlib.sha256(body).hexdigest(), "checksum-algorithm": "sha256"}
+        params = {"content": "iso", "filename": "x.iso", "url": url, **checksum}
+        with pytest.raises(KvorumError, match="'lzo' is not one of gz, bz2, xz, zst"):
+            await world.call("POST", path, {**params, "compression": "lzo"})
+        await world.call("POST", path, {**params, "compression": "gz"})
+        with pytest.raises(KvorumError, match="can't be decompressed as 'gz'"):
+            await world.run_task()
+        assert not list((world.storage_dir / "template/iso").iterdir())
+        await world.call("POST", path, {**params, "compression": "xz"})
+        await world.run_task()
+    assert (world.storage_dir / "template/iso/x.iso").read_bytes() == b"data"
 
 
 @pytest.mark.parametrize("options", [("-b", "{secret}", "-F", "raw"), ("-o", "data_file={secret}")])

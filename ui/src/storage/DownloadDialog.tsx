@@ -8,7 +8,7 @@ import { CheckField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { ChecksumField, TypeField } from "./fields";
-import { findChecksum, kindOf, nameForKind, nameFromUrl, type UploadContent } from "./model";
+import { findChecksum, kindOf, nameForKind, nameFromUrl, unpackedName, type UploadContent } from "./model";
 
 interface Props {
   node: string;
@@ -27,7 +27,7 @@ export function DownloadDialog({ node, storage, contentTypes, onClose }: Props) 
   const [verify, setVerify] = useState(true);
   const { errors, attempt, ...state } = useAttempt("url", "filename", "checksum");
   const address = /^https?:\/\//i.test(url) || url === "" ? url : `https://${url}`;
-  const urlName = nameFromUrl(address);
+  const { name: urlName, compression } = unpackedName(nameFromUrl(address));
   const kind = pickedKind ?? kindOf(typedName ?? urlName, contentTypes) ?? contentTypes[0] ?? "iso";
   const name = typedName ?? nameForKind(kind, urlName);
   const parsedChecksum = findChecksum(checksum);
@@ -37,6 +37,7 @@ export function DownloadDialog({ node, storage, contentTypes, onClose }: Props) 
         content: kind,
         filename: nameForKind(kind, name),
         url: address,
+        compression,
         ...parsedChecksum,
         "verify-certificates": verify ? undefined : 0,
       };

@@ -9,6 +9,7 @@ import {
   nameFromUrl,
   sortVolumes,
   storedName,
+  unpackedName,
 } from "./model";
 
 const ALL = uploadableTypes("images,vztmpl,backup,iso,import");
@@ -48,6 +49,11 @@ test.each([
 ])("the checksum in %s", (text, algorithm) => {
   expect(findChecksum(text)?.["checksum-algorithm"]).toBe(algorithm);
   if (algorithm === "sha256") expect(findChecksum(text)?.checksum).toBe(SHA);
+});
+
+test("a compressed image is stored without its last ending, but a template keeps it", () => {
+  expect(unpackedName("haos.qcow2.XZ")).toEqual({ name: "haos.qcow2", compression: "xz" });
+  expect(unpackedName("debian.tar.zst")).toEqual({ name: "debian.tar.zst" });
 });
 
 test("file names are taken from URLs and volume ids", () => {

@@ -20,6 +20,12 @@ export function kindOf(name: string, contentTypes: readonly UploadContent[]): Up
   return contentTypes.find((type) => NAME_PATTERNS[type].test(name));
 }
 
+/** Splits the name of a compressed image, such as `a.qcow2.xz`. A container template stays compressed. */
+export function unpackedName(name: string): { name: string; compression?: string } {
+  const [, plain, ending] = /^(.+\.(?:iso|img|qcow2|raw|vmdk|ova))\.(gz|bz2|xz|zst)$/i.exec(name) ?? [];
+  return plain && ending ? { name: plain, compression: ending.toLowerCase() } : { name };
+}
+
 /**
  * Returns the name under which a file of type `kind` is stored. For a disk image, `.img` is replaced by
  * `.qcow2` or `.raw`. The default is `.qcow2`, because cloud images that end in `.img` have this format.

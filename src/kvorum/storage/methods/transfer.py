@@ -83,7 +83,10 @@ class DownloadParameters(_NewFile):
         pattern=r"^https?://.*",
         description="The http:// or https:// address that the node fetches the file from.",
     )
-    compression: str | None = Field(None, description="Not supported: use the URL of the uncompressed file.")
+    compression: str | None = Field(
+        None,
+        description="Decompress the file: gz, bz2, xz or zst. 'checksum' is that of the compressed file.",
+    )
     verify_certificates: Boolean = Field(
         True,
         alias="verify-certificates",
@@ -176,17 +179,19 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
     """Make a node download a file, such as an ISO image, from a URL to a storage.
 
     An existing file is not overwritten. If it has the given checksum, the task succeeds without a download.
+    That can't be told for a file that was decompressed.
     """
     p.check_checksum_pair()
     if p.compression:
-        raise ParameterError(
-            {"compression": "decompression is not supported; use the URL of the uncompressed file"}
-        )
+        from kvorum.storage.unpacking import FORMATS
+
+        if p.compression not in FORMATS:
+            raise ParameterError({"compression": f"'{p.compression}' is not one of {', '.join(FORMATS)}"})
     kind = ctx.service(Storages).get(p.storage)
     volume, path = destination_of(kind, p.content, p.filename)
     await kind.activate()
     exists = await kind.access(os.path.lexists, path)
-    if exists and p.checksum is None:
+    if exists and (p.checksum is None or p.compression):
         raise _taken(volume, "")
     proxy, is_allowed = _proxy(ctx), address_filter(ctx)
 
@@ -202,7 +207,7 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
             fetching(p.url, p.verify_certificates, proxy, log.progress, is_allowed) as (info, chunks),
             ctx.service(Storages).space.reserve([Need(kind.id, info.size)]) as room,
         ):
-            length = await room.guard(incoming.receive(chunks))
+            length = await room.guard(incoming.receive(chunks, p.compression or ""))
         await incoming.commit(p.checksum or "")
         log.line(f"download of '{redact_url(p.url)}' to '{path}' finished: {length} bytes")
 
