@@ -1,6 +1,7 @@
 # Every target installs what it lacks and does nothing when nothing changed (stamps in build/).
 ## make lab        a cluster of three nodes on this machine, with a running VM
 ## make deb        the package, to install on servers
+## make repo KEY=NAME   a signed apt repository with that package, in dist/repo (REPO=)
 ## make lint       ruff, mypy, the order of the packages; Prettier, tsc and eslint for the page
 ## make unit       the quick tests, without root
 ## make test       the tests (more with CI=1); its three parts are test-unit, test-page and test-lab
@@ -33,7 +34,7 @@ LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
 BENCHES := migration migration_replica migration_snapshots commands memory guests store cluster ha rights backup incremental pbs replication replication_age replication_sync storage containers ceph esxi metrics ui
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
-.PHONY: help lab cluster one-node test test-unit test-page test-lab test-area unit lint ci generate deb page screenshots bench soak soak-store soak-ha clean packages requirements
+.PHONY: help lab cluster one-node test test-unit test-page test-lab test-area unit lint ci generate deb repo page screenshots bench soak soak-store soak-ha clean packages requirements
 .DEFAULT_GOAL := help
 
 help:
@@ -106,6 +107,10 @@ generate: build/venv
 	$(BIN)/python -m kvorum.cli.generate
 
 deb: $(DEB)
+
+REPO ?= dist/repo
+repo: $(DEB)
+	$(BIN)/python packaging/build_repo.py "$(REPO)" "$(KEY)" $(DEB)
 
 page: $(PAGE)
 
