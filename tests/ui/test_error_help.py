@@ -55,7 +55,7 @@ def test_an_action_on_many_vms_has_the_remedy_that_all_its_errors_share(page: Pa
     expect(alert.get_by_role("link", name="Open Cluster")).to_be_visible()
 
 
-def test_a_warning_with_a_code_gets_the_pages_sentence(page: Page) -> None:
+def test_a_warning_with_a_code_gets_the_pages_sentence_and_ends_with_its_gap(page: Page, server: Any) -> None:
     cause = {"code": "ha-stays-off", "values": {"vmid": 102, "node": "pve2", "reason": "No replica."}}
     body = {"data": "", "warnings": ["coded", "plain"], "warning_causes": {"coded": cause}}
     page.route(re.compile("/status/start$"), lambda route: route.fulfill(json=body))
@@ -64,6 +64,8 @@ def test_a_warning_with_a_code_gets_the_pages_sentence(page: Page) -> None:
     expect(page.locator(".kv-warnings p")).to_have_text(
         ["If pve2 fails, VM 102 can't start on another node. No replica.", "plain"]
     )
+    server.world.ha.resources = {"vm:102": {"state": "started"}}  # now the fake's verdict names a target
+    expect(page.locator(".kv-warnings p")).to_have_text(["plain"], timeout=30_000)
 
 
 def test_the_page_reads_on_while_the_browser_thinks_that_it_is_offline(page: Page) -> None:

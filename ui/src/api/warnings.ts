@@ -1,4 +1,4 @@
-/** Collects the warnings that the user's changes have caused, until the user dismisses them. */
+/** Collects the warnings that the user's changes have caused, until they are dismissed. */
 
 import { useSyncExternalStore } from "react";
 import { loadSentences } from "../errors/sentences";
@@ -14,7 +14,7 @@ export interface Warned {
 
 export interface Warning {
   text: string;
-  code?: string | undefined;
+  cause?: Cause | undefined;
 }
 
 /** Returns an answer's warnings, with the page's sentences in place of all texts whose code it knows. */
@@ -22,16 +22,19 @@ export async function readWarnings({ warnings = [], warning_causes: causes }: Wa
   const sentenceFor = causes && (await loadSentences());
   return warnings.map((text) => {
     const cause = causes?.[text];
-    return { text: (cause && sentenceFor?.(cause, currentLanguage())) ?? text, code: cause?.code };
+    return { text: (cause && sentenceFor?.(cause, currentLanguage())) ?? text, cause };
   });
 }
 
-let warnings: readonly string[] = [];
+/** A warning that the page shows. `since` is in ms. */
+export type ShownWarning = Warning & { since: number };
+
+let warnings: readonly ShownWarning[] = [];
 const listeners = new Set<() => void>();
 /** The UPIDs of the tasks that this window has started. Their warnings come at the end of their logs. */
 export const startedTasks = new Set<string>();
 
-function setWarnings(next: readonly string[]): void {
+function setWarnings(next: readonly ShownWarning[]): void {
   warnings = next;
   for (const listener of listeners) listener();
 }
@@ -41,8 +44,13 @@ function subscribe(listener: () => void): () => void {
   return () => listeners.delete(listener);
 }
 
-export function addWarnings(texts: readonly string[]): void {
-  if (texts.length > 0) setWarnings([...new Set([...warnings, ...texts])]);
+export function addWarnings(added: readonly Warning[]): void {
+  const all = [...warnings, ...added.map((warning) => ({ ...warning, since: Date.now() }))];
+  if (added.length > 0) setWarnings([...new Map(all.map((warning) => [warning.text, warning])).values()]);
+}
+
+export function removeWarnings(ended: readonly ShownWarning[]): void {
+  if (ended.length > 0) setWarnings(warnings.filter((warning) => !ended.includes(warning)));
 }
 
 export const dismissWarnings = (): void => setWarnings([]);
@@ -50,7 +58,7 @@ export const dismissWarnings = (): void => setWarnings([]);
 /** Takes note of the answer to a change. */
 export async function noteAnswer(answer: Warned & { data?: unknown }): Promise<void> {
   if (typeof answer.data === "string" && answer.data.startsWith("UPID:")) startedTasks.add(answer.data);
-  addWarnings((await readWarnings(answer)).map(({ text }) => text));
+  addWarnings(await readWarnings(answer));
 }
 
-export const useWarnings = (): readonly string[] => useSyncExternalStore(subscribe, () => warnings);
+export const useWarnings = (): readonly ShownWarning[] => useSyncExternalStore(subscribe, () => warnings);

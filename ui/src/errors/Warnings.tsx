@@ -1,4 +1,4 @@
-/** Shows the warnings about the user's changes above every view, until the user dismisses them. */
+/** Shows the warnings about the user's changes above every view, until they end or the user dismisses them. */
 
 import { useEffect, useRef } from "react";
 import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
@@ -6,13 +6,26 @@ import { call } from "../api/client";
 import { useTasks } from "../api/live";
 import { taskPath } from "../api/paths";
 import type { TaskRow } from "../api/types";
-import { addWarnings, dismissWarnings, startedTasks, useWarnings } from "../api/warnings";
+import { useVerdicts } from "../api/verdicts";
+import {
+  addWarnings,
+  dismissWarnings,
+  removeWarnings,
+  startedTasks,
+  useWarnings,
+  type ShownWarning,
+  type Warning,
+} from "../api/warnings";
 import { currentLanguage } from "../i18n/current";
 import { useText } from "../i18n/text";
 import { taskState } from "../tasks/model";
 import { loadSentences } from "./sentences";
 
 const PREFIX = "WARN: ";
+/** The warnings that HA can't start a guest on another node. A replication may end that by itself. */
+const GAP_CODES = new Set(["ha-stays-off", "ha-replica-pending"]);
+/** A warning may come a moment before its gap, so an earlier verdict does not count. */
+const SETTLE_MS = 5000;
 
 export function Warnings() {
   const t = useText();
@@ -31,6 +44,7 @@ export function Warnings() {
     box.current?.scrollIntoView({ block: "nearest" });
   }, [warnings]);
   useEffect(() => dismissWarnings, []); // The next user must not see them.
+  const gaps = warnings.filter(({ cause }) => cause && GAP_CODES.has(cause.code));
   return warnings.length === 0 ? null : (
     <section className="kv-warnings" aria-label={t.errors.warnings} ref={box}>
       <Alert
@@ -40,19 +54,36 @@ export function Warnings() {
         title={t.errors.warnings}
         actionClose={<AlertActionCloseButton aria-label={t.close} onClose={dismissWarnings} />}
       >
-        {warnings.map((warning) => (
-          <p key={warning}>{warning}</p>
+        {warnings.map(({ text }) => (
+          <p key={text}>{text}</p>
         ))}
       </Alert>
+      {gaps.length > 0 && <GapWatch gaps={gaps} />}
     </section>
   );
 }
 
-async function warningsOf({ node, upid }: TaskRow): Promise<string[]> {
+/** Removes each warning about a gap when the server's verdict says that HA can recover the guest. */
+function GapWatch({ gaps }: { gaps: readonly ShownWarning[] }) {
+  const { data, dataUpdatedAt } = useVerdicts(gaps.length === 1 ? vmidOf(gaps[0]) : undefined);
+  useEffect(() => {
+    const isRecoverable = (gap: Warning) =>
+      data
+        ?.find(({ vmid }) => vmid === vmidOf(gap))
+        ?.ha.some(({ code }) => code === "ha-starts" || code === "ha-moves");
+    removeWarnings(gaps.filter((gap) => dataUpdatedAt >= gap.since + SETTLE_MS && isRecoverable(gap)));
+  }, [gaps, data, dataUpdatedAt]);
+  return null;
+}
+
+const vmidOf = (warning: Warning | undefined): number => Number(warning?.cause?.values.vmid);
+
+async function warningsOf({ node, upid }: TaskRow): Promise<Warning[]> {
   const lines = await call("GET", `${taskPath(node, upid)}/log`, { limit: 0 });
   const warnings = lines.filter((line) => line.t.startsWith(PREFIX));
   const sentenceFor = warnings.some(({ cause }) => cause) ? await loadSentences() : undefined;
-  return warnings.map(
-    ({ t: line, cause }) => (cause && sentenceFor?.(cause, currentLanguage())) ?? line.slice(PREFIX.length),
-  );
+  return warnings.map(({ t: line, cause }) => ({
+    text: (cause && sentenceFor?.(cause, currentLanguage())) ?? line.slice(PREFIX.length),
+    cause,
+  }));
 }
