@@ -66,6 +66,7 @@ def resource_rows(world: World) -> list[Json]:
     for number, name in enumerate(world.votes if world.clustered else ["pve"], 1):
         row = {"id": f"node/{name}", "type": "node", "node": name, "level": ""}
         row |= {"maxcpu": 8, "maxmem": 32 * GIB}
+        row |= {"kvorum-maintenance": 1} if name in world.ha.in_maintenance else {}
         if name in world.online:
             row |= {
                 "status": "online",

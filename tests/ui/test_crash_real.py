@@ -73,12 +73,21 @@ def test_a_crash_reaches_the_phone_and_the_page(
         expect(page.get_by_role("treeitem", name="crashed")).to_be_visible(**SLOW)
         go_to(page, "#/datacenter/guests")
         expect(page.get_by_role("row", name="web").locator(".kv-state")).to_have_text("crashed", **SLOW)
-        go_to(page, "#/guest/100")
+        page.goto(cluster.url)
+        problems.get_by_role("listitem").filter(has_text="has crashed").get_by_role(
+            "link", name="Show"
+        ).click()
+        last_crash = page.get_by_role("region", name="Status").get_by_text("its process was killed")
+        expect(last_crash).to_be_visible(**SLOW)
         expect(page.locator(".kv-head .kv-state")).to_have_text("crashed", **SLOW)
         page.goto(cluster.url)
         problems.get_by_role("button", name="Start", exact=True).click()
         expect(problems).not_to_contain_text("has crashed", **SLOW)
         expect(page.get_by_role("treeitem", name="running")).to_be_visible(**SLOW)
+        go_to(page, "#/guest/100")
+        expect(page.locator(".kv-head .kv-state")).to_have_text("running", **SLOW)
+        expect(last_crash).to_be_visible(**SLOW)
+        page.goto(cluster.url)
 
         off = {"disable": 1}
         cluster.run(cluster.nodes.call("PUT", "/cluster/notifications/endpoints/webhook/ntfy", off))

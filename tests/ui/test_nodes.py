@@ -37,6 +37,12 @@ def test_a_maintenance_begins_and_ends(page: Page, server: Any) -> None:
     expect(page.get_by_role("dialog").locator("dd")).to_have_text(["100 web", "101 database"])
     press(page, "Begin maintenance")
     expect(states).to_have_text(["online", "maintenance"])
+    expect(page.get_by_role("treeitem", name="maintenance")).to_have_count(1)
+    for view in ("#/datacenter/nodes", "#/datacenter"):
+        go_to(page, view)
+        nodes = page.get_by_role("region", name="Nodes", exact=True)
+        expect(nodes.locator(".kv-state", has_text="maintenance")).to_be_visible()
+    go_to(page, "#/node/pve")
     toolbar.get_by_role("button", name="End maintenance").click()
     press(page, "End maintenance")
     expect(states).to_have_text(["online"])

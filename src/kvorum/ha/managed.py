@@ -317,6 +317,7 @@ class GuestStates:
         self._by_sid = Memo(_states)
         self._by_vmid = Memo(self._of_guests)
         self._recovered = Memo(_recovered)
+        self._maintenance = Memo(_maintenance)
 
     def all(self) -> Mapping[int, str]:
         """Returns the states of the guests that HA manages, by their ids."""
@@ -325,6 +326,11 @@ class GuestStates:
     def recovered(self) -> Mapping[int, str]:
         """Maps each guest that HA has just recovered to its failed node (``Status.recovered_from``)."""
         return self._recovered.of(self._store.read(status_file.FILE))
+
+    def in_maintenance(self) -> frozenset[str]:
+        """Returns the nodes that an administrator has put into maintenance. Without HA, there are none."""
+        nodes = self._maintenance.of(self._store.read(status_file.FILE))
+        return nodes if nodes and daemons_run(self._store) else frozenset()
 
     def of(self, sid: str) -> str | None:
         """Returns the state of a resource, or ``None`` if HA does not have it."""
@@ -340,19 +346,23 @@ class GuestStates:
 
 
 @functools.lru_cache(maxsize=1)
-def _statuses(text: str) -> Mapping[str, Status]:
+def _parsed(text: str) -> ManagerStatus:
     try:
-        return status_file.parse_status(text).resources
+        return status_file.parse_status(text)
     except ValueError:
-        return {}  # the HA status API reports this error
+        return ManagerStatus()  # the HA status API reports this error
+
+
+def _maintenance(record: File | None) -> frozenset[str]:
+    return _parsed(record.text if record is not None else "").maintenance
 
 
 def _recovered(record: File | None) -> dict[int, str]:
-    statuses = _statuses(record.text if record is not None else "")
+    statuses = _parsed(record.text if record is not None else "").resources
     return {vmid_of(sid): status.recovered_from for sid, status in statuses.items() if status.recovered_from}
 
 
 def _states(files: tuple[File | None, File | None]) -> dict[str, str]:
     configured, record = files
-    statuses = _statuses(record.text if record is not None else "")
+    statuses = _parsed(record.text if record is not None else "").resources
     return {sid: shown_state(resource, statuses.get(sid)) for sid, resource in _resources(configured).items()}

@@ -79,7 +79,8 @@ class ResourceRows:
         return {name: bare for name, (_, bare) in self._node_rows().items()}
 
     def _node_rows(self) -> Mapping[str, tuple[bytes, bytes]]:
-        return self._nodes.of((self._store.membership, self._store.published(record.KEY)))
+        store = self._store
+        return self._nodes.of((store.membership, store.published(record.KEY), self._ha.in_maintenance()))
 
     def storages(self) -> Mapping[tuple[str, str], bytes]:
         """Maps each (node name, storage name) to the storage's JSON row, in sorted order."""
@@ -171,14 +172,17 @@ def _decoded(data: bytes) -> list[GuestRecord]:
         return []
 
 
-def _make_nodes(inputs: tuple[Membership, Published]) -> dict[str, tuple[bytes, bytes]]:
-    membership, published = inputs
+def _make_nodes(inputs: tuple[Membership, Published, frozenset[str]]) -> dict[str, tuple[bytes, bytes]]:
+    membership, published, in_maintenance = inputs
     decoded = {
         name: node_record
         for name, data in published.items()
         if (node_record := record.decode(data)) is not None
     }
     rows = resources.node_rows(Snapshot(membership, decoded, {}, {}))
+    for row in rows:
+        if row["node"] in in_maintenance:
+            row["kvorum-maintenance"] = True
     return {
         str(row["node"]): (to_json(plain(row)), to_json(plain(resources.bare_node_row(row)))) for row in rows
     }

@@ -69,8 +69,14 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_
     recovered_from: str | UnsetType = UNSET
 
 
-class NodeRow(TypedDict):
-    """A node's row. ``cpu`` is a share of ``maxcpu``, from 0 to 1. Sizes are in bytes."""
+_OwnNodeFields = TypedDict("_OwnNodeFields", {"kvorum-maintenance": NotRequired[bool]})
+
+
+class NodeRow(_OwnNodeFields):
+    """A node's row. ``cpu`` is a share of ``maxcpu``, from 0 to 1. Sizes are in bytes.
+
+    In ``/cluster/resources``, a node in HA's maintenance has ``kvorum-maintenance``.
+    """
 
     id: str
     type: Literal["node"]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.guests.registry import Registry
-from kvorum.guests.status.crashes import REPEAT_S, STAYS_DOWN_S, Crash, Crashes
+from kvorum.guests.status.crashes import KEPT_S, REPEAT_S, STAYS_DOWN_S, Crash, Crashes
 from kvorum.guests.vm.config import VmConfig
 from kvorum.store.memory import MemoryStore
 
@@ -35,6 +35,7 @@ async def test_a_new_guest_with_the_same_id_has_not_crashed(tmp_path: Path) -> N
     await registry.remove(100, "root@pam")
     await registry.create(CONFIG, "root@pam")
     assert crashes.current(100) is None and await crashes.problems() == []
+    assert crashes.describe(100) == {}
 
 
 async def test_a_guest_that_keeps_crashing_is_summed_up_unless_it_stays_off(tmp_path: Path) -> None:
@@ -50,6 +51,8 @@ async def test_a_guest_that_keeps_crashing_is_summed_up_unless_it_stays_off(tmp_
     assert summary.unreported == 2
     await crashes.mark_reported(summary, NOW + REPEAT_S)
     crashes.prune(NOW + 2 * REPEAT_S)
+    assert crashes.describe(100) == {"kvorum-last-crash": {"time": NOW + 120, "cause": "killed", "number": 9}}
+    crashes.prune(NOW + 120 + KEPT_S)
     await crashes.save()
     assert (tmp_path / "crashes.json").read_text() == "[]"
 

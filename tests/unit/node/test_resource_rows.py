@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from kvorum.guests import GuestRecord
 from kvorum.guests.status.statistics import KEY as GUESTS
+from kvorum.ha.reports import CRM
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows
@@ -91,6 +92,21 @@ async def test_a_guests_ha_state_is_shown(store: MemoryStore) -> None:
     record = {"service_status": {"vm:100": {"state": "started", "node": "n1", "running": 1}}}
     await store.write("ha/manager_status", json.dumps(record))
     assert guest(rows)["hastate"] == "started"
+
+
+async def test_a_nodes_maintenance_is_shown_while_ha_runs(store: MemoryStore) -> None:
+    rows = ResourceRows(store)
+
+    def marked() -> list[str]:
+        return [name for name, row in rows.nodes().items() if json.loads(row).get("kvorum-maintenance")]
+
+    await store.write("ha/resources.cfg", "")
+    await store.write("ha/manager_status", json.dumps({"node_request": {"n3": {"maintenance": 1}}}))
+    assert marked() == [], "without HA's daemons, nobody could end it"
+    await publish(store, "n1", CRM, {})
+    assert marked() == ["n3"] and b"maintenance" not in rows.bare_nodes()["n3"]
+    await store.write("ha/manager_status", "{}")
+    assert marked() == []
 
 
 async def test_a_changed_record_a_pool_and_garbage_show_at_the_next_read(store: MemoryStore) -> None:

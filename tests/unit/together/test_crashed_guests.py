@@ -67,6 +67,8 @@ async def test_a_killed_qemu_is_crashed_until_it_is_started_or_stopped(three_nod
         await kill(cluster, 101)
         await until(lambda: cluster.runs_on(101) and len(titles()) > 1)
         await shows(101, crashed=False)
+        status = await call("GET", f"{cluster.vm(101)}/status/current")
+        assert status["kvorum-last-crash"]["cause"] == "killed"
         assert titles() == ["VM 100 (web) has crashed", "VM 101 has crashed"]
         entries = await call("POST", "/cluster/problems", on="n2")
         assert "notification-undelivered" not in [row["code"] for row in entries]  # there is no sendmail

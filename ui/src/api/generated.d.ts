@@ -1032,6 +1032,7 @@ export interface Answers {
       "kvorum-crashed"?: number;
       "kvorum-recovered-from"?: string;
     } | {
+      "kvorum-maintenance"?: 0 | 1;
       id: string;
       type: "node";
       node: string;
@@ -1819,6 +1820,7 @@ export interface Answers {
   };
   "GET /nodes": {
     data: Array<{
+      "kvorum-maintenance"?: 0 | 1;
       id: string;
       type: "node";
       node: string;
@@ -2163,6 +2165,11 @@ export interface Answers {
       tags?: string;
       "kvorum-trouble"?: string;
       "kvorum-crashed"?: number;
+      "kvorum-last-crash"?: {
+        time: number;
+        cause: "killed" | "signal" | "exit" | "reboot-failed" | "unknown";
+        number: number;
+      };
       "kvorum-limits"?: string;
       "kvorum-backup-progress"?: number;
       ha?: { managed: 0 | 1; state?: string };
@@ -2404,6 +2411,11 @@ export interface Answers {
       "running-qemu"?: string;
       "kvorum-trouble"?: string;
       "kvorum-crashed"?: number;
+      "kvorum-last-crash"?: {
+        time: number;
+        cause: "killed" | "signal" | "exit" | "reboot-failed" | "unknown";
+        number: number;
+      };
       "kvorum-limits"?: string;
       "kvorum-backup-progress"?: number;
       ha?: { managed: 0 | 1; state?: string };
@@ -2981,6 +2993,7 @@ export interface Events {
     "kvorum-crashed"?: number;
     "kvorum-recovered-from"?: string;
   } | {
+    "kvorum-maintenance"?: 0 | 1;
     id: string;
     type: "node";
     node: string;

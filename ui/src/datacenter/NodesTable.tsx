@@ -10,8 +10,8 @@ import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { roomy, Table, wide } from "../shell/Table";
 import { ByteUsage, CpuUsage, Panel } from "../shell/parts";
-import { NodeIcon, StateText } from "../tree/icons";
-import type { Cluster, Node } from "../tree/model";
+import { NodeIcon, NodeStateText } from "../tree/icons";
+import { shownNodeState, type Cluster, type Node } from "../tree/model";
 import { useCurrentQuorum } from "./QuorumCard";
 
 const MAX_BUSIEST = 6;
@@ -27,7 +27,7 @@ export function NodesPanel({ cluster }: { cluster: Cluster }) {
         rows={cluster.nodes}
         columns={[
           [t.column.name, ({ name }) => name],
-          [wide(t.column.state), ({ state }) => t.state[state]],
+          [wide(t.column.state), (node) => t.state[shownNodeState(node)]],
           [wide(t.column.address), ({ address }) => address],
           [t.column.cpu, ({ resource }) => resource?.cpu],
           [wide(t.graphs.cpuDay)],
@@ -41,7 +41,7 @@ export function NodesPanel({ cluster }: { cluster: Cluster }) {
             <tr key={node.name}>
               <NodeName node={node} />
               <td className="kv-wide">
-                <StateText state={node.state} text={t.state[node.state]} />
+                <NodeStateText node={node} />
               </td>
               <td className="kv-wide kv-mono">{node.address}</td>
               <NodeLoad node={node} graphLook="kv-wide" />
@@ -62,9 +62,11 @@ export function NodesPanel({ cluster }: { cluster: Cluster }) {
 
 /** Memory changes slowly, so the rows don't jump as they would with the processors' load. */
 const urgencyOf = ({ state, resource }: Node): number =>
-  state === "online" ? Math.round((100 * (resource?.mem ?? 0)) / (resource?.maxmem || Infinity)) : 101;
+  shownNodeState({ state, resource }) === "online"
+    ? Math.round((100 * (resource?.mem ?? 0)) / (resource?.maxmem || Infinity))
+    : 101;
 
-/** Lists the nodes that most need a look, by name: those that are not online, and those with the fullest memory. */
+/** Lists the nodes that most need a look, by name: those that are offline or in maintenance, and those with the fullest memory. */
 export function BusiestNodes({ cluster: { nodes } }: { cluster: Cluster }) {
   const t = useText();
   const busiest = nodes.toSorted((a, b) => urgencyOf(b) - urgencyOf(a)).slice(0, MAX_BUSIEST);
@@ -82,11 +84,11 @@ export function BusiestNodes({ cluster: { nodes } }: { cluster: Cluster }) {
           .map((node) => (
             <tr key={node.name}>
               <NodeName node={node} />
-              {node.state === "online" ? (
+              {shownNodeState(node) === "online" ? (
                 <NodeLoad node={node} graphLook="kv-roomy" />
               ) : (
                 <td colSpan={3}>
-                  <StateText state={node.state} text={t.state[node.state]} />
+                  <NodeStateText node={node} />
                 </td>
               )}
             </tr>

@@ -14,8 +14,8 @@ import { Failures } from "../ha/Failures";
 import { isRecoveredByHa, stateLabel } from "../ha/model";
 import { Graphs } from "../graphs/Graphs";
 import { DeviceFacts } from "../hardware/DeviceFacts";
-import { useText, WordsFor } from "../i18n/text";
-import { duration } from "../i18n/units";
+import { useLanguage, useText, WordsFor } from "../i18n/text";
+import { duration, moment } from "../i18n/units";
 import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { ByteUsage, CpuUsage, Facts, Panel, type Fact } from "../shell/parts";
@@ -252,7 +252,8 @@ function Status({
   status,
   config,
 }: Pick<SummaryProps, "guest" | "status"> & { config: GuestConfig | undefined }) {
-  const t = useText();
+  const { t, language } = useLanguage();
+  const crash = status?.["kvorum-last-crash"];
   const addresses = useAddressFact(guest, config);
   const running = guest.state === "running";
   const haState = status?.ha?.managed ? (status.ha.state ?? "-") : guest.resource.hastate;
@@ -287,6 +288,11 @@ function Status({
             ) : undefined,
           ],
           [t.fact.uptime, running && figures.uptime !== undefined ? duration(figures.uptime) : undefined],
+          [
+            t.fact.lastCrash,
+            crash &&
+              `${moment(crash.time, language, new Date())}: ${t.fact.crashes[crash.cause](crash.number)}`,
+          ],
           [t.guest.addresses, addresses],
           [t.fact.ha, haState && stateLabel(haState, t)],
         ]}

@@ -1,12 +1,10 @@
 /** Offers a node's actions to its view, to the tree's menu and to the search, and shows their dialog. */
 
 import { createContext, useCallback, useContext, useState, type ReactNode } from "react";
-import { useHaStatus } from "../api/ha";
 import { useRights } from "../api/rights";
-import { readHa } from "../ha/model";
 import { useText } from "../i18n/text";
 import { laterDialog } from "../shell/later";
-import type { Cluster, Node } from "../tree/model";
+import { isInMaintenance, type Cluster, type Node } from "../tree/model";
 import { nodeRefusal, type NodeAction } from "./refusal";
 
 const NodeDialog = laterDialog(async () => (await import("./NodeDialog")).NodeDialog);
@@ -42,9 +40,9 @@ export function useNodeChoices(
   const t = useText();
   const may = useRights();
   const hasPeers = cluster.nodes.length > 1;
-  const rows = useHaStatus(hasPeers && may("/", "Sys.Audit")).data;
-  const inMaintenance = rows && readHa(rows, [node]).agents[0]?.state === "maintenance";
-  const maintenance: NodeAction[] = hasPeers ? [inMaintenance ? "endMaintenance" : "maintenance"] : [];
+  const maintenance: NodeAction[] = hasPeers
+    ? [isInMaintenance(node) ? "endMaintenance" : "maintenance"]
+    : [];
   return [...maintenance, "reboot" as const, "shutdown" as const].map((action) => ({
     action,
     refused: nodeRefusal(node, action, cluster, may, t),

@@ -21,7 +21,7 @@ import { TasksPanel } from "../tasks/TasksPanel";
 import { NodeIcon, StateText } from "../tree/icons";
 import { useBeginNodeAction, useNodeChoices } from "./NodeActions";
 import { StoragesTable } from "./StoragesTable";
-import type { Cluster, Node } from "../tree/model";
+import { isInMaintenance, type Cluster, type Node } from "../tree/model";
 
 const DisksTab = laterView(async () => (await import("../disks/DisksTab")).DisksTab);
 const NetworkTab = laterView(async () => (await import("../network/NetworkTab")).default);
@@ -62,9 +62,7 @@ export function NodeView({
           <NodeIcon node={node} /> {node.name}
         </h1>
         <StateText state={node.state} text={t.state[node.state]} />
-        {choices.some(({ action }) => action === "endMaintenance") && (
-          <StateText state="paused" text={t.ha.agents.maintenance} />
-        )}
+        {isInMaintenance(node) && <StateText state="maintenance" text={t.state.maintenance} />}
         <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>
           {choices.map(({ action, refused }) => (
             <Act

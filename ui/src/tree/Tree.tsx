@@ -17,6 +17,7 @@ import {
   looksSame,
   nodeKey,
   isNamed,
+  shownNodeState,
   stepOnKey,
   storageKey,
   visibleRows,
@@ -281,6 +282,11 @@ function RowLabel({ row, name }: { row: Row; name: string }) {
       <>
         <NodeIcon node={row.node} />
         <span className="kv-label">{row.node.name}</span>
+        {shownNodeState(row.node) === "maintenance" && (
+          <span className="kv-quiet" aria-hidden="true">
+            {t.state.maintenance}
+          </span>
+        )}
         {row.node.guests.length > 0 && <span className="kv-count">{row.node.guests.length}</span>}
       </>
     );

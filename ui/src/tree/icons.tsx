@@ -6,21 +6,30 @@
 import CubeIcon from "@patternfly/react-icons/dist/esm/icons/cube-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import LockIcon from "@patternfly/react-icons/dist/esm/icons/lock-icon";
+import WrenchIcon from "@patternfly/react-icons/dist/esm/icons/wrench-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
-import { isHibernated, isVm, shownState, type Guest, type Node, type Storage } from "./model";
+import { isHibernated, isVm, shownNodeState, shownState, type Guest, type Node, type Storage } from "./model";
 
 export function NodeIcon({ node }: { node: Node }) {
   const t = useText();
+  const state = shownNodeState(node);
   return (
-    <span className="kv-icon" data-state={node.state} title={t.state[node.state]}>
-      <ServerIcon />
+    <span className="kv-icon" data-state={state} title={t.state[state]}>
+      {state === "maintenance" ? <WrenchIcon /> : <ServerIcon />}
       <span className="kv-dot" />
-      <span className="kv-sr">{t.state[node.state]}</span>
+      <span className="kv-sr">{t.state[state]}</span>
     </span>
   );
+}
+
+/** Shows a node's state as a coloured label. */
+export function NodeStateText({ node }: { node: Node }) {
+  const t = useText();
+  const state = shownNodeState(node);
+  return <StateText state={state} text={t.state[state]} />;
 }
 
 export function GuestIcon({ guest }: { guest: Guest }) {

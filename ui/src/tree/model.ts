@@ -65,6 +65,13 @@ export interface Node {
   resource: Resource | undefined;
 }
 
+export const isInMaintenance = ({ resource }: Pick<Node, "resource">): boolean =>
+  Boolean(resource?.["kvorum-maintenance"]);
+
+/** Returns the state that the page shows for a node. Its actions go by `state` alone. */
+export const shownNodeState = (node: Pick<Node, "state" | "resource">): NodeState | "maintenance" =>
+  node.state === "online" && isInMaintenance(node) ? "maintenance" : node.state;
+
 export interface Storage {
   name: string;
   node: string;
@@ -244,7 +251,7 @@ export function looksSame(a: Row, b: Row): boolean {
 function lookOf(row: Row): string {
   const details =
     row.kind === "node"
-      ? [row.node.state, row.node.guests.length]
+      ? [shownNodeState(row.node), row.node.guests.length]
       : row.kind === "storage"
         ? [row.storage.node, row.storage.available]
         : [row.kind === "group" && row.count];

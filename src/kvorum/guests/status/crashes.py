@@ -11,7 +11,7 @@ import logging
 import signal
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Literal
+from typing import Literal, TypedDict
 
 import msgspec
 from msgspec.structs import replace
@@ -29,6 +29,8 @@ REPEAT_S = 3600.0
 """A guest that keeps crashing and starting is reported once in this time."""
 STAYS_DOWN_S = 300.0
 """A repeated crash is reported earlier if the guest is still off after this time."""
+KEPT_S = 7 * 86400.0
+"""How long a guest's status tells of its latest crash."""
 
 CrashCause = Literal["killed", "signal", "exit", "reboot-failed", "unknown"]
 _REASONS: Mapping[CrashCause, str] = {
@@ -38,6 +40,14 @@ _REASONS: Mapping[CrashCause, str] = {
     "reboot-failed": "it could not boot again",
     "unknown": "it ended without being asked to",
 }
+
+
+class LastCrash(TypedDict):
+    """A guest's latest crash on its node, also if it runs again. ``number`` is a signal or an exit status."""
+
+    time: int
+    cause: CrashCause
+    number: int
 
 
 class Crash(msgspec.Struct, frozen=True):
@@ -85,8 +95,9 @@ class CrashRecord(msgspec.Struct, frozen=True, kw_only=True):
         return self.unreported > 0 and (stays_down or abs(now - self.reported) >= REPEAT_S)
 
     def is_needed(self, now: float) -> bool:
-        """Returns whether the record still marks its guest, or has a say in a notification."""
-        return self.is_current or self.unreported > 0 or abs(now - self.reported) < REPEAT_S
+        """Returns whether the record still marks its guest, is recent, or has a say in a notification."""
+        is_recent = abs(now - self.time) < KEPT_S
+        return self.is_current or is_recent or self.unreported > 0 or abs(now - self.reported) < REPEAT_S
 
 
 class Crashes:
@@ -101,10 +112,15 @@ class Crashes:
 
     def current(self, vmid: int) -> CrashRecord | None:
         """Returns the crash because of which a guest is off, if there is one."""
-        record = self._records.get(vmid)
-        if record is None or not record.is_current or not self._registry.exists(vmid):
-            return None
-        return record if record.identity == self._identity(vmid) else None
+        record = self._latest(vmid)
+        return record if record is not None and record.is_current else None
+
+    def describe(self, vmid: int) -> dict[str, LastCrash]:
+        """Returns the field ``kvorum-last-crash`` of a guest's status, if the guest has crashed."""
+        if (record := self._latest(vmid)) is None:
+            return {}
+        crash = record.crash
+        return {"kvorum-last-crash": LastCrash(time=record.time, cause=crash.cause, number=crash.number)}
 
     def due(self, now: float) -> list[CrashRecord]:
         """Returns the crashes that need a notification. Call ``mark_reported`` for each."""
@@ -172,6 +188,12 @@ class Crashes:
             await self._changed.wait()
             self._changed.clear()
             await self.save()
+
+    def _latest(self, vmid: int) -> CrashRecord | None:
+        record = self._records.get(vmid)
+        if record is None or not self._registry.exists(vmid):
+            return None
+        return record if record.identity == self._identity(vmid) else None
 
     def _set(self, record: CrashRecord) -> None:
         self._records[record.vmid] = record

@@ -17,6 +17,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import ContainerPath
+from kvorum.guests.status.crashes import LastCrash
 from kvorum.guests.status.row import HaState, Row, guest_row
 from kvorum.interface import (
     Boolean,
@@ -103,6 +104,7 @@ ContainerStatusRow = Annotated[
             "tags": str | None,
             "kvorum-trouble": str | None,
             "kvorum-crashed": int | None,
+            "kvorum-last-crash": LastCrash | None,
             "kvorum-limits": str | None,
             "kvorum-backup-progress": float | None,
             "ha": HaState | None,
@@ -147,7 +149,7 @@ async def current(ctx: Context, p: ContainerPath) -> ContainerStatusRow:
             manager.registry.container_config(p.vmid)
         ):
             row["kvorum-limits"] = warning
-    return {**row, **manager.gate.describe(p.vmid)}
+    return {**row, **manager.crashes.describe(p.vmid), **manager.gate.describe(p.vmid)}
 
 
 @method("GET", f"{_BASE}/interfaces", permission=_AUDIT, where=Where.NODE, protected=True)

@@ -21,6 +21,7 @@ from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import SkipLock, VmPath, refused
 from kvorum.guests.snapshots.state_volume import default_state_storage as place_of_memory
+from kvorum.guests.status.crashes import LastCrash
 from kvorum.guests.status.row import HaState, Row, guest_row
 from kvorum.guests.vm.hibernate.hibernation import Hibernator
 from kvorum.interface import (
@@ -197,6 +198,7 @@ StatusRow = Annotated[
             "running-qemu": str | None,
             "kvorum-trouble": str | None,
             "kvorum-crashed": int | None,
+            "kvorum-last-crash": LastCrash | None,
             "kvorum-limits": str | None,
             "kvorum-backup-progress": float | None,
             "ha": HaState | None,
@@ -274,7 +276,7 @@ async def current(ctx: Context, p: VmPath) -> StatusRow:
             "max_mem": row["maxmem"],
             **figures,
         }
-    return {**row, **manager.gate.describe(p.vmid)}
+    return {**row, **manager.crashes.describe(p.vmid), **manager.gate.describe(p.vmid)}
 
 
 @method(
