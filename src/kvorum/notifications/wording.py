@@ -108,6 +108,16 @@ The HA manager has lost node '{{node}}' and waits until it is certainly off. The
 on other nodes.
 """,
     ),
+    "ha-recovered": (
+        "{{#if (gt count 1)}}{{count}} guests of node '{{failed-node}}' run"
+        "{{else}}{{#each guests}}{{guest}}{{/each}} runs{{/if}} again",
+        """\
+{{#each guests}}
+{{guest}} runs on node '{{node}}', {{#if from-replica}}from its replica. It has lost \
+{{#if lost}}at most the last {{duration lost}} of{{else}}no{{/if}} writes.{{else}}with its own disks.{{/if}}
+{{/each}}
+""",
+    ),
     "node-lost": (
         "Node '{{node}}' does not answer",
         """\
@@ -233,6 +243,7 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "replica-not-in-sync": ("jobs",),
     "replica-boot-test": ("job", "job-id", "vmid", "node", "error"),
     "fencing": ("node", "failed-node"),
+    "ha-recovered": ("failed-node", "count", "guests"),
     "node-lost": ("node", "online", "nodes"),
     "quorum-lost": ("node", "missing", "reason"),
     "ha-error": ("vmid", "node"),

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 
 from kvorum.ha import notices
-from kvorum.notifications import Event
+from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
+from kvorum.replication.copies import failover
 from kvorum.store import MakeDirectory
 from kvorum.store.memory import MemoryStore
 
@@ -64,3 +65,79 @@ async def test_each_node_gets_its_own_event() -> None:
         ("n2", "100, 102"),
         ("n3", "101"),
     ]
+
+
+class Recovery:
+    """A cluster in which HA has taken guests from n2 to n1."""
+
+    def __init__(self) -> None:
+        self.store, self.now, self.texts = MemoryStore("n1"), 1000.0, list[str]()
+        self.restart()
+
+    def restart(self) -> None:
+        self.conditions = Conditions(self.store, self.notify, clock=lambda: self.now)
+        notices.register(self.conditions, self.store)
+
+    async def notify(self, event: Event) -> None:
+        assert (event.severity, event.fields) == ("warning", {"hostname": "n2"})
+        notification, _ = wording.notification(event, 0, lambda name: None, {})
+        self.texts.append(f"{notification.title}\n{notification.message}")
+
+    async def sees(self, *running: int, source: str = "n2", state: str = "started") -> None:
+        """The guests get the ids from 100 on."""
+        guests = {
+            f"vm:{vmid}": {"state": state, "node": "n1", "running": runs, "recovered_from": source}
+            for vmid, runs in enumerate(running, 100)
+        }
+        if self.store.read("ha/manager_status") is None:
+            await self.store.transact([MakeDirectory("ha")])
+        await self.store.write("ha/manager_status", json.dumps({"service_status": guests}))
+        await self.conditions.check("ha-recovered")
+
+
+async def test_the_recovered_guests_of_a_node_are_reported_once_and_together() -> None:
+    cluster = Recovery()
+    await cluster.store.write("nodes/n1/qemu-server/100.conf", "name: web\n")
+    await cluster.sees(0, 0)
+    record = failover.Failover(vmid=100, job="100-0", source="n2", target="n1", at=1.0, lost_s=88.2)
+    await cluster.store.transact([MakeDirectory(failover.FOLDER), failover.stored(100, [record])])
+    await cluster.sees(1, 0)
+    assert not cluster.texts
+    await cluster.sees(1, 1)
+    cluster.restart()
+    await cluster.sees(0, 1)
+    await cluster.sees(1, 1)
+    [text] = cluster.texts
+    assert text.splitlines() == [
+        "2 guests of node 'n2' run again",
+        "VM 100 (web) runs on node 'n1', from its replica. It has lost at most the last 1m 28s of writes.",
+        "VM 101 runs on node 'n1', with its own disks.",
+    ]
+    await cluster.sees(1, 1, source="")
+    await cluster.sees(1)
+    assert cluster.texts[1].startswith("VM 100 (web) runs again\n"), "a second failure is reported too"
+
+
+async def test_a_recovery_is_reported_if_the_node_is_back_before_the_guest_runs() -> None:
+    cluster = Recovery()
+    await cluster.sees(0)
+    for _ in range(3):
+        await cluster.sees(1, source="")
+    assert len(cluster.texts) == 1
+
+
+async def test_a_slow_guest_delays_the_others_message_only_briefly() -> None:
+    cluster = Recovery()
+    await cluster.sees(1, 0)
+    cluster.now += notices.GATHER_S
+    await cluster.sees(1, 0)
+    await cluster.sees(1, 1)
+    assert [text.splitlines()[0] for text in cluster.texts] == ["VM 100 runs again", "VM 101 runs again"]
+
+
+async def test_a_guest_that_stays_off_is_not_reported_at_its_later_start() -> None:
+    cluster = Recovery()
+    await cluster.sees(0)
+    await cluster.sees(0, state="stopped")
+    await cluster.sees(1, source="")
+    assert not cluster.texts

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from chat_services import chat_services
 from three_nodes import ThreeNodes, until
 
 from kvorum.guests import GuestManager
@@ -66,3 +67,38 @@ async def test_a_guest_on_shared_storage_counts_as_rescued_until_its_node_is_bac
     await until(lambda: not read_status(three_nodes.store).resources["vm:100"].recovered_from)
     await three_nodes["n3"].kill()
     assert await three_nodes.call("GET", path) == [], "a later failure has not touched the guest"
+
+
+async def test_a_target_for_problems_gets_the_result_of_a_failover(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, "n3", name="web", scsi0="local:0.01,format=qcow2")
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.manage(100)
+    async with chat_services() as services:
+        hook = {"name": "hook", "method": "post", "url": f"{services.url}/hook"}
+        await three_nodes.call("POST", "/cluster/notifications/endpoints/webhook", hook)
+        await three_nodes.call("POST", "/kvorum/cluster/notifications/targets/hook/problems")
+        await three_nodes["n3"].kill()
+
+        def results() -> list[str]:
+            return [each["message"] for each in services.hooked if each["fields"]["type"] == "ha-recovered"]
+
+        await until(results)
+        assert three_nodes.runs_on(100) == "n2"
+        assert results()[0].startswith(
+            "VM 100 (web) runs on node 'n2', from its replica. It has lost at most"
+        )
+
+
+async def test_a_nodes_row_shows_its_maintenance(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0="shared:0.01")
+    await three_nodes.manage(100)
+
+    async def switch(*nodes: str) -> None:
+        order = {"node": "n3", "enable": len(nodes)}
+        await three_nodes.call("POST", "/kvorum/cluster/ha/maintenance", order)
+        await until(lambda: read_status(three_nodes.store).maintenance == set(nodes))
+        rows = await three_nodes.call("GET", "/cluster/resources")
+        assert [row["node"] for row in rows if row.get("kvorum-maintenance")] == list(nodes)
+
+    await switch("n3")
+    await switch()
