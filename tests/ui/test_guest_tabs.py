@@ -345,6 +345,7 @@ class TestBackup:
         assert last_request(server)[1] == "/kvorum/nodes/pve/restore-test"
 
         backup.get_by_role("button", name="Restore").click()
+        expect(page.get_by_role("dialog")).to_contain_text("100 web gets the settings and disks")
         expect(page.get_by_role("dialog")).to_contain_text("The VM must be off")
         page.get_by_label("VM ID").fill("950")
         expect(page.get_by_role("dialog")).to_contain_text("This VM does not change")
@@ -356,6 +357,25 @@ class TestBackup:
         backup.get_by_role("button", name="Delete").click()
         press(page, "Delete")
         expect(page.get_by_text("There is no backup of this VM yet.")).to_be_visible()
+
+    def test_another_vms_backup_overwrites_a_vm_only_after_its_id_is_typed(
+        self, page: Page, server: Any
+    ) -> None:
+        volume = "local:backup/vzdump-qemu-102-2026_03_13-21_00_04.vma.zst"
+        stored = {"volid": volume, "content": "backup", "vmid": 102, "ctime": 1_773_435_604, "size": 1}
+        server.world.backups_elsewhere = {"pve2": [stored | {"earlier": 1}], "pve3": []}
+        visit(page, "102/backup")
+        row(page, "Belongs to another VM").get_by_role("button", name="Restore").click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog.get_by_label("VM ID")).to_have_value("103")
+        expect(dialog).to_contain_text("This is not a backup of 102 mail")
+        dialog.get_by_label("VM ID").fill("102")
+        expect(dialog).to_contain_text("All data of 102 mail is lost")
+        expect(dialog.get_by_role("button", name="Restore")).to_be_disabled()
+        dialog.get_by_label("Type 102 to confirm").fill("102")
+        press(page, "Restore")
+        expect(dialog).to_have_count(0)
+        assert last_request(server)[2] == {"vmid": "102", "archive": volume, "force": "1"}
 
     def test_backups_on_the_former_node_of_a_guest_are_shown_and_restored_anywhere(
         self, page: Page, server: Any

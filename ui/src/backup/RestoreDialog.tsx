@@ -38,8 +38,12 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
   const { follow } = useTaskFocus();
   const { begin } = useGuestActions();
   const original = guests.find((guest) => guest.vmid === row.vmid && guest.type === type);
-  const needsNewId =
-    row.vmid === undefined || guests.some((guest) => guest.vmid === row.vmid && guest !== original);
+  const holder = guests.find((guest) => guest.vmid === row.vmid);
+  // A row that was listed while the id was free can't say that a new guest has taken it.
+  const [wasFree] = useState(holder === undefined);
+  const isOfAnother = holder !== undefined && (holder !== original || Boolean(row.earlier) || wasFree);
+  const needsNewId = row.vmid === undefined || isOfAnother;
+  const [typedId, setTypedId] = useState("");
   const [vmid, setVmid] = useState(needsNewId ? "" : String(row.vmid));
   const [storage, setStorage] = useState("");
   const [start, setStart] = useState(false);
@@ -58,6 +62,8 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
   const isTaken = existing !== undefined && replaced === undefined;
   // A deleted VM comes back as itself, with its MAC addresses.
   const returns = existing === undefined && vmid === String(row.vmid);
+  const needsTypedId = replaced !== undefined && isOfAnother;
+  const isConfirmed = !needsTypedId || typedId === vmid;
   const submit = () =>
     attempt(async () => {
       const identity = replaced ? { force: 1 } : returns ? {} : { unique: 1 };
@@ -77,10 +83,11 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
       attempt={state}
       submit={t.backup.restore}
       danger={replaced !== undefined}
-      ready={vmid !== "" && !isTaken && !isRunning && (type === "qemu" || storage !== "")}
+      ready={vmid !== "" && !isTaken && !isRunning && isConfirmed && (type === "qemu" || storage !== "")}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
+      {isOfAnother && <p>{t.backup.ofAnother(labelOf(holder))}</p>}
       <Field
         id="vmid"
         label={t.backup.vmid}
@@ -92,13 +99,22 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
       />
       <p>
         {replaced
-          ? t.backup.overwrites
+          ? (needsTypedId ? t.backup.replaces : t.backup.overwrites)(labelOf(replaced))
           : returns
             ? t.backup.returns(node)
             : original
               ? t.backup.beside
               : t.backup.copy}
       </p>
+      {needsTypedId && (
+        <Field
+          id="typed"
+          label={t.guest.typeId(replaced.vmid)}
+          holds="whole"
+          value={typedId}
+          onChange={setTypedId}
+        />
+      )}
       {!replaced && nodes.length > 1 && (
         <SelectField
           id="node"

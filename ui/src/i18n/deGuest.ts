@@ -250,8 +250,12 @@ export const deGuest: Shape<typeof enGuest> = {
     restoreOf: (when) => `Sicherung vom ${when} wiederherstellen`,
     vmid: "VM-ID",
     vmidHint: "Mit einer anderen ID wird eine neue VM erstellt.",
-    overwrites:
-      "Die VM bekommt Einstellungen und Festplatten der Sicherung. Später geschriebene Daten gehen verloren. Die VM muss aus sein.",
+    overwrites: (name) =>
+      `${name} bekommt Einstellungen und Festplatten der Sicherung. Später geschriebene Daten gehen verloren. Die VM muss aus sein.`,
+    ofAnother: (name) =>
+      `Diese Sicherung stammt nicht von ${name}, sondern von einem anderen Gast mit derselben ID.`,
+    replaces: (name) =>
+      `Alle Daten von ${name} gehen verloren. Einstellungen und Daten des anderen Gasts ersetzen sie.`,
     beside: "Eine neue VM mit neuen Netzwerkadressen wird erstellt. Diese VM ändert sich nicht.",
     returns: (node) => `Die VM entsteht auf ${node} neu, mit ihren früheren Netzwerkadressen.`,
     copy: "Eine neue VM mit neuen Netzwerkadressen wird erstellt.",

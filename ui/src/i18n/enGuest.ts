@@ -246,8 +246,11 @@ export const enGuest = {
     restoreOf: (when: string) => `Restore the backup of ${when}`,
     vmid: "VM ID",
     vmidHint: "With another ID, a new VM is created.",
-    overwrites:
-      "The VM gets the settings and disks of the backup. Data written since then is lost. The VM must be off.",
+    overwrites: (name: string) =>
+      `${name} gets the settings and disks of the backup. Data written since then is lost. The VM must be off.`,
+    ofAnother: (name: string) => `This is not a backup of ${name}, but of another guest with the same ID.`,
+    replaces: (name: string) =>
+      `All data of ${name} is lost. The other guest's settings and data replace it.`,
     beside: "A new VM is created, with new network addresses. This VM does not change.",
     returns: (node: string) => `The VM is created again on ${node}, with its former network addresses.`,
     copy: "A new VM is created, with new network addresses.",

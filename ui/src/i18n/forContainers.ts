@@ -27,7 +27,8 @@ export const enForContainers: Rewording<Dictionary> = {
   backup: {
     vmid: "ID",
     vmidHint: "With another ID, a new container is created.",
-    overwrites: "The container gets the settings and files of the backup. Data written since then is lost.",
+    overwrites: (name) =>
+      `${name} gets the settings and files of the backup. Data written since then is lost.`,
     beside: "A new container is created, with new MAC addresses. This container does not change.",
     returns: (node) => `The container is created on ${node}, with its former MAC addresses.`,
     copy: "A new container is created, with new MAC addresses.",
@@ -116,8 +117,8 @@ export const deForContainers: Rewording<Dictionary> = {
   backup: {
     vmid: "ID",
     vmidHint: "Mit einer anderen ID entsteht ein neuer Container.",
-    overwrites:
-      "Der Container erhält die Einstellungen und Dateien der Sicherung. Neuere Daten gehen verloren.",
+    overwrites: (name) =>
+      `${name} erhält die Einstellungen und Dateien der Sicherung. Neuere Daten gehen verloren.`,
     beside: "Es entsteht ein neuer Container mit neuen MAC-Adressen. Dieser Container bleibt unverändert.",
     returns: (node) => `Der Container wird auf ${node} angelegt, mit seinen bisherigen MAC-Adressen.`,
     copy: "Es entsteht ein neuer Container mit neuen MAC-Adressen.",
