@@ -78,6 +78,14 @@ def test_the_copies_of_a_dead_nodes_vm_need_confirmations(page: Page, server: An
     assert last_request(server) == ("POST", "/kvorum/copies/110/recover", form)
 
 
+def test_the_dialog_that_deletes_a_vm_says_which_copies_stay(page: Page, server: Any) -> None:
+    add_copies(server, 102, "pve3")
+    visit(page, "102")
+    page.get_by_role("toolbar").get_by_role("button", name="More").click()
+    page.get_by_role("menuitem", name="Delete…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("stay on pve3. Protection → Replication lists them")
+
+
 def test_the_copies_of_a_deleted_vm_are_listed_below_the_jobs(page: Page, server: Any) -> None:
     add_copies(server, 555, "pve2", last=1, origin="former-job")
     page.goto(f"{page.url.partition('#')[0]}#/datacenter/replication")

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.guests.disk_ids import follow_hand_edits
+from kvorum.replication.copies import last_state_ids
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
@@ -56,6 +57,7 @@ async def running(
         keep_running("disk ids", lambda: follow_hand_edits(store)),
         keep_running("lost nodes", inventory.run),
         keep_running("copies", keeper.run),
+        keep_running("last states", lambda: last_state_ids.publish_forever(store, last_states)),
         keep_running("downgrades", lambda: doubts.follow_downgrades(store)),
     ]
     try:

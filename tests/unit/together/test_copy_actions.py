@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from typing import Any
 from unittest.mock import AsyncMock
@@ -10,13 +11,14 @@ import pytest
 from depth import soak_only
 from guest_copies import OFF, advice, cloned, copies, delete, power, recover, replicated
 from msgspec import structs
-from three_nodes import ThreeNodes, until
+from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.snapshots import tree
 from kvorum.replication.copies import failover
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import identities
 
@@ -154,6 +156,25 @@ async def test_recover_waits_for_a_short_operation_on_the_vms_node(three_nodes: 
     three_nodes.patch.setattr(Inventory, "holding", busy_at_first)
     await recover(three_nodes, row)
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n2", 7)
+
+
+async def test_a_destroyed_vm_is_listed_as_long_as_it_has_a_last_state(three_nodes: ThreeNodes) -> None:
+    async def until_listed(*vmids: int) -> None:
+        async with asyncio.timeout(DEADLINE_S):
+            while await three_nodes.call("GET", "/kvorum/orphaned-copies") != [{"vmid": v} for v in vmids]:
+                await asyncio.sleep(0.1)
+
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes["n1"].boot()
+    await copies(three_nodes, ("last-state", "n1"), kind="last-state")
+    await three_nodes.run("DELETE", three_nodes.vm(100), {"purge": 1})
+    await until(lambda: not jobs(three_nodes.store) and not FreshnessReader(three_nodes.store).copies())
+    await until_listed(100)
+    (row,) = await copies(three_nodes, ("last-state", "n1"))
+    await delete(three_nodes, row, force=1)
+    await until_listed()
 
 
 @soak_only("it takes three failovers")

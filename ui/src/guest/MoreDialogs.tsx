@@ -3,9 +3,11 @@
 import { useEffect, useState } from "react";
 import { cloneGuest, destroyGuest, makeTemplate, nextId, useSnapshots } from "../api/guest";
 import { useResources } from "../api/live";
+import { useCopies } from "../api/replication";
 import { useDefaultFormat } from "../hardware/defaultFormat";
 import { StorageField } from "../hardware/drives";
 import { useText } from "../i18n/text";
+import { keptAfterDeletion } from "../replication/copyModel";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
@@ -23,6 +25,7 @@ export function RemoveDialog({ guest, onClose }: Props) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [typedId, setTypedId] = useState("");
+  const keepers = keptAfterDeletion(useCopies(guest.vmid).data ?? []);
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
@@ -42,6 +45,7 @@ export function RemoveDialog({ guest, onClose }: Props) {
     >
       <p>{t.guest.removeText}</p>
       <p>{t.guest.removeJobs}</p>
+      {keepers.length > 0 && <p>{t.guest.removeKeeps(keepers.join(", "))}</p>}
       <Field
         id="typed"
         label={t.guest.typeId(guest.vmid)}

@@ -421,6 +421,8 @@ export const de: Dictionary = {
     removeText: "Das löscht die VM, ihre Konfiguration und alle ihre Festplatten.",
     removeJobs:
       "Die Einträge in Sicherungsjobs und in HA sowie die Replikate werden mit entfernt. Die Sicherungen bleiben erhalten.",
+    removeKeeps: (nodes) =>
+      `Kopien von vor einem Failover oder von einem früheren Job bleiben auf ${nodes}. Sie stehen unter Schutz → Replikation, bis Sie sie löschen.`,
     typeId: (vmid) => `Geben Sie zur Bestätigung ${vmid} ein`,
     actionsOf: (name) => `Aktionen für ${name}`,
     failed: (what) => `${what} wurde abgelehnt`,

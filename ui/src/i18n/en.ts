@@ -408,6 +408,8 @@ export const en = {
     removeWord: "Delete",
     removeText: "This deletes the VM, its configuration and all its disks.",
     removeJobs: "It also leaves its backup jobs and HA, and its replicas are deleted. Its backups stay.",
+    removeKeeps: (nodes: string) =>
+      `Copies from before a failover, or of a former job, stay on ${nodes}. Protection → Replication lists them until you delete them.`,
     typeId: (vmid: number) => `Type ${vmid} to confirm`,
     actionsOf: (name: string) => `Actions for ${name}`,
     failed: (what: string) => `${what} was refused`,

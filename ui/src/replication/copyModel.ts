@@ -47,3 +47,12 @@ export const suspects = (rows: readonly CopyRow[], node: string): string[] =>
 
 /** Returns whether a copy is a replica that has every write of its guest. */
 export const isInSync = (row: CopyRow | undefined): boolean => row?.remark === "in-sync";
+
+/** Returns the nodes that keep copies when their guest is deleted: last states, and replicas without a job. */
+export function keptAfterDeletion(rows: readonly CopyRow[]): string[] {
+  const stays = ({ origin, remark, recorded }: CopyRow) =>
+    origin === undefined
+      ? recorded?.includes("last-state-")
+      : ["failover", "former-job", "set-aside"].includes(origin) && remark !== "foreign";
+  return [...new Set(rows.filter(stays).map(({ node }) => node))].sort();
+}

@@ -40,7 +40,7 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.copies import clone, primary, rights
+from kvorum.replication.copies import clone, last_state_ids, primary, rights
 from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, risk
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Recoveries
@@ -163,7 +163,8 @@ async def removed_vms(ctx: Context, p: NoParameters) -> list[RemovedRow]:
     recorded = {
         vmid for vmid in primary.vmids(store) if (each := primary.stored(store, vmid)) and each.copies
     }
-    vmids = {*recorded, *FreshnessReader(store).copies()} - owners(store.guests()).keys()
+    vmids = {*recorded, *FreshnessReader(store).copies(), *last_state_ids.read(store)}
+    vmids -= owners(store.guests()).keys()
     return [{"vmid": vmid} for vmid in sorted(vmids) if covers_earlier_vms(ctx, vmid, "VM.Audit")]
 
 
