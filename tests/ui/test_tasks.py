@@ -15,6 +15,19 @@ from playwright.sync_api import Page, expect
 pytestmark = pytest.mark.timeout(90)
 
 
+def test_a_guest_does_not_list_the_tasks_of_an_earlier_guest_with_its_id(page: Page, server: Any) -> None:
+    server.world.tasks[:] = [
+        Task(f"UPID:pve:1:1:{n:08X}:{kind}:100:root@pam:", "pve", kind, "100", n, [], [], n + 1, "OK")
+        for n, kind in enumerate(["qmstop", "qmdestroy", "qmcreate"], 1000)
+    ]
+    page.reload()
+    titles = page.get_by_role("main").get_by_role("region", name="Tasks").get_by_role("rowheader")
+    go_to(page, "#/guest/100/tasks")
+    expect(titles).to_have_text(["Create VM 100 (web)"])
+    go_to(page, "#/node/pve/tasks")
+    expect(titles).to_have_text(["Create VM 100 (web)", "Delete VM 100", "Stop VM 100"])
+
+
 def test_a_guests_tasks_are_found_on_all_nodes_and_filtered(page: Page, server: Any) -> None:
     page.route("**/cluster/tasks", lambda route: route.fulfill(json={"data": []}))
     old = [

@@ -1,7 +1,7 @@
 /** The tasks of a node or guest, as far back as the nodes keep them. */
 
 import { useQuery } from "@tanstack/react-query";
-import { isConsole, newest } from "../tasks/model";
+import { deletions, isConsole, isOfEarlierGuest, newest } from "../tasks/model";
 import { call, isSilent } from "./client";
 import { inTurns } from "./inTurns";
 import { useTasks } from "./live";
@@ -26,7 +26,7 @@ export interface History {
 }
 
 /**
- * Returns the newest `count` tasks, leaving out console sessions.
+ * Returns the newest `count` tasks, leaving out console sessions, and those of an earlier guest with the id.
  * If `onlyFailed` is true, returns only failed tasks.
  */
 export function useHistory(
@@ -61,10 +61,13 @@ export function useHistory(
     (task) => nodes.includes(task.node) && (vmid === undefined || task.id === String(vmid)),
   );
   const fetched = query.data?.tasks;
-  const merged = newest([...(fetched ?? []), ...liveInScope], count, onlyFailed);
+  const known = [...(fetched ?? []), ...liveInScope];
+  const deleted = deletions(vmid === undefined ? [] : known);
+  const all = newest(known, count, onlyFailed);
+  const merged = all.filter((task) => !isOfEarlierGuest(task, deleted));
   return {
     tasks: fetched === undefined && !query.error ? undefined : merged.filter((task) => !isConsole(task)),
-    hasOlder: query.data?.hasOlder ?? false,
+    hasOlder: merged.length === all.length && (query.data?.hasOlder ?? false),
     unreachableNodes: [...offline, ...(query.data?.unreachable ?? [])],
     error: query.error,
   };

@@ -3,7 +3,9 @@ import type { TaskRow } from "../api/types";
 import { de } from "../i18n/de";
 import { en } from "../i18n/en";
 import {
+  deletions,
   isConsole,
+  isOfEarlierGuest,
   lineTone,
   newest,
   outcomeIn,
@@ -39,6 +41,23 @@ test.each([
 test("running tasks come first, then the newest", () => {
   const sorted = sortTasks([task("a", 1, "OK"), task("b", 9, "OK"), task("c", 2)]);
   expect(sorted.map((row) => row.upid)).toEqual(["c", "b", "a"]);
+});
+
+test("the tasks up to a guest's deletion are not those of the next guest with its id", () => {
+  const deleting = (upid: string, at: number, end?: string) => ({
+    ...task(upid, at, end),
+    type: "qmdestroy",
+  });
+  const tasks = [
+    task("before", 1, "OK"),
+    deleting("deleted", 5, "OK"),
+    task("created", 5, "OK"),
+    deleting("failed", 7, "VM is locked"),
+    deleting("running", 8),
+    { ...task("other", 1, "OK"), id: "101" },
+  ];
+  const earlier = tasks.filter((each) => isOfEarlierGuest(each, deletions(tasks)));
+  expect(earlier.map(({ upid }) => upid)).toEqual(["before", "deleted"]);
 });
 
 test("titles: known types by name, others as they are, in both languages", () => {

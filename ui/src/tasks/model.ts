@@ -110,3 +110,19 @@ export function newest(tasks: readonly TaskRow[], count: number, onlyFailed: boo
     .sort((a, b) => b.starttime - a.starttime || a.upid.localeCompare(b.upid))
     .slice(0, count);
 }
+
+type Begun = Pick<TaskRow, "upid" | "id" | "starttime">;
+
+/** Returns the last task that has deleted a guest, for each guest's id. */
+export function deletions(tasks: readonly TaskRow[]): Map<string | undefined, Begun> {
+  const done = tasks.filter(
+    (task) => /^(qm|vz)destroy$/.test(task.type) && ["ok", "warnings"].includes(taskState(task)),
+  );
+  return new Map(done.sort((a, b) => a.starttime - b.starttime).map((task) => [task.id, task]));
+}
+
+/** Returns whether a task's guest has been deleted. Another guest may have its id now. */
+export function isOfEarlierGuest(task: Begun, deleted: ReturnType<typeof deletions>): boolean {
+  const deletion = deleted.get(task.id);
+  return deletion !== undefined && (task.upid === deletion.upid || task.starttime < deletion.starttime);
+}

@@ -1,13 +1,13 @@
-/** Names tasks with the present names of their guests. */
+/** Names tasks with the present names of their guests. A task of an earlier guest with the id gets no name. */
 
 import { useMemo } from "react";
-import { useResources } from "../api/live";
+import { useResources, useTasks } from "../api/live";
 import type { TaskRow } from "../api/types";
 import { useText } from "../i18n/text";
 import { isNamed } from "../tree/model";
-import { taskTitle } from "./model";
+import { deletions, isOfEarlierGuest, taskTitle } from "./model";
 
-export function useTaskTitle(): (task: Pick<TaskRow, "type" | "id">) => string {
+export function useTaskTitle(): (task: TaskRow) => string {
   const t = useText();
   const resources = useResources().data;
   const names = useMemo(
@@ -19,5 +19,7 @@ export function useTaskTitle(): (task: Pick<TaskRow, "type" | "id">) => string {
       ),
     [resources],
   );
-  return (task) => taskTitle(task, t, names);
+  const tasks = useTasks().data;
+  const deleted = useMemo(() => deletions(tasks ?? []), [tasks]);
+  return (task) => taskTitle(task, t, isOfEarlierGuest(task, deleted) ? undefined : names);
 }
