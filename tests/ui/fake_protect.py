@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 import fake_rights
+import fake_verdicts
 from aiohttp import web
 from fake_world import GIB, WORLD, World, data
 
@@ -19,6 +20,7 @@ from kvorum.guests.fit.model import Findings, local_disks
 from kvorum.interface import plain
 from kvorum.protection.setup.model import PARTS, RETENTION, Backup, Choices, Plan, Step
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
+from kvorum.protection.setup.planning import findings_of
 from kvorum.replication.jobs.config import Job
 from kvorum.storage.model import StorageStatus
 
@@ -48,13 +50,16 @@ def _guest(world: World, vmid: int, cluster: ClusterFacts) -> GuestFacts:
     return GuestFacts(
         config, node, local_disks(config, {"shared"}),
         jobs=[Job(row["id"], vmid, row["target"], node, None, bool(row.get("disable"))) for row in rows],
-        has_replica=any(row.get("last_sync") and not row.get("disable") for row in rows),
+        has_replica=any(
+            row.get("last_sync") and not row.get("disable") and row["target"] in world.online for row in rows
+        ),
         failovers=dict.fromkeys(others, Verdict(config, tuple(found.obstacles), tuple(cds))),
         ha_state=world.ha.resources.get(f"{type.prefix}:{vmid}", {}).get("state"),
         leaves_majority=2 * len(world.online - {node}) > len(world.votes),
         backup_job=next((job for job in cluster.backup_jobs if job.options.get("vmid") == str(vmid)), None),
         storages=[Storage("local", is_shared=False)],
         surveyed=Surveyed(guest["status"] == "running", 8 * GIB, space, "", backups),
+        findings=findings_of(fake_verdicts.rows(world, [vmid])[0]),
     )  # fmt: skip
 
 

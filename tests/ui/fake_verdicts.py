@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 
 import fake_rights
 from aiohttp import web
@@ -16,7 +17,7 @@ from kvorum.guests.configs import parse_config
 from kvorum.ha.node_loss import Consequence
 from kvorum.protection.backup_lists import Entry, Place, Stock, owner_of
 from kvorum.protection.layout import layout_of
-from kvorum.protection.methods.verdicts import row_of
+from kvorum.protection.methods.verdicts import VerdictRow, row_of
 from kvorum.protection.verdict import Facts, Ha, Job, judge
 from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.sync.reports import Report, SyncState
@@ -44,7 +45,8 @@ def _facts(world: World, vmid: int, past: Json, has_job: bool) -> Facts:
     lines = [*settings.pop("lxc", ()), *((k, v) for k, v in settings.items() if k != "description")]
     lines += [("template", 1)] * bool(guest.get("template"))
     is_managed = world.sid(vmid) in world.ha.resources
-    fate = Consequence(vmid, "pve3") if is_managed else Consequence(vmid, "", "unmanaged")
+    cause = world.ha.causes.get(vmid, "") if is_managed else "unmanaged"
+    fate = Consequence(vmid, "" if cause else "pve3", cause)
     return Facts(
         vmid,
         guest["node"],
@@ -60,9 +62,9 @@ def _facts(world: World, vmid: int, past: Json, has_job: bool) -> Facts:
     )
 
 
-async def verdicts(request: web.Request) -> web.Response:
+def rows(world: World, vmids: Iterable[int]) -> list[VerdictRow]:
     """A guest's last good backup exists, on a shared storage. HA's guests always get the target pve3."""
-    world, now = request.app[WORLD], time.time()
+    now = time.time()
     past = {row["vmid"]: row for row in world.notifications.last}
     entries = (Entry(vmid, owner_of(""), row["last"]) for vmid, row in past.items() if "last" in row)
     by_guest = {(entry.vmid, entry.owner): [(_NAS, entry)] for entry in entries}
@@ -76,9 +78,13 @@ async def verdicts(request: web.Request) -> web.Response:
     def may(path: str, privilege: str) -> bool:
         return fake_rights.may(world.granted, path, privilege)
 
-    vmids = [vmid for vmid in sorted(world.guests) if request.query.get("vmid", str(vmid)) == str(vmid)]
     facts = (_facts(world, v, past.get(v, {}), v in with_job) for v in vmids if may(f"/vms/{v}", "VM.Audit"))
-    return data([row_of(judge(each, stock, now), may) for each in facts])
+    return [row_of(judge(each, stock, now), may) for each in facts]
+
+
+async def verdicts(request: web.Request) -> web.Response:
+    world = request.app[WORLD]
+    return data(rows(world, (v for v in sorted(world.guests) if request.query.get("vmid", str(v)) == str(v))))
 
 
 def add_routes(app: web.Application, api: str) -> None:

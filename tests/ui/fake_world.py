@@ -109,6 +109,8 @@ class Ha:
     rules: list[Json] = field(default_factory=list)
     refuse: str = ""
     """When set, changes are refused with this message."""
+    causes: dict[int, str] = field(default_factory=dict)
+    """Why the verdict says that a managed guest would stay off."""
     in_maintenance: set[str] = field(default_factory=set)
     log: list[Json] = field(default_factory=list)
     """The messages in the cluster's log, with their causes."""

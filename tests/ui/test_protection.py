@@ -90,6 +90,40 @@ def test_what_would_fail_or_do_harm_is_not_chosen(page: Page, server: Any) -> No
     expect(ha.get_by_role("checkbox")).not_to_be_checked()
 
 
+def test_an_offline_target_is_named_and_another_node_is_proposed(page: Page, server: Any) -> None:
+    world = server.world
+    details(server).settings["scsi0"] = LOCAL_DISK
+    world.replication.append({"id": "100-0", "target": "pve2", "last_sync": int(time.time())})
+    world.ha.resources = {"vm:100": {"state": "started"}}
+    world.ha.causes[100] = "quorum"
+    world.online.discard("pve2")
+    dialog = open_dialog(page)
+    expect(dialog.get_by_label("Target")).to_have_value("pve3")
+    expect(dialog).to_contain_text("The present job copies to pve2, which is offline.")
+    ha = dialog.get_by_role("group", name="High availability")
+    expect(ha).to_contain_text("If its node fails: stays off")
+    expect(ha.get_by_role("img")).to_have_accessible_name("problem")
+
+
+def test_backups_beside_the_disks_lead_to_the_jobs_and_the_storages(page: Page, server: Any) -> None:
+    world, now = server.world, int(time.time())
+    details(server).settings["scsi0"] = "nas:100/vm-100-disk-0.qcow2,size=8G"
+    world.backup_jobs = {"nightly": {"vmid": "100", "schedule": "02:00"}}
+    world.notifications.last = [{"vmid": 100, "overdue": 0, "last": now - 60}]
+    open_section(page, "Protection")
+    web = page.get_by_role("region", name="Protection of each guest").get_by_role("row", name="100 web")
+    warning = web.get_by_role("link", name="on the same storage as the disks")
+    expect(warning).to_have_attribute("href", "#/datacenter/backups")
+    web.get_by_role("button", name="Protect 100 web").click()
+    backup = page.get_by_role("dialog").get_by_role("group", name="Backup")
+    expect(backup).to_contain_text("The backups lie beside the disks on nas.")
+    expect(backup.get_by_role("img")).to_have_accessible_name("gap")
+    expect(backup.get_by_role("link")).to_have_text(["Change the jobs", "Add a storage"])
+    backup.get_by_role("link", name="Change the jobs").click()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert page.url.endswith("#/datacenter/backups")
+
+
 def test_the_summary_puts_failures_and_gaps_first_and_restores_a_deleted_vm(page: Page, server: Any) -> None:
     world, now = server.world, int(time.time())
     world.backup_jobs = {"nightly": {"vmid": "100,110", "schedule": "02:00"}}

@@ -13,6 +13,7 @@ from kvorum.core.sections import Section, parse
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Code, Finding, Verdict
 from kvorum.guests.fit.model import local_disks
+from kvorum.protection import verdict
 from kvorum.protection.setup.model import Backup, Choices, GuestPlan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
 from kvorum.replication.jobs.config import Job
@@ -91,6 +92,35 @@ def test_what_would_fail_or_do_harm_is_not_chosen(facts: GuestFacts, replica: st
     result = planned(facts)
     parts = (result.replica, result.ha)
     assert [part.obstacle.code if part.obstacle else part.state for part in parts] == [replica, ha]
+
+
+TO_N2 = Job("100-0", 100, "n2", "n1", None)
+WITHOUT_N2 = replace(CLUSTER, memory={"n1": 64, "n3": 64})
+
+
+def test_a_guest_whose_target_is_offline_gets_a_replica_on_another_node() -> None:
+    replica = planned(guest(jobs=[TO_N2]), WITHOUT_N2).replica
+    steps = [(step.kind, step.job, step.settings["target"]) for step in replica.steps]
+    assert (replica.state, steps) == ("chosen", [("add-job", "100-1", "n3"), ("replicate", "100-1", "n3")])
+    assert [(each.code, each.value) for each in replica.warnings] == [("target-offline", "n2")]
+
+
+def test_an_offline_target_neither_enables_a_disabled_job_nor_serves_ha() -> None:
+    disabled = Job("100-1", 100, "n3", "n1", None, disabled=True)
+    result = planned(guest(jobs=[TO_N2, disabled]), WITHOUT_N2)
+    assert (result.replica.state, result.replica.steps[0].kind) == ("offered", "enable-job")
+    assert result.ha.obstacle is not None and result.ha.obstacle.code == "needs-replica"
+    obstacle = planned(guest(jobs=[TO_N2]), replace(CLUSTER, memory={"n1": 64})).replica.obstacle
+    assert obstacle is not None and (obstacle.code, obstacle.value) == ("offline", "n2")
+
+
+@pytest.mark.parametrize(
+    ("level", "state", "count"), [("broken", "broken", 1), ("gap", "done", 1), ("fine", "done", 0)]
+)
+def test_a_part_without_steps_repeats_what_the_verdict_objects_to(level: str, state: str, count: int) -> None:
+    findings = {"ha": [verdict.Finding(verdict.Code.HA_STAYS_OFF, verdict.Level(level))]}
+    ha = planned(guest(has_replica=True, ha_state="started", findings=findings)).ha
+    assert (ha.state, len(ha.findings)) == (state, count)
 
 
 def test_a_guest_joins_only_a_job_that_does_exactly_the_same() -> None:

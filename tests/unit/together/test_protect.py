@@ -85,6 +85,24 @@ async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNo
     assert await steps(nodes, 100) == ["back-up"]
 
 
+async def test_a_guest_whose_target_is_off_gets_another_replica_and_its_ha_is_not_called_done(
+    three_nodes: ThreeNodes,
+) -> None:
+    nodes = three_nodes
+    await create_filled(nodes, 100, "n3", 1)
+    await nodes.run("POST", f"{nodes.vm(100)}/status/start")
+    await nodes.run("POST", PATH, {"vms": 100, "target": "n2", "storage": "local"})
+    await nodes["n2"].kill()
+    await until(lambda: not has_replica(nodes, 100))
+    plan = await nodes.call("GET", PATH, {"vms": 100})
+    assert plan["guests"][0]["ha"]["state"] == "broken"
+    printed = printer.plan(plan, Presentation())
+    assert "add a replication job to n1" in printed and "HA is set up, but does not protect" in printed
+    await nodes.run("POST", PATH, {"vms": 100, "backup": 0})
+    assert [job["target"] for job in await nodes.call("GET", "/cluster/replication")] == ["n2", "n1"]
+    assert has_replica(nodes, 100)
+
+
 def _quoted(backup: dict[str, Any]) -> str:
     return backup["volid"].replace("/", "%2F")
 

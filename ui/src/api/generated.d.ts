@@ -1257,7 +1257,7 @@ export interface Answers {
         label: string;
         node: string;
         replica: {
-          state: "done" | "needless" | "chosen" | "offered" | "blocked";
+          state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
             kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
             text: string;
@@ -1272,13 +1272,24 @@ export interface Answers {
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline";
             message: string;
             value: string;
+          }>;
+          findings: Array<{
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            level: "fine" | "note" | "unknown" | "gap" | "broken";
+            time?: number;
+            storage?: string;
+            node?: string;
+            cause?: string;
+            names?: Array<string>;
+            percent?: number;
+            reason?: string;
           }>;
         };
         ha: {
-          state: "done" | "needless" | "chosen" | "offered" | "blocked";
+          state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
             kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
             text: string;
@@ -1293,13 +1304,24 @@ export interface Answers {
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline";
             message: string;
             value: string;
+          }>;
+          findings: Array<{
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            level: "fine" | "note" | "unknown" | "gap" | "broken";
+            time?: number;
+            storage?: string;
+            node?: string;
+            cause?: string;
+            names?: Array<string>;
+            percent?: number;
+            reason?: string;
           }>;
         };
         backup: {
-          state: "done" | "needless" | "chosen" | "offered" | "blocked";
+          state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
             kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
             text: string;
@@ -1314,9 +1336,20 @@ export interface Answers {
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline";
             message: string;
             value: string;
+          }>;
+          findings: Array<{
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            level: "fine" | "note" | "unknown" | "gap" | "broken";
+            time?: number;
+            storage?: string;
+            node?: string;
+            cause?: string;
+            names?: Array<string>;
+            percent?: number;
+            reason?: string;
           }>;
         };
         targets: Array<string>;

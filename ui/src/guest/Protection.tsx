@@ -27,8 +27,14 @@ export function Protection({ guest, cluster }: Props) {
   const part = (name: Part, tab?: "backup" | "replication") => {
     const findings = data?.[0] ? findingsOf(data[0], name) : [];
     if (findings.length === 0) return undefined;
-    const link = tab && { href: hrefOf({ view: "guest", vmid, tab }) };
-    return <Findings findings={findings} nowMs={dataUpdatedAt} {...link} />;
+    const href = tab && hrefOf({ view: "guest", vmid, tab });
+    return (
+      <Findings
+        findings={findings}
+        nowMs={dataUpdatedAt}
+        linkOf={(_, index) => (index === 0 ? href : undefined)}
+      />
+    );
   };
   return (
     <Panel

@@ -72,6 +72,8 @@ export const deProtection: ProtectionText = {
       hint: "Der Job löscht, was er nicht mehr aufbewahrt, auch Sicherungen, die nicht von ihm stammen.",
     },
     warnings: {
+      "target-offline": (node) =>
+        `Der bisherige Job kopiert nach ${node}, und dieser Knoten ist offline. Der Job bleibt bestehen.`,
       "no-majority": (node) =>
         `Ohne ${node} haben die anderen Knoten kein Quorum, HA könnte also nichts starten. Fügen Sie erst einen Knoten oder ein QDevice hinzu.`,
       "same-storage": (storage) =>

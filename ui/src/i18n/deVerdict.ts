@@ -12,6 +12,7 @@ export const deVerdict: VerdictText = {
   failure: "Bei Ausfall",
   protect: (name) => `${name} absichern`,
   toJobs: "Jobs ändern",
+  toStorages: "Storage hinzufügen",
   findings: {
     "backup-ok": ({ age, storage }) => `vor ${age}${storage && `, auf ${storage}`}`,
     "backup-none": () => "fehlt",

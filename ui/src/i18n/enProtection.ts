@@ -66,6 +66,8 @@ export const enProtection = {
       hint: "The job deletes what it no longer keeps, also backups that it has not made.",
     },
     warnings: {
+      "target-offline": (node: string) =>
+        `The present job copies to ${node}, which is offline. That job stays.`,
       "no-majority": (node: string) =>
         `Without ${node}, the other nodes have no quorum, so HA could start nothing. Add a node or a QDevice first.`,
       "same-storage": (storage: string) =>

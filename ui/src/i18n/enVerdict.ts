@@ -85,6 +85,7 @@ export const enVerdict = {
   failure: "If its node fails",
   protect: (name: string) => `Protect ${name}`,
   toJobs: "Change the jobs",
+  toStorages: "Add a storage",
   findings,
   causes,
 };

@@ -4,7 +4,7 @@ import { useState } from "react";
 import { useBackups, type BackupRow } from "../api/backup";
 import { useJobs, type BackupJob } from "../api/backupJobs";
 import { useRights } from "../api/rights";
-import { useVerdicts, type Level, type Verdict } from "../api/verdicts";
+import { useVerdicts, type Finding, type Level, type Verdict } from "../api/verdicts";
 import { selectionText } from "../backup/jobForm";
 import { nameOf, Result } from "../backup/JobsTab";
 import { RestoreDialog } from "../backup/RestoreDialog";
@@ -50,6 +50,9 @@ interface Row {
 }
 
 const needsUser = ({ level }: { level: Level }): boolean => level === "gap" || level === "broken";
+
+const remedyOf = ({ code }: Finding): string | undefined =>
+  code === "backup-beside-disk" ? hrefOf({ view: "datacenter", tab: "backups" }) : undefined;
 
 /** Returns a row for each guest but the templates. The worst level comes first, and then the most gaps. */
 function rowsOf(verdicts: readonly Verdict[], cluster: Cluster): Row[] {
@@ -108,7 +111,7 @@ function Guests({ rows, nowMs, cluster }: { rows: readonly Row[]; nowMs: number;
               </th>
               {columns.map(([name, part]) => (
                 <td key={name} data-label={name}>
-                  <Findings findings={findingsOf(verdict, part)} nowMs={nowMs} />
+                  <Findings findings={findingsOf(verdict, part)} nowMs={nowMs} linkOf={remedyOf} />
                 </td>
               ))}
               <td className="kv-acts">

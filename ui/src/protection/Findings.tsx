@@ -33,6 +33,8 @@ export const findingsOf = (verdict: Verdict, part: Part): readonly Finding[] =>
 export const rankOf = (findings: readonly { level: Level }[]): number =>
   Math.max(0, ...findings.map(({ level }) => (level === "note" ? 0 : LEVELS.indexOf(level))));
 
+export const worstOf = (findings: readonly Finding[]): Level => LEVELS[rankOf(findings)] ?? "unknown";
+
 /** Returns a function that puts a finding into words. `nowMs` is the time of the server's answer. */
 export function useFindingText(nowMs: number): (finding: Finding) => string {
   const { t, language } = useLanguage();
@@ -64,18 +66,27 @@ function Mark({ level }: { level: Level }) {
   );
 }
 
-/** Lists findings with their marks. With `href`, the first one links to the view that has the details. */
-export function Findings(props: { findings: readonly Finding[]; nowMs: number; href?: string }) {
-  const { findings, nowMs, href } = props;
+interface Props {
+  findings: readonly Finding[];
+  nowMs: number;
+  /** Returns the link to the view that has a finding's details, or that mends it. */
+  linkOf?: (finding: Finding, index: number) => string | undefined;
+}
+
+/** Lists findings with their marks. */
+export function Findings({ findings, nowMs, linkOf }: Props) {
   const textOf = useFindingText(nowMs);
   return (
     <ul className="kv-findings">
-      {findings.map((finding, index) => (
-        <li key={index} className={LOOKS[finding.level]}>
-          <Mark level={finding.level} />
-          {href !== undefined && index === 0 ? <a href={href}>{textOf(finding)}</a> : textOf(finding)}
-        </li>
-      ))}
+      {findings.map((finding, index) => {
+        const href = linkOf?.(finding, index);
+        return (
+          <li key={index} className={LOOKS[finding.level]}>
+            <Mark level={finding.level} />
+            {href === undefined ? textOf(finding) : <a href={href}>{textOf(finding)}</a>}
+          </li>
+        );
+      })}
     </ul>
   );
 }
@@ -92,7 +103,7 @@ export function Safeguards({ verdict, nowMs }: { verdict: Verdict | undefined; n
         if (findings[0] === undefined || ABSENT.has(findings[0].code)) return null;
         return (
           <span key={part} title={findings.map(textOf).join("; ")}>
-            <Mark level={LEVELS[rankOf(findings)] ?? "unknown"} /> {parts[part]}
+            <Mark level={worstOf(findings)} /> {parts[part]}
           </span>
         );
       })}

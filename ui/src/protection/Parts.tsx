@@ -5,12 +5,13 @@ import type { Choices, Plan } from "../api/protect";
 import { useProtectionText } from "../i18n/protection";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes } from "../i18n/units";
+import { useVerdictText } from "../i18n/verdict";
 import { ModeField } from "../replication/ModeField";
-import { isOutOfSync } from "../replication/model";
-import { SyncLine, useSyncJobs } from "../replication/sync";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { hrefOf, tabFor } from "../shell/route";
 import { isVm, labelsOf, type Guest } from "../tree/model";
+import { worstOf } from "./Findings";
+import { Objections } from "./Objections";
 import { chosenSteps, common, isChosen, PARTS, type GuestPlan, type Obstacle, type Part } from "./plan";
 import { Mark } from "./Progress";
 
@@ -32,24 +33,26 @@ export function Parts(props: Props) {
 function OnePart({ part, ...props }: Props & { part: Part }) {
   const t = useText();
   const { protect: p } = useProtectionText();
-  const { guests, plan, choices, onChange } = props;
+  const { levels } = useVerdictText();
+  const { guests, plan, choices, onChange, onLeave } = props;
   const open = plan.guests.filter((guest) => guest[part].steps.length > 0);
   const isBlocked = plan.guests.some((guest) => guest[part].obstacle);
-  const lagging = [...useSyncJobs(part === "replica" ? guests : []).values()].filter(
-    (job) => isOutOfSync(job) && guests.some(({ vmid }) => vmid === parseInt(job.id)),
-  );
+  const objections = <Objections {...{ part, plan, onLeave }} namesOf={(plans) => namesOf(plans, guests)} />;
   if (open.length === 0) {
+    const level = worstOf(plan.guests.flatMap((guest) => guest[part].findings));
     const done = plan.guests[0]?.[part].state === "needless" ? p.needless : p.done[part];
     return (
       <div className="kv-part" role="group" aria-label={p.parts[part]}>
-        <Mark state={isBlocked || lagging.length > 0 ? "blocked" : "done"} />
+        {level === "fine" ? (
+          <Mark state={isBlocked ? "blocked" : "done"} />
+        ) : (
+          <Mark state={level === "broken" ? "failed" : "blocked"} label={levels[level]} />
+        )}
         <div>
           <strong>{p.parts[part]}</strong>
           {!isBlocked && <p>{guests.length > 1 ? p.noneLacks : done}</p>}
           <Obstacles part={part} {...props} />
-          {lagging.map((job) => (
-            <SyncLine key={job.id} job={job} />
-          ))}
+          {objections}
         </div>
       </div>
     );
@@ -80,6 +83,7 @@ function OnePart({ part, ...props }: Props & { part: Part }) {
           <Alert key={text} component="p" isInline variant="warning" title={text} />
         ))}
         <Obstacles part={part} {...props} />
+        {objections}
       </div>
     </div>
   );

@@ -7,9 +7,14 @@ from typing import Any
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.human import size
+from kvorum.cli.output.protection import sentence
 
 _PARTS = {"replica": "replica", "ha": "HA", "backup": "backup"}
-_STATES = {"done": "is set up", "needless": "is not needed"}
+_STATES = {
+    "done": "is set up",
+    "needless": "is not needed",
+    "broken": "is set up, but does not protect the guest now",
+}
 
 
 def plan(answer: Any, presentation: Presentation) -> str:
@@ -30,6 +35,7 @@ def _guest(guest: Mapping[str, Any]) -> Iterator[str]:
             condition = "" if part["state"] == "chosen" else f", only with '--{key} 1'"
             yield f"\t{name}{condition}: {'; '.join(step['text'] for step in part['steps'])}"
         yield from (f"\tWARN: {warning['message']}" for warning in part["warnings"])
+        yield from (f"\tWARN: {name}: {sentence(finding)}" for finding in part["findings"])
     if guest["at_risk"]:
         yield f"\texisting backups that '--prune-existing' decides about: {len(guest['at_risk'])}"
 

@@ -65,11 +65,12 @@ def _paragraph(row: dict[str, Any]) -> str:
     for key, title in _PARTS:
         findings = row.get(key, [])
         for number, finding in enumerate(findings if isinstance(findings, list) else [findings]):
-            lines.append(f"  {'' if number else title:<8} {finding['level']:<8} {_sentence(finding)}")
+            lines.append(f"  {'' if number else title:<8} {finding['level']:<8} {sentence(finding)}")
     return "\n".join(lines) + "\n"
 
 
-def _sentence(finding: dict[str, Any]) -> str:
+def sentence(finding: dict[str, Any]) -> str:
+    """Returns a finding in words."""
     values = defaultdict(str, finding, names=", ".join(finding.get("names", ())))
     if "time" in finding:
         values["time"] = time.strftime("%Y-%m-%d %H:%M", time.localtime(finding["time"]))

@@ -8,6 +8,8 @@ from typing import Literal
 
 import msgspec
 
+from kvorum.protection.verdict import Finding
+
 Part = Literal["replica", "ha", "backup"]
 PARTS: tuple[Part, ...] = ("replica", "ha", "backup")
 """The order of the work. HA needs a replica, and a backup would cancel a replication run."""
@@ -23,7 +25,7 @@ ObstacleCode = Literal[
     "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
     "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed",
 ]  # fmt: skip
-WarningCode = Literal["no-majority", "same-storage", "same-node", "unlisted"]
+WarningCode = Literal["no-majority", "same-storage", "same-node", "unlisted", "target-offline"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,11 +91,16 @@ class Caution(msgspec.Struct, frozen=True, kw_only=True):
 class PartPlan(msgspec.Struct, frozen=True, kw_only=True):
     """What is left to do for a guest's replica, HA or backups."""
 
-    state: Literal["done", "needless", "chosen", "offered", "blocked"]
-    """The task takes the steps of a part that is ``chosen``. It leaves one that is ``offered`` alone."""
+    state: Literal["done", "needless", "chosen", "offered", "blocked", "broken"]
+    """The task takes the steps of a part that is ``chosen``. It leaves one that is ``offered`` alone.
+
+    A part that is ``broken`` is set up, but does not protect the guest now, and has no step that would help.
+    """
     steps: list[Step] = []
     obstacle: Obstacle | None = None
     warnings: list[Caution] = []
+    findings: list[Finding] = []
+    """What the guest's verdict objects to in a part that lacks no step."""
 
 
 class GuestPlan(msgspec.Struct, frozen=True, kw_only=True):

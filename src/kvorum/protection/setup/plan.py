@@ -30,6 +30,7 @@ from kvorum.protection.setup.model import (
     Space,
     Step,
 )
+from kvorum.protection.verdict import Finding, Level, worst
 from kvorum.replication.jobs.config import SYNC, Job
 from kvorum.storage import prune
 from kvorum.storage.model import StorageStatus
@@ -96,6 +97,8 @@ class GuestFacts:
     absence: Obstacle | None = None
     """Why the guest's node can't take any step."""
     surveyed: Surveyed = Surveyed()
+    findings: Mapping[Part, Sequence[Finding]] = field(default_factory=dict)
+    """The guest's verdict, as far as the caller may see it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,16 +141,19 @@ def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> G
         if isinstance(found, Obstacle):
             return PartPlan(state="blocked", obstacle=found)
         if not found:
-            return PartPlan(state="needless" if name == "replica" and not guest.local_disks else "done")
+            return _without_steps(name, guest)
         if obstacle := guest.absence or _missing_right(found, guest, cluster):
             return PartPlan(state="blocked", obstacle=obstacle)
         is_chosen, warnings = choices.wanted.get(name, by_default), _cautions(name, guest, cluster, choices)
         return PartPlan(state="chosen" if is_chosen else "offered", steps=found, warnings=warnings)
 
-    targets, active = _targets(guest, cluster), _active(guest)
+    targets, active = (
+        _targets(guest, cluster),
+        [job for job in _active(guest) if job.target in cluster.memory],
+    )
     # A take-over disables a job that would overwrite a newer replica. So only the user enables a job.
-    is_disabled = not active and any(not job.removing for job in guest.jobs)
-    replica = part("replica", _replica_steps(guest, targets, choices), not is_disabled)
+    is_disabled = not active and any(job.disabled and not job.removing for job in guest.jobs)
+    replica = part("replica", _replica_steps(guest, cluster, targets, choices), not is_disabled)
     holders = {job.target for job in active}
     holders |= {step.settings["target"] for step in replica.steps if replica.state == "chosen"}
     # Without a majority, HA recovers nothing, and its watchdog resets a node when the other one fails.
@@ -158,6 +164,15 @@ def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> G
         backup=backup, targets=targets, storages=[storage.id for storage in _storages(guest, cluster)],
         at_risk=_at_risk(guest, choices) if backup.state == "chosen" else [],
     )  # fmt: skip
+
+
+def _without_steps(part: Part, guest: GuestFacts) -> PartPlan:
+    """Returns a part that lacks no step. Only the verdict knows whether that part protects the guest."""
+    findings = [each for each in guest.findings.get(part, ()) if each.level not in (Level.FINE, Level.NOTE)]
+    if worst(findings) is Level.BROKEN:
+        return PartPlan(state="broken", findings=findings)
+    is_needless = part == "replica" and not guest.local_disks
+    return PartPlan(state="needless" if is_needless else "done", findings=findings)
 
 
 def _obstacle(code: ObstacleCode, message: str, *names: str) -> Obstacle:
@@ -171,6 +186,10 @@ def _obstacle(code: ObstacleCode, message: str, *names: str) -> Obstacle:
 
 def _active(guest: GuestFacts) -> list[Job]:
     return [job for job in guest.jobs if not (job.disabled or job.removing)]
+
+
+def _offline_targets(guest: GuestFacts, cluster: ClusterFacts) -> list[str]:
+    return sorted({job.target for job in _active(guest)} - cluster.memory.keys())
 
 
 def _copied(guest: GuestFacts) -> dict[str, str]:
@@ -197,14 +216,17 @@ def _targets(guest: GuestFacts, cluster: ClusterFacts) -> list[str]:
     return sorted(filter(has_storages, (cluster.memory.keys() & guest.failovers.keys()) - taken), key=rank)
 
 
-def _replica_steps(guest: GuestFacts, targets: Sequence[str], choices: Choices) -> list[Step] | Obstacle:
+def _replica_steps(
+    guest: GuestFacts, cluster: ClusterFacts, targets: Sequence[str], choices: Choices
+) -> list[Step] | Obstacle:
     if guest.config.template or not guest.failovers:
         return _TEMPLATE if guest.config.template else _ALONE
     if guest.has_replica or not guest.local_disks:
         return []
     if not (copied := _copied(guest)):
         return _excluded(*guest.local_disks)
-    if job := next((job for job in (*_active(guest), *guest.jobs) if not job.removing), None):
+    jobs = (job for job in (*_active(guest), *guest.jobs) if not job.removing)
+    if job := next((job for job in jobs if job.target in cluster.memory), None):
         text, settings = f"enable the replication job to {job.target}", {"target": job.target}
         enable = Step(kind="enable-job", text=text, nodes=[guest.node], job=job.id, settings=settings)
         return [*([enable] if job.disabled else []), _replicate(guest, job.id, job.target)]
@@ -213,6 +235,10 @@ def _replica_steps(guest: GuestFacts, targets: Sequence[str], choices: Choices) 
             "no-snapshots", "storage {} has no snapshots; move the disks to one that has", *unable
         )
     allowed = [node for node in targets if choices.target in (node, "", guest.node)]
+    if not targets and (offline := _offline_targets(guest, cluster)):
+        return _obstacle(
+            "offline", "its job's target {} is offline, and no other node can replace it", *offline
+        )
     if not allowed:
         which = f"node '{choices.target}' is offline or lacks" if targets else "no other online node has"
         return _obstacle("no-target", f"{which} these storages: {{}}", *sorted(set(copied.values())))
@@ -409,6 +435,9 @@ def _space(guests: Sequence[GuestFacts], plans: Sequence[GuestPlan], choices: Ch
 
 def _cautions(part: Part, guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Caution]:
     node, cautions = guest.node, []
+    if part == "replica" and (offline := ", ".join(_offline_targets(guest, cluster))):
+        message = f"the present job copies to {offline}, which is offline; that job stays"
+        cautions.append(Caution(code="target-offline", message=message, value=offline))
     if part == "ha" and not guest.leaves_majority:
         message = f"without {node}, the other nodes have no quorum, so HA could start nothing"
         cautions.append(

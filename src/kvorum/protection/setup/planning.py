@@ -12,6 +12,7 @@ import msgspec
 
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.watch import last_backups
+from kvorum.cluster.current import present_shape
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.sections import Section
@@ -28,9 +29,12 @@ from kvorum.ha.node_loss import has_majority
 from kvorum.ha.prospects import Prospects
 from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.node import record
-from kvorum.protection.setup.model import Choices, Obstacle, Plan
+from kvorum.protection.methods.verdicts import VerdictRow, row_of
+from kvorum.protection.setup.model import Choices, Obstacle, Part, Plan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, backup_storage, plan
 from kvorum.protection.setup.survey import StorageSurvey, Survey, is_visible
+from kvorum.protection.verdict import Finding
+from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.jobs import config as replication
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import snapshot_format
@@ -43,6 +47,8 @@ from kvorum.tasks.schedule import enabled
 
 NODE_PATH = "/kvorum/nodes/{node}/protect"
 SURVEY_S = 60.0
+_FEW = 50
+"""For more guests, the plan shares the verdicts of the whole cluster, which don't block the event loop."""
 
 
 async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan:
@@ -62,7 +68,15 @@ async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan
     answers = await asyncio.gather(*(_survey(ctx, node, vmids, names) for node, names in asked.items()))
     surveys = dict(zip(asked, answers, strict=True))
     surveyed = [_with_surveys(*each, surveys) for each in zip(guests, storages, strict=True)]
-    return plan(surveyed, cluster, choices)
+    found = await _findings(ctx, vmids)
+    judged = [replace(guest, findings=found.get(guest.config.vmid, {})) for guest in surveyed]
+    return plan(judged, cluster, choices)
+
+
+def findings_of(row: VerdictRow) -> dict[Part, list[Finding]]:
+    """Returns a verdict's findings by part. The restore test belongs to the backup."""
+    test = [row["test"]] if "test" in row else []
+    return {"replica": row["replica"], "ha": row["ha"], "backup": [*row["backup"], *test]}
 
 
 def nodes_without_ha(store: Store) -> list[str]:
@@ -76,6 +90,12 @@ def too_old(node: str) -> Obstacle:
     return Obstacle(
         code="old-node", message=f"node '{node}' needs Kvorum 0.4 for this; upgrade it", value=node
     )
+
+
+async def _findings(ctx: Context, vmids: Sequence[int]) -> dict[int, dict[Part, list[Finding]]]:
+    reader, (voters, _), may = ctx.service(Verdicts), await present_shape(ctx.store), ctx.rights()
+    found = reader.of(vmids, voters) if len(vmids) <= _FEW else await reader.of_all(voters)
+    return {vmid: findings_of(row_of(found[vmid], may)) for vmid in vmids if vmid in found}
 
 
 def _nodes_to_list(guest: GuestFacts, storage: Storage, cluster: ClusterFacts) -> list[str]:
