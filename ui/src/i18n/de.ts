@@ -497,6 +497,7 @@ export const de: Dictionary = {
     types: {
       vzcreate: "Container {id} erstellen",
       vzrestore: "Container {id} wiederherstellen",
+      vzextract: "Dateien aus einer Sicherung holen",
       vzstart: "Container {id} starten",
       vzstop: "Container {id} stoppen",
       vzshutdown: "Container {id} herunterfahren",

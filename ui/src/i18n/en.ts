@@ -478,6 +478,7 @@ export const en = {
     types: {
       vzcreate: "Create container",
       vzrestore: "Restore container",
+      vzextract: "Extract files from a backup",
       vzstart: "Start container",
       vzstop: "Stop container",
       vzshutdown: "Shut down container",
