@@ -149,7 +149,7 @@ def test_a_change_on_another_node_is_pushed_to_the_page(
     page = open_page("n1")
     urls: list[str] = []
     page.on("request", lambda request: urls.append(request.url))
-    polled = "/cluster/(problems|ha/status|backups)"  # events don't carry these
+    polled = "/cluster/(problems|ha/status|protection|rescues)"  # events don't carry these
 
     def lists_read() -> list[str]:
         return [url for url in urls if "/cluster/" in url and not re.search(polled, url)]

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from kvorum.guests.errors import QmpLost, QmpRefused
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.qmp import Event, Subscription
 from kvorum.guests.qemu.runtime import RunRecord
 from kvorum.guests.vm.config import VmConfig
@@ -48,6 +49,8 @@ class Qemu:
         self.fails: Callable[[str], None] = lambda command: None
         self._final_status = ends
         self._subscriptions: set[Subscription] = set()
+
+    drives, root_node = RunningGuest.drives, RunningGuest.root_node
 
     @property
     def is_incoming(self) -> bool:
