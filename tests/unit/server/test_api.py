@@ -415,7 +415,7 @@ async def test_logins_and_tasks_appear_in_the_cluster_log(cluster: "Cluster") ->
     assert newest["msg"] == "successful auth for user 'root@pam'"
     assert (oldest["user"], oldest["pri"]) == ("root@pam", 4)
     assert oldest["msg"] == "authentication failure; rhost=127.0.0.1 user=root@pam msg=authentication failure"
-    assert set(newest) == {"id", "uid", "time", "pri", "tag", "pid", "node", "user", "msg"}
+    assert set(newest) == {"id", "uid", "time", "pri", "tag", "pid", "node", "user", "msg", "cause"}
     assert await log("?max=1") == [newest]
     async with cluster.client.post(f"{cluster.n1.url}/api2/json/nodes/n1/work", headers=headers) as answer:
         upid = (await answer.json())["data"]

@@ -43,7 +43,12 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const [draft, setDraft] = useState<JobForm>(before ?? NEW_JOB);
   const [id, setId] = useState("");
   const storage = draft.values.storage ?? storages?.[0] ?? "";
-  const form: JobForm = { ...draft, values: { ...draft.values, storage } };
+  const [choseRetention, setChoseRetention] = useState(job !== undefined);
+  const entry = useStorageEntries().data?.find((row) => row.storage === storage);
+  // A new job's proposal must not prune more than somebody has set for the storage.
+  const proposed = entry?.["prune-backups"] ? "storage" : NEW_JOB.retention;
+  const retention = choseRetention ? draft.retention : proposed;
+  const form: JobForm = { ...draft, retention, values: { ...draft.values, storage } };
   const { errors, attempt, ...state } = useAttempt(
     "id",
     "vmid",
@@ -97,7 +102,10 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         label={t.retention}
         value={form.retention}
         options={RETENTIONS.map((value) => ({ value, label: t.retentions[value] }))}
-        onChange={(retention) => set({ retention: retention as Retention })}
+        onChange={(chosen) => {
+          setChoseRetention(true);
+          set({ retention: chosen as Retention });
+        }}
         hint={{ storage: storageRetention, rules: t.prunesExisting, all: undefined }[form.retention]}
         error={errors["prune-backups"]}
       />
