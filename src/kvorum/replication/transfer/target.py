@@ -277,25 +277,28 @@ class Receiver:
         """
         waiting: dict[str, float] = {}
         while True:
-            replicas = await asyncio.to_thread(self.replicas.all)
-            waiting = {replica.job: waiting.get(replica.job, 0.0) for replica in replicas}
-            for job in self._runs.keys() - waiting.keys() - jobs(self._store).keys():
-                del self._runs[job]
-                self._completed_at.pop(job, None)
-            for job in list(waiting):
-                if time.monotonic() < waiting[job]:
-                    continue
-                with contextlib.suppress(KvorumError, TimeoutError):
-                    async with asyncio.timeout(WATCH_S), self._locks[job]:
-                        replica = await self._replica(job)
-                        if not replica.lent and await self.replicas.check(job):
-                            await self.stop_serving(job)
-                        if not (
-                            (await self._replica(job)).before_loss or await self.replicas.find_vanished(job)
-                        ):
-                            waiting[job] = time.monotonic() + CHECK_S
+            waiting = await self._check_points(waiting)
             checked.set()
             await asyncio.sleep(WATCH_S)
+
+    async def _check_points(self, waiting: dict[str, float]) -> dict[str, float]:
+        """Check the jobs that are due. ``waiting`` and the result have the time of each next check."""
+        replicas = await asyncio.to_thread(self.replicas.all)
+        waiting = {replica.job: waiting.get(replica.job, 0.0) for replica in replicas}
+        for job in self._runs.keys() - waiting.keys() - jobs(self._store).keys():
+            del self._runs[job]
+            self._completed_at.pop(job, None)
+        for job in list(waiting):
+            if time.monotonic() < waiting[job]:
+                continue
+            with contextlib.suppress(KvorumError, TimeoutError):
+                async with asyncio.timeout(WATCH_S), self._locks[job]:
+                    replica = await self._replica(job)
+                    if not replica.lent and await self.replicas.check(job):
+                        await self.stop_serving(job)
+                    if not ((await self._replica(job)).before_loss or await self.replicas.find_vanished(job)):
+                        waiting[job] = time.monotonic() + CHECK_S
+        return waiting
 
     async def _check_new_run(self, request: Request) -> None:
         try:
@@ -576,14 +579,17 @@ class Receiver:
         """Look for vanished volumes, and for sessions that are over. Runs until it is cancelled."""
         self.sessions.attached()
         while True:
-            for replica in await asyncio.to_thread(self.replicas.all):
-                with contextlib.suppress(KvorumError, TimeoutError):
-                    if not self._locks[replica.job].locked():
-                        async with asyncio.timeout(WATCH_S):
-                            await self.replicas.find_vanished(replica.job)
-                    if replica.session and self._store.membership.quorate:
-                        await self._end_session_if_over(replica.job)
+            await self._check_volumes()
             await asyncio.sleep(WATCH_S)
+
+    async def _check_volumes(self) -> None:
+        for replica in await asyncio.to_thread(self.replicas.all):
+            with contextlib.suppress(KvorumError, TimeoutError):
+                if not self._locks[replica.job].locked():
+                    async with asyncio.timeout(WATCH_S):
+                        await self.replicas.find_vanished(replica.job)
+                if replica.session and self._store.membership.quorate:
+                    await self._end_session_if_over(replica.job)
 
     async def _end_session_if_over(self, job: str) -> None:
         if self._locks[job].locked():
