@@ -167,7 +167,8 @@ class Exports:
         nodes = {EXPORT: storage_daemon.node(Source(file, "raw", locking=False))}
         async with stack:
             tls = self._folder / f"{id}.tls" if way["secure"] else None
-            endpoint = await serve(stack, self._address(way["network"]), nodes, tls=tls)
+            address = network.serving_address(self._store, way["network"], "migration", BackupError)
+            endpoint = await serve(stack, address, nodes, tls=tls)
             task = asyncio.create_task(self._keep(id, stack.pop_all(), renewed), name=f"export {id}")
         self._exports[id] = _Export(task, renewed)
         await asyncio.sleep(0)  # a task that is cancelled before its start would not close the server
@@ -192,14 +193,3 @@ class Exports:
                         await renewed.wait()
                     renewed.clear()
         self._exports.pop(id, None)
-
-    def _address(self, subnet: str) -> str:
-        node = self._store.node
-        if not subnet:
-            return self._store.membership.address_of(node) or "127.0.0.1"
-        if len(addresses := network.within(subnet, network.own_addresses())) != 1:
-            raise BackupError(
-                f"node '{node}' needs one address in the network {subnet}, but has {len(addresses)}; "
-                "choose another network with the option 'migration' in datacenter.cfg"
-            )
-        return addresses[0]

@@ -1,6 +1,6 @@
 """Selects the address at which the target receives a migration's memory and disks.
 
-Does no I/O, except in ``own_addresses``.
+Does no I/O, except to read this node's addresses.
 """
 
 from __future__ import annotations
@@ -10,6 +10,9 @@ import socket
 from collections.abc import Iterable
 
 import psutil
+
+from kvorum.core.errors import KvorumError
+from kvorum.store import Store
 
 
 def own_addresses() -> list[str]:
@@ -44,3 +47,18 @@ def problem(network: str, addresses: Iterable[str], node: str) -> str:
             f"{', '.join(matches)}; choose a smaller network with --migration_network, such as {single_host}"
         )
     return ""
+
+
+def serving_address(store: Store, subnet: str, option: str, error: type[KvorumError]) -> str:
+    """Returns this node's only address in ``subnet``, or without a subnet its cluster address.
+
+    ``option`` is the subnet's setting in datacenter.cfg. Raises ``error``.
+    """
+    if not subnet:
+        return store.membership.address_of(store.node) or "127.0.0.1"
+    if len(addresses := within(subnet, own_addresses())) != 1:
+        raise error(
+            f"node '{store.node}' needs one address in the network {subnet}, but has {len(addresses)}; "
+            f"choose another network with the option '{option}' in datacenter.cfg"
+        )
+    return addresses[0]

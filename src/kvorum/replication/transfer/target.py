@@ -704,16 +704,8 @@ class Receiver:
 
         If no such network is configured, returns the node's cluster address.
         """
-        if subnet := self._transport().get("network", ""):
-            addresses = network.within(subnet, network.own_addresses())
-            if len(addresses) != 1:
-                raise ReplicationError(
-                    f"node '{self._store.node}' needs one address in the network {subnet}, but has "
-                    f"{len(addresses)}; choose another network with the option 'replication' in "
-                    "datacenter.cfg"
-                )
-            return addresses[0]
-        return self._store.membership.address_of(self._store.node) or "127.0.0.1"
+        subnet = self._transport().get("network", "")
+        return network.serving_address(self._store, subnet, "replication", ReplicationError)
 
 
 def digests(source: NbdClient, offset: int, length: int) -> bytes:
