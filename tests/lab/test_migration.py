@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import pytest
 from lab_cluster import SHARED, address
 
+from kvorum.core.recovery import RETRY_S
 from kvorum.lab.image import build
 
 if TYPE_CHECKING:
@@ -312,7 +313,9 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
     cluster.until("n1", f"! grep -q lock /etc/pve/nodes/*/qemu-server/{vmid}.conf", 60)
     (owner,) = cluster.owner(vmid)
     other = "n2" if owner == "n1" else "n1"
-    cluster.until_gone(other, f"/var/lib/vz/images/{vmid}", f"/run/qemu-server/{vmid}.pid", timeout_s=60)
+    # Old disks whose guest's new node did not answer stay until the clean-up's next try.
+    leftovers = f"/var/lib/vz/images/{vmid}", f"/run/qemu-server/{vmid}.pid"
+    cluster.until_gone(other, *leftovers, timeout_s=RETRY_S + 60)
     # A target that was killed after the commit resumes the guest only when it has restarted.
     cluster.until(owner, f"qm status {vmid} --verbose | grep -qx 'qmpstatus: running'", 60)
     assert cluster.traces(other, vmid) == []
