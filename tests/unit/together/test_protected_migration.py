@@ -7,6 +7,7 @@ import contextlib
 import random
 import time
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -21,6 +22,7 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import DaemonLog, Recovery
+from kvorum.guests import GuestManager
 from kvorum.guests.migration.history_sender import HistorySender
 from kvorum.guests.migration.preparation import Preparation
 from kvorum.guests.migration.source import Migration
@@ -28,7 +30,8 @@ from kvorum.guests.migration.target import Incoming
 from kvorum.guests.migration.transfer import MemoryTransfer
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.replication.copies.point_snapshots import expiring
+from kvorum.replication.copies.keeper import CopyKeeper
+from kvorum.replication.copies.point_snapshots import expiring, removal
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
@@ -512,3 +515,36 @@ async def test_a_verification_without_findings_displaces_no_snapshot(three_nodes
     _, states = await with_points_as_snapshots(three_nodes)
     await three_nodes.run("POST", "/kvorum/nodes/n2/replication/100-0/verify")
     assert await history(three_nodes) == states
+
+
+async def test_a_clean_up_that_keeps_the_content_does_not_cost_a_migration_its_replica(
+    three_nodes: ThreeNodes,
+) -> None:
+    """The end of a guest's last move may queue behind the next migration's first phase."""
+    guest, renew = await Guest(three_nodes).create("local"), ReplicaCopies.renew
+    await three_nodes.replicate(100, "n2")
+
+    async def renew_and_clean_up(copies: ReplicaCopies, *arguments: Any) -> Any:
+        copy = await renew(copies, *arguments)
+        async with three_nodes["n1"].service(GuestManager).gate.hold(removal(100)):
+            return copy
+
+    three_nodes.patch.setattr(ReplicaCopies, "renew", renew_and_clean_up)
+    assert "only changes are sent" in (await guest.migrate()).log
+
+
+@pytest.mark.parametrize("removal_of", ["guest", pytest.param("moved disk", marks=SOAK)])
+async def test_a_disk_that_is_removed_right_after_a_migration_to_the_replica_is_gone(
+    three_nodes: ThreeNodes, removal_of: str
+) -> None:
+    cluster = three_nodes
+    guest = await Guest(cluster).create("local")
+    await cluster.replicate(100, "n2")
+    cluster.patch.setattr(CopyKeeper, "settle", AsyncMock())  # the target has not come to that yet
+    await guest.migrate()
+    image = cluster.image("n2", cluster.config(100).disks["scsi0"].volume)
+    if removal_of == "guest":
+        await guest.run("DELETE", "", purge=1)
+    else:
+        await guest.run("POST", "move_disk", disk="scsi0", storage="local", format="raw", delete=1)
+    assert not Path(image).exists()

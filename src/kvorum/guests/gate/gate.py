@@ -189,8 +189,9 @@ class Gate:
         """
         async with self._mutex(operation):
             self._check_all(operation)
-            if operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE):
+            if operation.may_write:
                 self._uses[operation.vmid] += 1
+            if operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE):
                 await self._end_readers(operation)
             for participant in self._participants():
                 await participant.prepare(operation)

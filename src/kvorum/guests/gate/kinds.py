@@ -233,6 +233,12 @@ class Operation:
         """The operation's name in messages. No behaviour depends on this text."""
         return self.detail or self.kind.rules.purpose
 
+    @property
+    def may_write(self) -> bool:
+        """Whether the operation may change the guest's disks, or let the guest change them."""
+        uses_disks = self.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE)
+        return uses_disks and self.kind not in (Kind.BACKUP, Kind.CLONE) and not self.keeps_content
+
     def may_run_beside(self, job: Operation) -> bool:
         """Returns whether this operation may run while the long job ``job`` goes on."""
         restarts_for_backup = self.kind is Kind.START and self.origin is job.origin is Origin.BACKUP

@@ -6,6 +6,7 @@ Anybody can move a configuration, and the volumes that it names may exist on the
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Mapping
 
@@ -29,6 +30,8 @@ from kvorum.replication.jobs.config import FILE, changed, jobs_of
 from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.store import Edit, File, Store, edit_files
+
+_GIVE_UP_DISKS = frozenset({Kind.DESTROY, Kind.RESTORE, Kind.MOVE_DISK, Kind.REASSIGN_DISK})
 
 
 class PrimaryGuard(Participant):
@@ -58,6 +61,9 @@ class PrimaryGuard(Participant):
             await primary.update(store, vmid, lambda record: record.using(store.node), operation.who)
         if refusal := self._refusal(operation):
             raise ReplicationError(refusal).meaning(Failure.NEVER)
+        if kind in _GIVE_UP_DISKS or operation.destroys:
+            with contextlib.suppress(KvorumError):  # the disks then stay, and the operation says why
+                await self._keeper.release(vmid)
         if kind is Kind.START:
             await off_nodes.forget(store, [store.node])
         if kind in (Kind.CREATE, Kind.RESTORE) and self._registry.owner(vmid) is None:

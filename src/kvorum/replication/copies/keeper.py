@@ -184,6 +184,19 @@ class CopyKeeper:
                 except StillInSync:
                     await self._remove(replica, stays_in_sync=False)
 
+    async def release(self, vmid: int) -> None:
+        """Release a promoted replica at once, so that it no longer claims the guest's disks.
+
+        The caller holds the guest's mutex. Raises ``KvorumError``.
+        """
+        failovers = failover.chain(failover.read(self._store, vmid))
+        if not self._is_here(vmid) or any(each.untidy for each in failovers):
+            return
+        for replica in await asyncio.to_thread(self._replicas.of, vmid):
+            if primary.promoted_volumes(self._store, replica):
+                async with self._receiver.exclusive(replica.job):
+                    await self._promoter.release_replica(replica.job, DaemonLog())
+
     async def _remove(self, replica: Replica, *, stays_in_sync: bool) -> None:
         vmid = replica.vmid
         operation = removal(vmid, stays_in_sync=stays_in_sync)

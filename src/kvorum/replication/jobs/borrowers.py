@@ -18,7 +18,7 @@ from kvorum.guests.config.references import volume_references
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.marks import Marks, may_write
+from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import bitmap_prefix, replicated
@@ -56,7 +56,7 @@ class Borrowers(Participant):
         """Refuse the run of an owner, or end what vouches for its replicas. Raises ``KvorumError``."""
         if operation.kind is Kind.READ_DISKS and operation.origin is Origin.REPLICATION:
             self._check_no_writer(operation.vmid)
-        elif may_write(operation) and (owners := self._borrowed(operation.vmid, self._drives(operation))):
+        elif operation.may_write and (owners := self._borrowed(operation.vmid, self._drives(operation))):
             self._operations[operation.vmid] = operation, frozenset(owners)
             for owner, volume in owners.items():
                 await self._marks.withdraw(owner)

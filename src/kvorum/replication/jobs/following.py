@@ -26,7 +26,7 @@ from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.jobs.freshness import Unusable
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.jobs.marks import Marks, may_write
+from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.source import Sender, Sent, replicated
@@ -227,7 +227,7 @@ class Follower:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)
         # A lock stands for an operation that goes on without the mutex, or that was interrupted.
         is_idle = config.lock in (None, "", SUSPENDED, BACKUP_LOCK) and not (
-            busy is not None and may_write(busy)
+            busy is not None and busy.may_write
         )
         is_stopped = is_idle and self._manager.running(vmid) is None and vmid not in borrowed
         disks = self._disks.of(vmid, config), self._marks.rewinds[vmid], vmid in borrowed

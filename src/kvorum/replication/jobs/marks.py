@@ -14,20 +14,12 @@ import msgspec
 
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.registry import config_file, path_on
 from kvorum.replication.jobs.freshness import Mark
 from kvorum.replication.jobs.freshness_reader import mark_path, read_mark
 from kvorum.store import Edit, Store, edit_files
 
-_ONLY_READ = frozenset({Kind.BACKUP, Kind.CLONE})
 _REWIND = frozenset({Kind.ROLLBACK, Kind.RESTORE})
-
-
-def may_write(operation: Operation) -> bool:
-    """Returns whether an operation may change a guest's disks, or let the guest change them."""
-    uses_disks = operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE)
-    return uses_disks and operation.kind not in _ONLY_READ and not operation.keeps_content
 
 
 class Marks(Participant):
@@ -47,7 +39,7 @@ class Marks(Participant):
 
     async def prepare(self, operation: Operation) -> None:
         """Withdraw the guest's mark before an operation may change the disks. Raises ``KvorumError``."""
-        if not may_write(operation):
+        if not operation.may_write:
             return
         vmid = operation.vmid
         self.writes[vmid] += 1
