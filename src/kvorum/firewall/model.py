@@ -116,7 +116,7 @@ class Addresses:
     """A rule's source or destination: a list of spans and aliases, or one IP set."""
 
     spans: tuple[Span, ...] = ()
-    """They may have both IP versions. In a resolved file they are sorted and don't overlap."""
+    """They may have both IP versions. They are sorted and don't overlap. No span at all matches nothing."""
     aliases: tuple[Name, ...] = ()
     """Empty in a resolved file."""
     ipset: Name | None = None

@@ -1,0 +1,190 @@
+"""Replaces the names in a parsed file with what they stand for. No I/O. ``model.py`` describes the result."""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from kvorum.core.sections import Problem
+from kvorum.firewall.model import (
+    ICMP,
+    ICMPV6,
+    LOCAL_NETWORK,
+    Action,
+    Addresses,
+    Alias,
+    AnyRule,
+    BrokenRule,
+    ClusterFirewall,
+    GroupRule,
+    GuestFirewall,
+    HostFirewall,
+    IpSet,
+    Member,
+    Name,
+    Rule,
+    Scope,
+    Span,
+)
+from kvorum.firewall.parse import in_order
+from kvorum.firewall.rule_lines import FieldError
+from kvorum.firewall.values import merged
+
+NOWHERE = Span(0, 0, 0)
+"""The value of the alias ``local_network`` while the nodes' network is unknown. It contains no address."""
+
+
+def resolve_cluster(file: ClusterFirewall, local_network: Span | None = None) -> ClusterFirewall:
+    """Resolves cluster.fw. ``local_network`` is the value of that alias unless the file defines it."""
+    aliases = {LOCAL_NETWORK: Alias(LOCAL_NETWORK, local_network or NOWHERE), **file.aliases}
+    names = Names(replace(file, aliases=aliases))
+    file = replace(file, aliases=aliases, ipsets=names.resolved_sets(file.ipsets))
+    names = Names(file, problems=names.problems)
+    groups = {name: replace(group, rules=names.rules(group.rules)) for name, group in file.groups.items()}
+    rules = names.rules(file.rules)
+    return replace(file, rules=rules, groups=groups, problems=in_order((*file.problems, *names.problems)))
+
+
+def resolve_host(file: HostFirewall, cluster: ClusterFirewall) -> HostFirewall:
+    """Resolves a node's file. ``cluster`` must be resolved."""
+    names = Names(cluster)
+    rules = names.rules(file.rules)
+    return replace(file, rules=rules, problems=in_order((*file.problems, *names.problems)))
+
+
+def resolve_guest(file: GuestFirewall, cluster: ClusterFirewall) -> GuestFirewall:
+    """Resolves a guest's file. ``cluster`` must be resolved."""
+    names = Names(cluster, file)
+    file = replace(file, ipsets=names.resolved_sets(file.ipsets))
+    names = Names(cluster, file, names.problems)
+    rules = names.rules(file.rules)
+    return replace(file, rules=rules, problems=in_order((*file.problems, *names.problems)))
+
+
+class Names:
+    """Looks up the names that one file may use, and collects the problems."""
+
+    def __init__(
+        self, cluster: ClusterFirewall, guest: GuestFirewall | None = None, problems: Iterable[Problem] = ()
+    ) -> None:
+        self._cluster, self._guest = cluster, guest or GuestFirewall()
+        self._gaps: dict[Name, set[bool]] = {}
+        self.problems = list(problems)
+
+    def alias_scope(self, name: Name) -> Scope:
+        """Returns the file in which an alias is looked up."""
+        return name.scope or (Scope.GUEST if name.name in self._guest.aliases else Scope.CLUSTER)
+
+    def set_scope(self, name: Name) -> Scope:
+        """Returns the file in which an IP set is looked up."""
+        return name.scope or (Scope.GUEST if name.name in self._guest.ipsets else Scope.CLUSTER)
+
+    def alias(self, name: Name) -> Span:
+        """Returns an alias' addresses. Raises ``ValueError``."""
+        file = self._guest if self.alias_scope(name) is Scope.GUEST else self._cluster
+        if (alias := file.aliases.get(name.name)) is None:
+            raise ValueError(f"there is no alias '{name}'")
+        if alias.span is None:
+            raise ValueError(f"the alias '{name}' can't be read")
+        return alias.span
+
+    def resolved_sets(self, ipsets: Mapping[str, IpSet]) -> dict[str, IpSet]:
+        """Returns IP sets with their ``spans``, and with members that name no alias."""
+        members = {name: tuple(map(self._member, ipset.members)) for name, ipset in ipsets.items()}
+        return {n: replace(ipsets[n], members=each, spans=_contents(each)) for n, each in members.items()}
+
+    def rules(self, rules: Iterable[AnyRule]) -> tuple[AnyRule, ...]:
+        """Returns resolved rules."""
+        return tuple(map(self._rule_or_broken, rules))
+
+    def rule(self, rule: Rule | GroupRule) -> Rule | GroupRule:
+        """Returns a resolved rule. Raises ``FieldError``."""
+        if isinstance(rule, GroupRule):
+            if rule.group not in self._cluster.groups:
+                raise FieldError("action", f"there is no security group '{rule.group}'")
+            return rule
+        if rule.source is None and rule.dest is None:
+            return rule
+        source, dest = self._addresses(rule, "source", rule.source), self._addresses(rule, "dest", rule.dest)
+        resolved = replace(rule, source=source, dest=dest)
+        if not ip_versions(resolved):
+            raise FieldError(
+                "dest" if dest else "source", "the rule mixes IPv4 and IPv6, so it never matches"
+            )
+        return resolved
+
+    def _rule_or_broken(self, rule: AnyRule) -> AnyRule:
+        try:
+            return rule if isinstance(rule, BrokenRule) else self.rule(rule)
+        except FieldError as error:
+            cause = f"{error.field}: {error}"
+        if rule.enabled:
+            self.problems.append(Problem(rule.line, cause, fatal=True))
+        blocks, direction = (
+            (rule.action is not Action.ACCEPT, rule.direction) if isinstance(rule, Rule) else (True, None)
+        )
+        return BrokenRule(cause, blocks, direction, rule.enabled, rule.line, rule.text)
+
+    def _addresses(self, rule: Rule, field: str, given: Addresses | None) -> Addresses | None:
+        try:
+            if given is not None and given.ipset is not None:
+                return Addresses(ipset=self._ipset(given.ipset, accepts=rule.action is Action.ACCEPT))
+            if given is not None and given.aliases:
+                spans = (*given.spans, *map(self.alias, given.aliases))
+                return Addresses(merged(span for span in spans if span != NOWHERE))
+        except ValueError as error:
+            raise FieldError(field, str(error)) from None
+        return given
+
+    def _ipset(self, name: Name, *, accepts: bool) -> Name:
+        exact = Name(name.name, self.set_scope(name))
+        file = self._guest if exact.scope is Scope.GUEST else self._cluster
+        if (ipset := file.ipsets.get(name.name)) is None:
+            raise ValueError(f"there is no IP set '{name}'")
+        if exact not in self._gaps:
+            self._gaps[exact] = {member.nomatch for member in ipset.members if member.value is None}
+        if accepts in self._gaps[exact]:  # a lost exclusion would accept more, and a lost member block less
+            raise ValueError(f"the IP set '{name}' has a line that can't be read")
+        return exact
+
+    def _member(self, member: Member) -> Member:
+        try:
+            return (
+                replace(member, value=self.alias(member.value)) if isinstance(member.value, Name) else member
+            )
+        except ValueError as error:
+            self.problems.append(Problem(member.line, str(error), fatal=True))
+            return replace(member, value=None)
+
+
+def ip_versions(rule: Rule) -> set[int]:
+    """Returns the IP versions that a rule's own addresses and protocols allow. IP sets don't count."""
+    versions = {4, 6}
+    for addresses in (rule.source, rule.dest):
+        if addresses is not None and addresses.spans and not addresses.aliases:
+            versions &= {span.version for span in addresses.spans}
+    protocols = {service.protocol for service in rule.services}
+    return versions & ({4} if protocols == {ICMP} else {6} if protocols == {ICMPV6} else {4, 6})
+
+
+def _contents(members: Sequence[Member]) -> tuple[Span, ...]:
+    """Returns the addresses for which the smallest member around them is no exclusion."""
+    result: list[Span] = []
+    for version in (4, 6):
+        spans = [
+            (m.value, m.nomatch) for m in members if isinstance(m.value, Span) and m.value.version == version
+        ]
+        waiting = sorted(spans, key=lambda each: -each[0].first)
+        edges = sorted({edge for span, _ in spans for edge in (span.first, span.last + 1)})
+        around: list[tuple[int, bool, int]] = []
+        for start, end in itertools.pairwise(edges):
+            while waiting and waiting[-1][0].first == start:
+                span, nomatch = waiting.pop()
+                heapq.heappush(around, (span.last - span.first, not nomatch, span.last))
+            while around and around[0][2] < start:
+                heapq.heappop(around)
+            if around and around[0][1]:
+                result.append(Span(version, start, end - 1))
+    return merged(result)
