@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import time
 from collections.abc import Callable
@@ -243,7 +244,9 @@ def test_three_nodes_are_updated_while_their_guests_count(
     continue_pause_and_cancel(site)
 
 
-def test_two_nodes_with_a_qdevice_are_updated_too(make_lab: Callable[[Plan], Lab], tmp_path: Path) -> None:
+def test_two_nodes_with_a_qdevice_are_updated_from_a_package_file(
+    make_lab: Callable[[Plan], Lab], tmp_path: Path
+) -> None:
     site = Site.on(make_lab(Plan(2, plain=1)))
     cluster = site.cluster
     site.add_guest(901, "n1", replica="n2", ha=True)
@@ -253,7 +256,10 @@ def test_two_nodes_with_a_qdevice_are_updated_too(make_lab: Callable[[Plan], Lab
     site.add_guest(904, "n2", ha=True)
     rule = ("rules", "add", "node-affinity", "stay", "--resources", "vm:904", "--nodes", "n2", "--strict")
     cluster.run_ok("n2", "ha-manager", *rule)
-    site.repository.publish(newer_kvorum(tmp_path), Package("tool", "2", postinst=NEEDS_REBOOT))
+    site.repository.publish(Package("tool", "2", postinst=NEEDS_REBOOT))
+    package = newer_kvorum(tmp_path)
+    shutil.copy(package, cluster.lab.root_of("n1") / "root")
+    cluster.run_ok("n1", "pvecm", "upgrade", "package", f"/root/{package.name}", timeout_s=WAIT_S)
 
     refusal = cluster.fails("n1", "pvecm", "upgrade", "start", "--yes")
     print(refusal, flush=True)
@@ -261,6 +267,9 @@ def test_two_nodes_with_a_qdevice_are_updated_too(make_lab: Callable[[Plan], Lab
     cluster.run_ok("n1", "pvecm", "upgrade", "start", "--yes", "--immovable", "shutdown", "--detach")
     assert site.ended("done") == "The update has ended on n2, n1."
     assert site.node_boots() == [2, 2]
+    for node in site.nodes:
+        assert cluster.run_ok(node, "dpkg-query", "--show", "kvorum").split() == ["kvorum", NEWER]
+        assert not cluster.run_ok(node, "ls", "/var/lib/kvorum/updates/package")
     for vmid in (903, 904):
         report = site.report(vmid)
         assert report.boot != site.boots[vmid] and report.found[0] > 0, "it was off, and counts on"

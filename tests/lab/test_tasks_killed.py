@@ -581,6 +581,8 @@ NOT_KILLED = {
     "PUT /kvorum/cluster/links": "interrupted at each step in tests/unit/cluster/links",
     "DELETE /kvorum/cluster/links/{link}": "interrupted at each step in tests/unit/cluster/links",
     "POST /kvorum/nodes/{node}/rename": "interrupted at each step in tests/unit/cluster/rename",
+    "POST /kvorum/cluster/update/package": "each node replaces its file in one step; the plan names a gap",
+    "POST /kvorum/cluster/update/upload": "the same task as POST /kvorum/cluster/update/package",
     "POST /kvorum/cluster/update/refresh": "only starts each node's refresh, and waits",
     "POST /kvorum/cluster/protect": "records nothing; cut in tests/unit/together/test_protect.py",
     "POST /kvorum/cluster/shutdown": "writes nothing; cancelled in tests/unit/together/test_shutdowns.py",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 from fake_world import GIB, WORLD, Json, data
 
+PACKAGE = web.AppKey("package", dict[str, Json])
 REASON = "usb0 is a device of node 'pve2'"
 
 
@@ -28,7 +29,27 @@ async def plan(request: web.Request) -> web.Response:
         {"node": "pve3", "updates": 0, "reboot": "no", "quorate": True, "guests": [], "skipped": idle},
     ]
     nodes[-1]["updates_unknown"] = True
-    return data({"nodes": nodes, "obstacles": [obstacle] * blocks, "warnings": [], "digest": "d1"})
+    answer: Json = {"nodes": nodes, "obstacles": [obstacle] * blocks, "warnings": [], "digest": "d1"}
+    return data(answer | request.app[PACKAGE])
+
+
+async def upload(request: web.Request) -> web.Response:
+    file = (await request.post())["filename"]
+    assert isinstance(file, web.FileField)
+    if file.file.read() != b"kvorum":
+        return web.json_response(
+            {"data": None, "message": "The file is the package 'vim', not Kvorum."}, status=500
+        )
+    package = {"version": "0.4.1", "sha256": "5f" * 32, "nodes": ["pve", "pve2"]}
+    kept = request.app[PACKAGE]
+    return data(
+        request.app[WORLD].begin("pve", "clusterpackage", "", [], lambda: kept.update(package=package))
+    )
+
+
+async def forget(request: web.Request) -> web.Response:
+    request.app[PACKAGE].clear()
+    return data(None)
 
 
 async def progress(request: web.Request) -> web.Response:
@@ -64,5 +85,8 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(path, progress)
     app.router.add_get(f"{path}/plan", plan)
     app.router.add_post(path, steer)
+    app[PACKAGE] = {}
+    app.router.add_post(f"{path}/upload", upload)
+    app.router.add_delete(f"{path}/package", forget)
     app.router.add_post(f"{path}/refresh", refresh)
     app.router.add_post(f"{path}/{{action}}", steer)

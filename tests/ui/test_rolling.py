@@ -43,6 +43,24 @@ def test_the_plan_is_shown_and_the_update_is_started_paused_and_cancelled(page: 
     expect(start).to_be_visible()
 
 
+def test_an_uploaded_package_shows_in_the_plan_until_it_is_removed(page: Page, server: Any) -> None:
+    open_section(page, "Nodes", "Updates")
+    main = page.locator("#main")
+
+    def upload(content: bytes) -> None:
+        with page.expect_file_chooser() as chooser:
+            main.get_by_role("button", name="Upload a package file").click()
+        chooser.value.set_files({"name": "a.deb", "mimeType": "application/octet-stream", "buffer": content})
+
+    upload(b"vim")
+    expect(main).to_contain_text("The file is the package 'vim', not Kvorum.")
+    upload(b"kvorum")
+    expect(main).to_contain_text("Kvorum 0.4.1 comes from a package file on pve, pve2.")
+    expect(main).not_to_contain_text("not Kvorum")
+    main.get_by_role("button", name="Remove the package file").click()
+    expect(main).not_to_contain_text("Kvorum 0.4.1")
+
+
 def test_an_update_that_has_ended_with_remarks_is_a_warning(page: Page, server: Any) -> None:
     note = "pve2 had an unplanned reboot; check that its guests run."
     nodes = [{"node": "pve", "phase": "done"}, {"node": "pve2", "phase": "done", "note": note}]

@@ -48,6 +48,10 @@ def start(client: Client, parameters: Parameters, read: Callable[[str], str] | N
         )
     if not is_confirmed and read is None and not sys.stdin.isatty():
         raise UsageFailure("there is no terminal to ask at; confirm the plan in advance with --yes")
+    if (package := parameters.pop("package", None)) is not None and (
+        status := follow(client, str(client.call("POST", f"{PATH}/package", {"package": package})))
+    ):
+        return status
     if parameters.pop("refresh", "1") == "1" and follow(client, str(client.call("POST", f"{PATH}/refresh"))):
         raise CommandFailure("nothing was changed; to go on with the lists as they are, add --refresh 0")
     choices: Parameters = {name: parameters[name] for name in ("reboot", "immovable") if name in parameters}

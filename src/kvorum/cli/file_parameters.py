@@ -29,6 +29,7 @@ _ENCODED = {("qm", "sshkeys")}
 """Parameters whose content must be percent-encoded for the API."""
 _FILES = {
     ("pvecm", "key"),
+    ("pvecm", "package"),
     ("pvenode", "archive"),
     ("pveum", "capath"),
     ("pveum", "cert"),

@@ -59,6 +59,7 @@ OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {
     "pvecm upgrade start": {
         "yes": {"type": "boolean", "description": "Don't ask whether to carry out the plan."},
         "refresh": {"type": "boolean", "default": 1, "description": "Refresh the lists of packages first."},
+        "package": {"description": "A package file of Kvorum, which all nodes get first."},
         "detach": _DETACH,
     },
     "pvecm upgrade continue": {"detach": _DETACH},

@@ -83,6 +83,7 @@ SYNC_REPLICATION = Feature("sync-replication", "Synchronous replication", "0.4")
 ENCRYPTED_BACKUPS = Feature("encrypted-backups", "Encryption on a Proxmox Backup Server", "0.4")
 CONTAINERS = Feature("containers", "A container", "0.4")
 NOTIFICATION_PRESETS = Feature("notification-presets", "A preset for a chat or push service", "0.4")
+PACKAGE_FILES = Feature("package-files", "An update from a package file", "0.4")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -121,6 +122,7 @@ FEATURES: tuple[Feature, ...] = (
     ENCRYPTED_BACKUPS,
     CONTAINERS,
     NOTIFICATION_PRESETS,
+    PACKAGE_FILES,
 )
 """The features that were added after 0.1.0.
 

@@ -47,6 +47,9 @@ class Packages(msgspec.Struct, frozen=True):
     """Why the package lists may lack updates; see ``state_of_lists``."""
     boot_obstacle: str = ""
     """What the newest kernel lacks, and the remedy."""
+    file_version: str = ""
+    """The version of Kvorum in the package file that waits for its installation, if there is one."""
+    file_sha256: str = ""
 
     @property
     def are_due(self) -> bool:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from dataclasses import replace
+from pathlib import Path
 from typing import Literal, NotRequired, TypedDict
 
 import msgspec
 from pydantic import Field
 
 from kvorum.cluster.qdevice.guests import guest_at
-from kvorum.core.errors import Conflict, KvorumError, NoQuorum
+from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.core.features import CLUSTER_UPDATES
 from kvorum.guests import owners
 from kvorum.interface import (
@@ -30,10 +31,12 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.node.updates.package_file import MAX_BYTES, VERSION, PackageFile
 from kvorum.rolling import control, stored
 from kvorum.rolling.local import LocalNode
 from kvorum.rolling.plan import NodePlan, Plan, Remark, make_plan
 from kvorum.rolling.record import TIMEOUT_S, Immovable, Options, Phase, Reboot, Record, State
+from kvorum.rolling.spreading import NODE_PATH, PART_PATH, Spreader, file_chunks
 from kvorum.rolling.survey import REPORT_PATH, Survey
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
@@ -43,6 +46,7 @@ PATH = "/kvorum/cluster/update"
 _AUDIT = Privilege("/", "Sys.Audit")
 _CHANGE = Privilege("/", "Sys.Modify")
 _REFRESH_PATH = "/kvorum/nodes/{node}/update-refresh"
+_SHA256 = r"^[0-9a-fA-F]{64}$"
 
 
 class PlanParameters(Parameters):
@@ -79,6 +83,41 @@ class ReportParameters(Parameters):
 class RefreshParameters(Parameters):
     node: NodeName
     user: str = Field(description="The user or API token that the node's task belongs to.")
+
+
+class _Checked(Parameters):
+    checksum: str | None = Field(
+        None, pattern=_SHA256, description="The SHA-256 checksum that the file must have."
+    )
+
+
+class PackageParameters(_Checked):
+    package: str = Field(
+        pattern=r"^/[^\x00]*$", description="The absolute path of the package file on this node."
+    )
+
+
+class UploadParameters(_Checked):
+    filename: str = Field(description="The file's name, which has no effect.")
+
+
+class OnNode(Parameters):
+    node: NodeName
+
+
+class StandingParameters(OnNode):
+    version: str = Field(pattern=f"^{VERSION}$", description="The version of Kvorum in the file.")
+
+
+class FetchParameters(StandingParameters):
+    source: NodeName = Field(description="The node that sends the file.")
+    sha256: str = Field(pattern=_SHA256, description="The file's checksum.")
+    size: int = Field(ge=1, le=MAX_BYTES, description="The file's size in bytes.")
+
+
+class PartParameters(OnNode):
+    sha256: str = Field(pattern=_SHA256, description="The file's checksum.")
+    offset: int = Field(ge=0, le=MAX_BYTES, description="The first byte of the part.")
 
 
 class RemarkRow(TypedDict):
@@ -119,6 +158,14 @@ class NodeRow(TypedDict):
     guests: list[GuestRow]
 
 
+class PackageRow(TypedDict):
+    """A package file of Kvorum, and the nodes that have it and still need it."""
+
+    version: str
+    sha256: str
+    nodes: list[str]
+
+
 class PlanAnswer(TypedDict):
     """The nodes in their order. The update can start only if there are no ``obstacles``."""
 
@@ -126,6 +173,7 @@ class PlanAnswer(TypedDict):
     obstacles: list[RemarkRow]
     warnings: list[RemarkRow]
     digest: str
+    package: NotRequired[PackageRow]
 
 
 class TurnRow(TypedDict):
@@ -200,12 +248,41 @@ async def refresh(ctx: Context, p: NoParameters) -> Work:
 async def get_plan(ctx: Context, p: PlanParameters) -> PlanAnswer:
     """Show what an update of the whole cluster would do: the nodes' order, their guests, any obstacles."""
     plan = await _plan(ctx, Options(p.reboot, p.immovable))
-    return PlanAnswer(
+    answer = PlanAnswer(
         nodes=[_node_row(plan, node) for node in plan.nodes],
         obstacles=[*map(_remark_row, plan.obstacles)],
         warnings=[*map(_remark_row, plan.warnings)],
         digest=plan.digest,
     )
+    for (version, sha256), nodes in plan.files.items():
+        answer.setdefault("package", PackageRow(version=version, sha256=sha256, nodes=nodes))
+    return answer
+
+
+@method(
+    "POST", f"{PATH}/package", permission=RootOnly(), protected=True, task=True,
+    commands=(Command("pvecm upgrade package", "package"),),
+)  # fmt: skip
+async def give_package(ctx: Context, p: PackageParameters) -> Work:
+    """Give a package file of Kvorum to all nodes, which install it with their next updates."""
+    return await ctx.service(Spreader).offer(file_chunks(Path(p.package)), p.checksum)
+
+
+@method("POST", f"{PATH}/upload", permission=RootOnly(), protected=True, task=True, upload=True)
+async def upload_package(ctx: Context, p: UploadParameters) -> Work:
+    """Upload a package file of Kvorum to all nodes, which install it with their next updates."""
+    if ctx.upload is None:
+        raise ParameterError({"filename": "the body contains no file"})
+    return await ctx.service(Spreader).offer(ctx.upload.chunks(), p.checksum)
+
+
+@method(
+    "DELETE", f"{PATH}/package", permission=RootOnly(), protected=True,
+    commands=(Command("pvecm upgrade forget"),),
+)  # fmt: skip
+async def forget_package(ctx: Context, p: NoParameters) -> None:
+    """Delete the package file of Kvorum on all online nodes, so that no update installs it."""
+    await ctx.service(Spreader).withdraw()
 
 
 @method("POST", PATH, permission=RootOnly(), protected=True, commands=(Command("pvecm upgrade start"),))
@@ -272,6 +349,30 @@ async def report(ctx: Context, p: ReportParameters) -> str:
 async def refresh_node(ctx: Context, p: RefreshParameters) -> str:
     """Start the task that refreshes this node's lists of packages, and return its UPID."""
     return ctx.service(LocalNode).packages.refresh(p.user)
+
+
+@method("GET", NODE_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def package_standing(ctx: Context, p: StandingParameters) -> str:
+    """Say whether this node needs a version of Kvorum, as a JSON text."""
+    return msgspec.json.encode(await ctx.service(Spreader).standing(p.version)).decode()
+
+
+@method("PUT", NODE_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def fetch_package(ctx: Context, p: FetchParameters) -> None:
+    """Fetch a package file of Kvorum from another node, check it, and keep it for the next updates."""
+    await ctx.service(Spreader).fetch(p.source, PackageFile(p.version, p.sha256, p.size))
+
+
+@method("DELETE", NODE_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def remove_package(ctx: Context, p: OnNode) -> None:
+    """Delete this node's package file of Kvorum."""
+    await ctx.service(Spreader).remove()
+
+
+@method("GET", PART_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def package_part(ctx: Context, p: PartParameters) -> str:
+    """Return a part of the package file that this node is sending, in Base64."""
+    return await ctx.service(Spreader).part(p.sha256, p.offset)
 
 
 def _check_cluster(store: Store) -> None:

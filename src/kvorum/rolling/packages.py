@@ -7,6 +7,8 @@ import time
 from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.node.updates.package_file import NAME, PackageFile
+from kvorum.node.updates.plan import Plan
 from kvorum.node.updates.service import Updates
 from kvorum.rolling.facts import Packages, state_of_lists
 from kvorum.tasks import TaskRunner
@@ -25,6 +27,8 @@ class NodePackages:
         age_s = time.time() - refreshed.succeeded if refreshed.succeeded else None
         lists = state_of_lists(age_s, has_failed=bool(refreshed.error))
         known = Packages(reboot_needed=bool(reboot.reasons), lists=lists)
+        if file := await self._updates.package_files.waiting():
+            known = replace(known, file_version=file.version, file_sha256=file.sha256)
         if last is not None and last.status == "running":
             return replace(known, unfinished=True)
         failed = last is not None and last.status == "failed"
@@ -34,10 +38,26 @@ class NodePackages:
         except KvorumError as error:
             # An installation first completes what an earlier one has left, which may be apt's complaint.
             return replace(known, refusal="" if failed else str(error))
-        refusal = await self._updates.refusal(plan)
+        refusal = await self._updates.refusal(plan) or await self._unused(file, plan)
         return replace(
             known, updates=len(plan.changes), reboot_likely=bool(plan.reboot_packages), refusal=refusal
         )
+
+    async def _unused(self, file: PackageFile | None, plan: Plan) -> str:
+        """Returns the sentence about a package file that apt would not install, or ""."""
+        files = self._updates.package_files
+        if file is None or (await files.installed())[0] == file.version:  # dpkg has yet to complete it
+            return ""
+        chosen = next((change.new for change in plan.changes if change.name == NAME), "")
+        if chosen == file.version:
+            return ""
+        cause = (
+            f"apt prefers Kvorum {chosen} from a repository to the package file's {file.version}; remove"
+            if chosen
+            else f"apt keeps Kvorum {file.version} back, for a hold, a pin or a missing dependency; see "
+            f"'apt-get --simulate install {files.path(file)}' there, or remove"
+        )
+        return f"{cause} the file with 'pvecm upgrade forget'"
 
     async def boot_obstacle(self) -> str:
         """Returns why the node must not reboot, or ""."""

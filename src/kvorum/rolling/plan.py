@@ -97,11 +97,22 @@ class Plan:
         return vmids if stops and not node.skipped else ()
 
     @property
+    def files(self) -> dict[tuple[str, str], list[str]]:
+        """The version and the checksum of each package file, with the nodes that have that file."""
+        files: dict[tuple[str, str], list[str]] = {}
+        for node in sorted(self.nodes, key=lambda node: node.node):
+            if node.packages.file_version:
+                files.setdefault((node.packages.file_version, node.packages.file_sha256), []).append(
+                    node.node
+                )
+        return files
+
+    @property
     def digest(self) -> str:
-        """A checksum of what the administrator agrees to: the nodes, and the guests that are interrupted."""
+        """A checksum of what the administrator agrees to: nodes, interrupted guests and the package file."""
         due = (node for node in self.nodes if not node.skipped)
         agreed = sorted((node.node, sorted((*self.may_stop(node), *node.restarted))) for node in due)
-        return hashlib.sha1(repr(agreed).encode(), usedforsecurity=False).hexdigest()
+        return hashlib.sha1(repr([*agreed, *self.files]).encode(), usedforsecurity=False).hexdigest()
 
 
 def make_plan(cluster: Cluster, options: Options, *, last: str) -> Plan:
@@ -305,6 +316,10 @@ def _obstacles(cluster: Cluster, plan: Plan) -> Iterator[Remark]:
     due = [node for node in plan.nodes if not node.skipped]
     if needed := next((node for node in due if not node.quorate), None):
         yield quorum_remark(cluster.voters, needed.node)
+    if len(plan.files) > 1:
+        nodes = ", ".join(names[0] for names in plan.files.values())
+        message = f"The package files on {nodes} differ; give the right file again."
+        yield Remark("files-differ", message, {"nodes": nodes})
     if due and cluster.ha.trouble:
         yield Remark("ha", cluster.ha.trouble, {"reason": cluster.ha.trouble})
     for node in due:
@@ -324,6 +339,11 @@ def _warnings(cluster: Cluster, plan: Plan) -> Iterator[Remark]:
         name = node.node
         if doubt := doubt_about_lists(name, node.packages):
             yield Remark(f"lists-{node.packages.lists}", doubt, {"node": name})
+        if version := _missed_version(cluster, plan, node):
+            message = (
+                f"{name} lacks the package file, and won't get Kvorum {version} from it; give the file again."
+            )
+            yield Remark("file-missing", message, {"node": name, "version": version})
         if node.packages.unfinished and not node.skipped:
             message = f"{name} has an unfinished installation, which the update tries to complete."
             yield Remark("unfinished", message, {"node": name})
@@ -346,6 +366,12 @@ def _warnings(cluster: Cluster, plan: Plan) -> Iterator[Remark]:
     if len(versions) > 1 and due:
         message = "The nodes have different versions of Kvorum, and a migration to an older one may fail."
         yield Remark("versions", message)
+
+
+def _missed_version(cluster: Cluster, plan: Plan, node: NodePlan) -> str:
+    """Returns the version of the other nodes' package file, if this node needs that file and lacks it."""
+    version, own = next((version for version, _ in plan.files), ""), cluster.versions.get(node.node, "")
+    return version if not node.packages.file_version and version_key(own) < version_key(version) else ""
 
 
 def _gib(size: int) -> str:

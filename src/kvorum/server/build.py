@@ -202,6 +202,7 @@ from kvorum.rolling import stored as rolling_record
 from kvorum.rolling.driver import Driver
 from kvorum.rolling.local import Host, LocalNode
 from kvorum.rolling.packages import NodePackages
+from kvorum.rolling.spreading import Spreader
 from kvorum.rolling.survey import Survey
 from kvorum.rolling.worker import Worker
 from kvorum.server import packages
@@ -802,7 +803,8 @@ def _rolling(base: _Base, closing: Closing, conditions: Conditions) -> Part:
     base.services.checks.add("cluster-update", partial(rolling_notices.find_problems, store))
     rolling_notices.register(conditions, store)
     worker = Worker(add(LocalNode, local), manager, get(Migrations), tasks)
-    return rolling_service.running(Driver(store, survey), worker)
+    spreader = add(Spreader, Spreader(store, base.peers, get(Updates)))
+    return rolling_service.running(Driver(store, survey), worker, spreader)
 
 
 def _verdicts(base: _Base) -> Part:

@@ -75,3 +75,13 @@ def test_doubtful_lists_do_not_count_as_nothing_to_update(capsys: pytest.Capture
     node = {**NODE, "skipped": {"code": "none-listed", "message": "n1 lists no updates."}}
     assert cluster_update.start(Scripted({}, {**PLAN, "nodes": [node]}), {"refresh": "0", "yes": "1"}) == 0
     assert "There is nothing to update" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("status", [0, 255])
+def test_the_nodes_get_a_package_file_before_the_plan(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
+    monkeypatch.setattr(cluster_update, "follow", lambda client, upid: status)
+    client = Scripted({}, "UPID", PLAN, {})
+    options: cluster_update.Parameters = {"package": "/root/k.deb", "refresh": "0", "yes": "1", "detach": "1"}
+    assert cluster_update.start(client, options) == status
+    rest = [] if status else [("GET", {}), ("POST", {"digest": "d1"})]
+    assert client.calls[1:] == [("POST", {"package": "/root/k.deb"}), *rest]

@@ -1518,6 +1518,8 @@ export interface Answers {
       log: Array<{ n: number; time: number; text: string }>;
     };
   };
+  "DELETE /kvorum/cluster/update/package": { data: null };
+  "POST /kvorum/cluster/update/package": { data: string };
   "POST /kvorum/cluster/update/pause": {
     data: {
       state?: "running" | "paused" | "stopped" | "done" | "cancelled";
@@ -1556,9 +1558,11 @@ export interface Answers {
       obstacles: Array<{ code: string; message: string; values: { [key: string]: string } }>;
       warnings: Array<{ code: string; message: string; values: { [key: string]: string } }>;
       digest: string;
+      package?: { version: string; sha256: string; nodes: Array<string> };
     };
   };
   "POST /kvorum/cluster/update/refresh": { data: string };
+  "POST /kvorum/cluster/update/upload": { data: string };
   "GET /kvorum/cluster/votes": {
     data: {
       quorate: 0 | 1;

@@ -2,8 +2,9 @@
 
 import { useQuery } from "@tanstack/react-query";
 import type { Answer, Item } from "./answers";
-import { call } from "./client";
-import { callAndRefresh, POLL_MS, startTask } from "./live";
+import { words } from "../i18n/current";
+import { ApiError, call, csrfHeaders, parseAnswer } from "./client";
+import { callAndRefresh, POLL_MS, refreshAll, startTask } from "./live";
 
 export type Plan = Answer<"/kvorum/cluster/update/plan">;
 export type PlannedNode = Item<Plan["nodes"]>;
@@ -37,6 +38,31 @@ export const usePlan = (choices: Choices, revision: unknown, enabled = true) =>
 
 /** Starts the task that refreshes all nodes' lists of packages, and returns its UPID. */
 export const refreshLists = (): Promise<string> => callAndRefresh("POST", "/kvorum/cluster/update/refresh");
+
+/** Uploads a package file of Kvorum, and returns the UPID of the task that gives it to all nodes. */
+export async function uploadPackage(file: File): Promise<string> {
+  const path = "/kvorum/cluster/update/upload";
+  const body = new FormData();
+  body.append("filename", file, file.name);
+  const response = await fetch(`/api2/json${path}`, { method: "POST", headers: csrfHeaders(), body }).catch(
+    () => {
+      throw new ApiError(0, { message: words().errors.silent });
+    },
+  );
+  const { data, failure } = await parseAnswer(
+    response.status,
+    response.statusText,
+    await response.text(),
+    path,
+  );
+  if (failure) throw failure;
+  void refreshAll();
+  return String(data);
+}
+
+export async function forgetPackage(): Promise<void> {
+  await call("DELETE", "/kvorum/cluster/update/package");
+}
 
 export async function startUpdate(choices: Choices, digest: string): Promise<void> {
   await startTask("POST", "/kvorum/cluster/update", { ...choices, digest });

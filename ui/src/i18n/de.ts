@@ -550,6 +550,7 @@ export const de: Dictionary = {
       clusterjoin: "Cluster {id} beitreten",
       clusterleave: "Cluster {id} verlassen",
       takeover: "Aus Kopie starten",
+      clusterpackage: "Paketdatei an alle Knoten senden",
       clusterrefresh: "Auf allen Knoten nach Updates suchen",
       clustershutdown: "Cluster herunterfahren",
       clustervotes: "Stimmen von {id} ändern",

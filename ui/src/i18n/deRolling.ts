@@ -16,6 +16,14 @@ export const deRolling: Shape<typeof enRolling> = {
   nothing: "Es gibt nichts zu aktualisieren.",
   blocked: "Das Update kann nicht starten.",
   choose: "Beheben Sie das, oder wählen Sie, was mit einem Gast geschieht, der nicht umziehen kann.",
+  file: {
+    intro:
+      "Ohne Repository für Kvorum laden Sie hier das neue Paket hoch. Alle Knoten erhalten es für ihr nächstes Update.",
+    upload: "Paketdatei hochladen",
+    remove: "Paketdatei entfernen",
+    sending: "Bitte warten Sie auf den Server…",
+    planned: (version, nodes) => `Kvorum ${version} kommt aus einer Paketdatei auf ${nodes}.`,
+  },
   rebootLabel: "Knoten neu starten",
   reboots: { needed: "bei Bedarf", always: "immer", never: "nie" },
   immovableLabel: "Wenn ein Gast nicht umziehen kann",
@@ -85,6 +93,9 @@ export const deRemarks: Readonly<Record<string, string>> = {
   "lists-old": "{node} hat seit mehr als zwei Tagen nicht nach Updates gesucht. Es können Updates fehlen.",
   "lists-failed": "Auf {node} ist die Suche nach Updates fehlgeschlagen. Es können Updates fehlen.",
   unfinished: "{node} hat eine unvollständige Installation. Das Update versucht, sie abzuschließen.",
+  "file-missing": "{node} fehlt die Paketdatei mit Kvorum {version}. Laden Sie die Datei noch einmal hoch.",
+  "files-differ":
+    "Diese Knoten haben verschiedene Paketdateien: {nodes}. Laden Sie die richtige Datei noch einmal hoch.",
   offline: "{node} antwortet nicht.",
   "skipped-guest": "Gast {vmid} kann {node} nicht verlassen.",
   "single-node": "Ein einzelner Knoten hat keinen anderen für seine VMs. Aktualisieren Sie ihn einzeln.",

@@ -531,6 +531,7 @@ export const en = {
       clusterjoin: "Join cluster",
       clusterleave: "Leave cluster",
       takeover: "Start from a copy",
+      clusterpackage: "Send a package file to all nodes",
       clusterrefresh: "Check all nodes for updates",
       clustershutdown: "Shut down cluster",
       clustervotes: "Change votes of",

@@ -14,6 +14,14 @@ export const enRolling = {
   nothing: "There is nothing to update.",
   blocked: "The update can't start.",
   choose: "Mend that, or choose what happens to a guest that can't move.",
+  file: {
+    intro:
+      "Without a repository for Kvorum, upload its new package here. All nodes get it for their next update.",
+    upload: "Upload a package file",
+    remove: "Remove the package file",
+    sending: "Please wait for the server…",
+    planned: (version: string, nodes: string) => `Kvorum ${version} comes from a package file on ${nodes}.`,
+  },
   rebootLabel: "Reboot the nodes",
   reboots: { needed: "if needed", always: "always", never: "never" },
   immovableLabel: "If a guest can't move",

@@ -12,6 +12,7 @@ import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
+import { PackageFile } from "./PackageFile";
 import { PlanTable } from "./PlanTable";
 import { StartDialog } from "./StartDialog";
 
@@ -22,7 +23,7 @@ export interface Refusals {
 }
 
 /** The types of the tasks after which the nodes may have other updates. */
-const PACKAGE_TASKS = new Set(["clusterrefresh", "aptupdate", "aptupgrade"]);
+const PACKAGE_TASKS = new Set(["clusterrefresh", "clusterpackage", "aptupdate", "aptupgrade"]);
 
 export function PlanPanel({ cluster, refusals }: { cluster: Cluster; refusals: Refusals }) {
   const t = useText();
@@ -32,7 +33,7 @@ export function PlanPanel({ cluster, refusals }: { cluster: Cluster; refusals: R
   const [choices, setChoices] = useState<Choices>({ reboot: "needed", immovable: "refuse" });
   const [refresh, setRefresh] = useState<string>();
   const ends = useTasks().data?.map(({ type, endtime }) => (PACKAGE_TASKS.has(type) ? (endtime ?? 0) : 0));
-  const { data: plan, error } = usePlan(choices, Math.max(0, ...(ends ?? [])));
+  const { data: plan, error, refetch } = usePlan(choices, Math.max(0, ...(ends ?? [])));
   const whyNot = () => {
     if (error !== null || plan?.obstacles.length) return r.blocked;
     return !plan || working ? t.loading : undefined;
@@ -78,6 +79,7 @@ export function PlanPanel({ cluster, refusals }: { cluster: Cluster; refusals: R
             onClick={() => void attempt(() => refreshLists().then(follow))}
           />
         </div>
+        <PackageFile present={plan?.package} refused={refusals.install} onRemoved={refetch} />
       </div>
       {refresh !== undefined && (
         <StartDialog

@@ -9,7 +9,7 @@ import { Table, wide } from "../shell/Table";
 import { labelOf, type Cluster } from "../tree/model";
 
 export function PlanTable({
-  plan: { nodes, obstacles, warnings },
+  plan: { nodes, obstacles, warnings, package: file },
   cluster,
 }: {
   plan: Plan;
@@ -47,6 +47,16 @@ export function PlanTable({
           ),
         )}
       </Table>
+      {file && (
+        <Alert
+          isInline
+          component="p"
+          variant="info"
+          title={r.file.planned(file.version, file.nodes.join(", "))}
+        >
+          SHA-256: <code className="kv-rolling-checksum">{file.sha256}</code>
+        </Alert>
+      )}
       {warnings.map((remark) => (
         <Alert key={remark.message} isInline component="p" variant="warning" title={say(remark)} />
       ))}

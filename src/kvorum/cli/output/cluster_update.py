@@ -37,6 +37,11 @@ _HINTS = {
 def plan(answer: Any, presentation: Presentation) -> str:
     """Returns the nodes in their order, each with its guests, and then what stands in the way."""
     lines = [line for number, node in enumerate(answer["nodes"], 1) for line in _node(number, node)]
+    if package := answer.get("package"):
+        lines.append(
+            f"Kvorum {package['version']} comes from a package file on {', '.join(package['nodes'])}."
+        )
+        lines.append(f"\tSHA-256: {package['sha256']}")
     lines += [f"WARN: {remark['message']}" for remark in answer["warnings"]]
     if answer["obstacles"]:
         lines += ["The update can't start:", *(f"\t{remark['message']}" for remark in answer["obstacles"])]

@@ -15,6 +15,7 @@ from typing import NotRequired, TypeAlias, TypedDict
 
 from kvorum.core.errors import KvorumError
 from kvorum.node.updates.apt import SIMULATE, Apt
+from kvorum.node.updates.package_file import PackageFiles, require_intact
 from kvorum.node.updates.plan import Change, Plan
 
 SOURCES = ("var/lib/apt/lists", "var/lib/apt/extended_states", "var/lib/dpkg/status", "etc/apt")
@@ -49,24 +50,31 @@ class Pending:
 class Available:
     """Keeps the list of updates in memory."""
 
-    def __init__(self, apt: Apt) -> None:
+    def __init__(self, apt: Apt, package_files: PackageFiles) -> None:
         self._apt = apt
+        self._package_files = package_files
         self._lock = asyncio.Lock()
         self._cached: tuple[State, Pending] | None = None
 
     async def pending(self) -> Pending:
         """Returns the updates, sorted by package name. Raises ``KvorumError`` if apt fails."""
         async with self._lock:  # simultaneous requests share one run of apt
-            state = await asyncio.to_thread(_state, [self._apt.root / source for source in SOURCES])
+            package = await self._package_files.waiting()
+            files = [self._package_files.path(package)] if package else []
+            state = await asyncio.to_thread(
+                _state, [*(self._apt.root / source for source in SOURCES), *files]
+            )
             if self._cached is None or self._cached[0] != state:
                 try:
-                    self._cached = (state, await self._ask_apt())
+                    if package:
+                        await asyncio.to_thread(require_intact, files[0], package.sha256)
+                    self._cached = (state, await self._ask_apt(files))
                 except (KvorumError, ValueError) as error:
                     raise KvorumError(f"can't list the updates: {error}") from None
             return self._cached[1]
 
-    async def _ask_apt(self) -> Pending:
-        plan = Plan.decode(await self._apt.ask(SIMULATE))
+    async def _ask_apt(self, files: Sequence[Path]) -> Pending:
+        plan = Plan.decode(await self._apt.ask([*SIMULATE, *map(str, files)]))
         return Pending(plan, list(map(_row, plan.changes)))
 
 

@@ -26,6 +26,9 @@ class Job(msgspec.Struct, frozen=True):
     root: str
     lock_wait_s: float
     proxy: str = ""
+    package_file: str = ""
+    """The path of a package that apt gets as a further source."""
+    package_sha256: str = ""
 
 
 class Installation(msgspec.Struct, frozen=True):

@@ -22,6 +22,7 @@ from kvorum.interface import Detached, TaskLog, Work
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.files import DPKG, Files, Installation, Job, load, save
 from kvorum.node.updates.output import without_logins
+from kvorum.node.updates.package_file import PackageFiles
 from kvorum.tasks.log_file import one_line
 
 TASK = "aptupgrade"
@@ -56,10 +57,16 @@ class Installer:
     """Runs one installation at a time. ``after`` is called when one has ended, well or not."""
 
     def __init__(
-        self, apt: Apt, files: Files, proxy: Callable[[], str], after: Callable[[TaskLog], Awaitable[None]]
+        self,
+        apt: Apt,
+        files: Files,
+        package_files: PackageFiles,
+        proxy: Callable[[], str],
+        after: Callable[[TaskLog], Awaitable[None]],
     ) -> None:
         self._apt = apt
         self._files = files
+        self._package_files = package_files
         self._proxy = proxy
         self._after = after
         self._judging = threading.RLock()
@@ -115,16 +122,18 @@ class Installer:
             raise Conflict("dpkg is installing packages, and stopping it could break the node; let it finish")
 
     async def _install(self, upid: str, log: TaskLog) -> None:
-        proxy = self._proxy()
+        package = await self._package_files.waiting()
+        source = (str(self._package_files.path(package)), package.sha256) if package else ("", "")
+        job = Job(str(self._apt.root), LOCK_WAIT_S, self._proxy(), *source)
 
         def launch() -> None:
             with self._judging:
-                self._launch(upid, proxy)
+                self._launch(upid, job)
 
         await durable.in_thread(launch)
         await self._follow(upid, log, skip=0)
 
-    def _launch(self, upid: str, proxy: str) -> None:
+    def _launch(self, upid: str, job: Job) -> None:
         """Write the job, start the worker, and wait until it has taken the job. This call blocks."""
         files = self._files
         if (last := self._settled()) is not None and last.status == "running":
@@ -132,7 +141,7 @@ class Installer:
         save(files.state, Installation(upid))
         files.gate.unlink(missing_ok=True)
         durable.write(files.log, b"")
-        save(files.job, Job(str(self._apt.root), LOCK_WAIT_S, proxy))
+        save(files.job, job)
         worker = [sys.executable, "-I", "-m", "kvorum.node.updates.worker", str(files.folder)]
         unit = (*_UNIT, f"--unit={free_unit(TRANSIENT_UNITS)}", "--")
         with files.log.open("ab") as log:

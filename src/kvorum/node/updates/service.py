@@ -19,6 +19,7 @@ from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.available import Available
 from kvorum.node.updates.files import Files
 from kvorum.node.updates.installer import Installer
+from kvorum.node.updates.package_file import PackageFiles
 from kvorum.node.updates.plan import Plan
 from kvorum.notifications.model import Event
 from kvorum.store import Store
@@ -50,9 +51,12 @@ class Updates:
         self._on_change = on_change
         self.manages_packages = installed or not apt.is_host
         self.apt = apt
-        self.available = Available(apt)
+        self.package_files = PackageFiles(apt, folder / "package")
+        self.available = Available(apt, self.package_files)
         self.refresher = refresh.Refresher(apt, folder / "refresh.json", self.proxy)
-        self.installer = Installer(apt, Files(folder), self.proxy, self._after_installation)
+        self.installer = Installer(
+            apt, Files(folder), self.package_files, self.proxy, self._after_installation
+        )
 
     def proxy(self) -> str:
         """Returns the cluster's HTTP proxy. A proxy in apt's own settings comes first."""
@@ -60,7 +64,7 @@ class Updates:
 
     def refresh_work(self, *, notify: bool, quiet: bool) -> Work:
         """Returns the task that refreshes the package lists."""
-        self._require_own_host()
+        self.require_own_host()
         self.installer.refuse_if_running()
 
         async def run(log: TaskLog) -> None:
@@ -80,7 +84,7 @@ class Updates:
 
     def install_work(self) -> Work:
         """Returns the task that installs all updates."""
-        self._require_own_host()
+        self.require_own_host()
         return self.installer.work()
 
     async def refusal(self, plan: Plan) -> str:
@@ -113,6 +117,7 @@ class Updates:
                     await tasks.wait(tasks.start(self.refresh_work(notify=True, quiet=True), "root@pam"))
 
     async def _after_installation(self, log: TaskLog) -> None:
+        await self.package_files.clean_up(may_expire=False)
         if self.apt.is_host:
             try:
                 await self._guests.starter.check_qemu()
@@ -129,7 +134,8 @@ class Updates:
             )
         self._on_change()
 
-    def _require_own_host(self) -> None:
+    def require_own_host(self) -> None:
+        """Raise ``KvorumError`` if the host's packages are not Kvorum's to change."""
         if not self.manages_packages:
             raise KvorumError("'kvorum serve' does not manage the packages of its host; use apt there")
 

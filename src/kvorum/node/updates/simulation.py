@@ -1,7 +1,8 @@
 """Asks apt's library what an upgrade would do, and prints the answer as one line of JSON (``plan.Plan``).
 
 Debian's own Python runs this program, because only that Python has python3-apt. So it imports nothing of
-Kvorum. It changes no package. After a failure, it prints ``E: CAUSE`` as apt does.
+Kvorum. It changes no package. After a failure, it prints ``E: CAUSE`` as apt does. Its arguments are package
+files, which count as further sources.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ _FLAVOUR = re.compile(r"(?:-[a-z][a-z0-9]*)+$")
 class Simulation:
     """Marks the packages in memory in the order of an installation: old kernels go, then the rest follows."""
 
-    def __init__(self, apt_pkg: Any) -> None:
+    def __init__(self, apt_pkg: Any, package_files: list[str]) -> None:
         apt_pkg.init()
+        for file in package_files:
+            apt_pkg.config.set("APT::Sources::With::", file)
         self._apt, self._config = apt_pkg, apt_pkg.config
         cache = apt_pkg.Cache(None)
         self._marks, self._records = apt_pkg.DepCache(cache), apt_pkg.PackageRecords(cache)
@@ -128,7 +131,7 @@ def main() -> str | None:
     except ImportError as error:
         return f"E: apt's library can't be loaded ({error}); run 'apt install --fix-broken python3-apt'"
     try:
-        sys.stdout.write(f"{json.dumps(Simulation(apt_pkg).plan())}\n")
+        sys.stdout.write(f"{json.dumps(Simulation(apt_pkg, sys.argv[1:]).plan())}\n")
     except (apt_pkg.Error, OSError) as error:  # the library joins its messages, as in "W:one, E:two"
         causes = re.findall(r"(?:^|, )E:(.*?)(?=, [EW]:|$)", str(error), re.DOTALL) or [str(error)]
         return f"E: {' '.join(causes[0].split())}"

@@ -25,6 +25,7 @@ from kvorum.node.updates import space
 from kvorum.node.updates.apt import SIMULATE, UPGRADE, Apt
 from kvorum.node.updates.files import DPKG, Files, Installation, Job, load, save
 from kvorum.node.updates.output import installation_error
+from kvorum.node.updates.package_file import require_intact
 from kvorum.node.updates.plan import Plan
 
 POLL_S = 0.1
@@ -43,14 +44,19 @@ class Worker:
         self._files = files
         self._job = job
         self._apt = Apt(Path(job.root))
+        sources = [job.package_file] if job.package_file else []
+        self._simulate = [*SIMULATE, *sources]
         self._apt_get = [
             "apt-get", "--yes", "--quiet", "-o", "Dpkg::Use-Pty=0",
             "-o", f"DPkg::Lock::Timeout={job.lock_wait_s:.0f}",
             *(word for option in KEEP_FILES for word in ("-o", f"Dpkg::Options::={option}")),
+            *(f"--with-source={file}" for file in sources),
         ]  # fmt: skip
 
     def install(self) -> str:
         """Install the updates, and return the sentence about it. Raises ``KvorumError`` or ``_Stopped``."""
+        if self._job.package_file:
+            require_intact(Path(self._job.package_file), self._job.package_sha256)
         self._wait_for_dpkg()
         if self._unfinished():
             self._say("An earlier installation did not finish. Running 'dpkg --configure -a' first.")
@@ -99,7 +105,7 @@ class Worker:
             ) from None
 
     def _plan(self) -> Plan:
-        answer = self._ask(SIMULATE)
+        answer = self._ask(self._simulate)
         if answer.returncode:
             self._say(answer.stdout.rstrip())
             raise KvorumError(installation_error(answer.stdout, answer.returncode))
@@ -115,7 +121,7 @@ class Worker:
 
         apt may offer the installed version forever, if two repositories have different builds of it.
         """
-        answer = self._ask(SIMULATE) if plan.changes else None
+        answer = self._ask(self._simulate) if plan.changes else None
         left = Plan.decode(answer.stdout).changes if answer is not None and not answer.returncode else ()
         return [change.name for change in left if change in plan.changes and change.old != change.new]
 
