@@ -526,6 +526,8 @@ NOT_KILLED = {
     "POST /nodes/{node}/storage/{storage}/upload": "recorded first: tests/unit/storage/test_half_made.py",
     "POST /nodes/{node}/storage/{storage}/download-url": "works like the upload",
     "POST /nodes/{node}/storage/{storage}/oci-registry-pull": "works like the upload",
+    "POST /kvorum/nodes/{node}/launch": "a create by import; cut in tests/unit/guests/test_launch.py",
+    "DELETE /kvorum/nodes/{node}/vm-images/{image}": "it removes files and volumes one by one",
     "POST /nodes/{node}/aplinfo": "works like the upload",
     "POST /kvorum/nodes/{node}/extract-files": "it copies files, like cp; its mounts end with the daemon",
     "POST /nodes/{node}/lxc": "a crash in tests/unit/guests/container/test_configuration.py",

@@ -45,6 +45,17 @@ def no_system_bus() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True, scope="session")
+def no_publishers() -> Iterator[None]:
+    """Keeps a launch away from the publishers of the shipped images."""
+    from kvorum.guests.vm.images import catalogue
+
+    text = catalogue.SHIPPED.read_text().replace("https://", "http://127.0.0.1:1/")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(catalogue, "_shipped", lambda: text)
+        yield
+
+
 @pytest.fixture(autouse=True)
 def reused_rsa_keys() -> Iterator[None]:
     """Gives every test the same sequence of RSA ticket keys, because generating or parsing one is slow."""

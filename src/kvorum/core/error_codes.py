@@ -131,6 +131,10 @@ class ErrorCode(Enum):
     SNAPSHOTS_UNSUPPORTED = "A disk's storage or format has no snapshots.", "vmid", "drive", "storage"
     SNAPSHOT_NEEDS_DISK = "A snapshot needs the disk where it is.", "vmid", "drive", "snapshot"
 
+    # Images for new VMs
+    IMAGE_UNREACHABLE = "The image or its checksum can't be downloaded.", "image"
+    IMAGE_NOT_SIGNED = "The image's download lacks a good signature.", "image"
+
     # Migration
     LOCAL_CD = "The target node lacks the image in a CD drive.", "vmid", "drive", "volume"
     LOCAL_DEVICE = "A device of its node ties the guest to that node.", "vmid", "key"
@@ -190,6 +194,8 @@ class ErrorCode(Enum):
     HA_STARTS_WHEN_ARMED = "Warning: HA is disarmed, and starts the guest only when it is armed.", "vmid"
     NODE_NOT_SHUT_DOWN = "Warning: the shutdown of the cluster does not reach an offline node.", "node"
     THIRD_VOTE_REMOVED = ("Warning: two nodes remain, and each needs the other for quorum.",)
+    IMAGE_NOT_REFRESHED = "Warning: the launch uses a cached image, which may be outdated.", "image"
+    ADDRESS_UNKNOWN = "Warning: the launched VM has shown no address.", "vmid"
     DISK_NOT_BACKED_UP = "Warning: a disk is on no storage, so the backup lacks it.", "drive", "file"
     RESTORE_POINT_REMOVED = "Warning: a migration removes a restore point inside the old disks.", "snapshot"
 

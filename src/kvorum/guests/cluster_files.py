@@ -1,4 +1,4 @@
-"""Declares the files in /etc/pve that belong to one guest, the firewall's files, CPU models and mappings."""
+"""Declares the files in /etc/pve that belong to guests: their own, CPU models, images and mappings."""
 
 from functools import partial
 
@@ -7,6 +7,7 @@ from kvorum.guests import firewall
 from kvorum.guests.config import checks
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.vm.config import VmConfig, cpu_models
+from kvorum.guests.vm.images import catalogue
 from kvorum.guests.vm.passthrough import mappings, removed
 from kvorum.store.cluster_files import ClusterFile, Listed
 
@@ -25,6 +26,7 @@ FILES = (
     ClusterFile(firewall.GUEST_FILE, check=firewall.problems),
     ClusterFile(firewall.HOST_FILE, check=partial(firewall.problems, default=True)),
     ClusterFile(cpu_models.FILE, check=cpu_models.problems, report=str),
+    ClusterFile(catalogue.FILE, check=catalogue.problems),
     ClusterFile("disk-ids/{vmid}"),
     ClusterFile("identities/{vmid}"),
     ClusterFile("priv/cloudinit/{vmid}"),

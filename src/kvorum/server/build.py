@@ -107,6 +107,8 @@ from kvorum.guests.vm.console.spice import SpiceSessions
 from kvorum.guests.vm.efi_disks import EfiDisks
 from kvorum.guests.vm.found_running import FoundRunning
 from kvorum.guests.vm.hibernate.hibernation import Hibernator
+from kvorum.guests.vm.images.downloads import Downloads
+from kvorum.guests.vm.images.launch import Launcher
 from kvorum.guests.vm.importing.imports import Imports
 from kvorum.guests.vm.importing.partial import PartialCopies, PartialCopyClaims
 from kvorum.guests.vm.late_removals import LateRemovals
@@ -135,7 +137,7 @@ from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services
 from kvorum.metrics import exporter as metrics_exporter
 from kvorum.metrics.collector import Collector
 from kvorum.moving import hold as moving_hold
-from kvorum.node import edited_files, network_probe, network_problems, realm_sync, stale_files
+from kvorum.node import edited_files, free_ids, network_probe, network_problems, realm_sync, stale_files
 from kvorum.node import service as node_service
 from kvorum.node.disks import changes as disk_changes
 from kvorum.node.disks import health as disk_health
@@ -508,6 +510,8 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
     add(Clones, Clones(manager, storages, unfinished, points))
     copies = add(PartialCopies, PartialCopies(storages, state / "imports"))
     add(Imports, Imports(manager, storages, unfinished, copies))
+    downloads = Downloads(base.store, state / "vm-images")
+    add(Launcher, Launcher(manager, storages, unfinished, downloads, partial(free_ids.lowest, base.store)))
     add(SerialPorts, SerialPorts(manager))
     add(SpiceSessions, SpiceSessions())
     base.services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)

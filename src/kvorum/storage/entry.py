@@ -137,6 +137,11 @@ class StorageEntry:
         """Whether the administrator has disabled the storage."""
         return is_on(self.options.get("disable"))
 
+    @property
+    def new_disk_options(self) -> dict[str, str]:
+        """The options that a VM's new disk gets here, unless its request has others."""
+        return {"discard": "on"} if is_on(self.options.get("discard")) else {}
+
     def available_on(self, node: str) -> bool:
         """Returns whether the storage is enabled and intended for ``node``."""
         return not self.disabled and (not self.nodes or node in self.nodes)

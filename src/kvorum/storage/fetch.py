@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import re
 import socket
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit, urlunsplit
 
@@ -50,6 +51,8 @@ class RemoteFileInfo(NamedTuple):
     name: str
     type: str
     size: int
+    start: int = 0
+    """The place in the file at which the content of the answer begins."""
 
 
 async def query_file_info(
@@ -67,14 +70,21 @@ async def fetching(
     proxy: str = "",
     progress: Callable[[float], None] = lambda fraction: None,
     is_allowed: AddressFilter = allow_any_address,
+    *,
+    offset: int = 0,
 ) -> AsyncIterator[tuple[RemoteFileInfo, AsyncIterator[bytes]]]:
     """Starts a download, and yields the file's ``RemoteFileInfo`` and an iterator over its content.
 
-    If the server sends the size, ``progress`` is called with the completed fraction, from 0 to 1. Raises
-    ``StorageError``.
+    If the server sends the size, ``progress`` is called with the completed fraction, from 0 to 1. With
+    ``offset``, the server is asked to leave out the file's first bytes; ``start`` tells whether it did.
+    Raises ``StorageError``.
     """
-    async with _request("GET", url, verify, proxy, is_allowed) as response:
+    async with AsyncExitStack() as stack:
+        response = await stack.enter_async_context(_request("GET", url, verify, proxy, is_allowed, offset))
         info = _parse_file_info(response)
+        if response.status != 200 and info.start != offset:  # the file is shorter, or this is another part
+            response = await stack.enter_async_context(_request("GET", url, verify, proxy, is_allowed))
+            info = _parse_file_info(response)
 
         async def next_chunk() -> bytes:
             try:
@@ -84,7 +94,7 @@ async def fetching(
                 raise _too_slow(url, READ_TIMEOUT_S) from None
 
         async def chunks() -> AsyncIterator[bytes]:
-            length = 0
+            length = info.start
             while chunk := await next_chunk():
                 length += len(chunk)
                 if info.size > 0:
@@ -94,9 +104,24 @@ async def fetching(
         yield info, chunks()
 
 
+async def read_whole(url: str, max_bytes: int, proxy: str) -> bytes:
+    """Returns a small file. The caller sets the deadline. Raises ``StorageError``."""
+    async with fetching(url, True, proxy) as (_, chunks):
+        return b"".join([chunk async for chunk in at_most(chunks, max_bytes, url)])
+
+
+async def at_most(chunks: AsyncIterator[bytes], max_bytes: int, url: str) -> AsyncIterator[bytes]:
+    """Yields a download's chunks. Raises ``StorageError`` if they exceed ``max_bytes``."""
+    length = 0
+    async for chunk in chunks:
+        if (length := length + len(chunk)) > max_bytes:
+            raise StorageError(f"'{redact_url(url)}' has more than the {max_bytes} bytes that it may have")
+        yield chunk
+
+
 @asynccontextmanager
 async def _request(
-    verb: str, url: str, verify: bool, proxy: str, is_allowed: AddressFilter
+    verb: str, url: str, verify: bool, proxy: str, is_allowed: AddressFilter, offset: int = 0
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     import aiohttp
 
@@ -138,11 +163,11 @@ async def _request(
                 ssl=outgoing_tls.context(verify=verify),
                 proxy=proxy or None,
                 max_redirects=MAX_REDIRECTS,
-                headers={"Accept-Encoding": "identity"},
+                headers={"Accept-Encoding": "identity"} | ({"Range": f"bytes={offset}-"} if offset else {}),
             ) as response,
         ):
             for_headers.reschedule(None)
-            if response.status != 200:
+            if response.status != 200 and not (offset and response.status in (206, 416)):
                 raise StorageError(f"'{redact_url(url)}' answered {http_status(response.status)}")
             yield response
     except TimeoutError as error:
@@ -190,8 +215,11 @@ def _parse_file_info(response: aiohttp.ClientResponse) -> RemoteFileInfo:
     disposition = response.content_disposition
     name = disposition.filename if disposition and disposition.filename else ""
     size = response.headers.get("Content-Length", "")
+    part = re.match(r"bytes ([0-9]{1,18})-", response.headers.get("Content-Range", ""))
+    start = int(part[1]) if part and response.status == 206 else 0
     return RemoteFileInfo(
         name or unquote(urlsplit(str(response.url)).path.rpartition("/")[2]),
         response.content_type,
-        int(size) if size.isdigit() else -1,
+        start + int(size) if size.isdigit() else -1,
+        start,
     )

@@ -222,6 +222,13 @@ class Setting:
     """Whether a request gives a key or ``autogen``, and storage.cfg gets only the key's fingerprint."""
 
 
+DISCARD = Setting(
+    "discard", bool, label="Trims for new disks", advanced=True,
+    description="Give a VM's new disk the option discard=on, unless its request says otherwise.",
+)  # fmt: skip
+"""A setting of every kind of storage that creates disks."""
+
+
 @dataclass(frozen=True, slots=True)
 class Secret:
     """A setting that is kept in /etc/pve/priv, and never in storage.cfg (see ``passwords``)."""

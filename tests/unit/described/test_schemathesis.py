@@ -31,7 +31,9 @@ CHANGES_THE_NODE = re.compile(r"/nodes/\{node\}/(?!storage|tasks)|/access/(domai
 
 The paths of realms are included, because a realm's server can be any host.
 """
-REACHES_OTHERS = re.compile(r"/notifications/(endpoints|targets)|/metrics/server/|/scan/|url|/aplinfo|oci-")
+REACHES_OTHERS = re.compile(
+    r"/launch|/notifications/(endpoints|targets)|/metrics/server/|/scan/|url|/aplinfo|oci-"
+)
 """Methods that connect to a server that the request names."""
 
 

@@ -80,6 +80,8 @@ CALLS: dict[str, list[dict[str, object]]] = {
     f"POST /kvorum{_VM}/import": [{"vmid": 200, "manifest": "/nowhere.vmx", "storage": "local"}],
     "DELETE /kvorum/nodes/{node}/imports": [{"source": "/nowhere.vmx"}],
     f"POST /kvorum{_VM}/enroll-efi-keys": [{}],
+    "POST /kvorum/nodes/{node}/launch": [{"image": "none"}, {"storage": "nowhere"}],
+    "DELETE /kvorum/nodes/{node}/vm-images/{image}": [{"image": "debian"}],
     "POST /kvorum/nodes/{node}/rescan": [{"vmid": 999}],
 }  # fmt: skip
 COPIES_A_RUNNING_DISK = (f"POST {_VM}/clone", "running")

@@ -32,6 +32,7 @@ from kvorum.guests.config import reading
 from kvorum.guests.config.document import Document
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.vm.config import VmConfig, cpu_models
+from kvorum.guests.vm.images import catalogue
 from kvorum.guests.vm.passthrough import mappings
 from kvorum.ha import config as ha
 from kvorum.interface import Identity, plain
@@ -57,6 +58,8 @@ SAMPLES = {
     "\tdescription rack #2\n\nhba\n\tmap id=1000:0072,path=0000:02:00.0,node=bravo\n",
     "virtual-guest/cpu-models.conf": "cpu-model: avx\n\tflags +avx;+avx2\n\tphys-bits host\n\thidden 0\n"
     "\treported-model Haswell\n",
+    "vm-images.cfg": "image: shop\n\ttitle Our shop\n\turl https://192.0.2.5/shop.qcow2\n"
+    "\tchecksums SHA256SUMS\n\tcloudinit 0\n\tset bios=ovmf\n\nimage: haos\n\tdisable 1\n",
     "mapping/usb.cfg": "key\n\tmap id=1050:0407,path=1-2,node=alpha\n",
     "mapping/directory.cfg": "media\n\tmap path=/2024,node=alpha\n",
     "storage.cfg": "dir: local\n\tpath /var/lib/vz\n\tcontent images,backup\n\tshared 0\n\n"
@@ -109,6 +112,7 @@ mapping/removed removed-nodes.json renamed-nodes.json replicated/{vmid} sessions
 """The store itself checks corosync.conf, and SSH and Ceph their own files. Only Kvorum writes the others."""
 OPEN_VALUES = frozenset(
     {"agent", "flags", "from-address", "reported-model", "server", "server1", "user_attr", "wakeonlan"}
+    | {"checksums", "title"}
 )
 """The options that name something outside the cluster. No check can know that such a name is mistyped."""
 MAY_BE_EMPTY = frozenset({"exclude", "fleecing", "group", "performance", "prune-backups"})
@@ -192,6 +196,7 @@ MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
     "jobs.cfg": _jobs,
     **{kind.file: partial(_mappings, kind) for kind in mappings.Kind},
     cpu_models.FILE: lambda store, text: cpu_models.parse(text),
+    catalogue.FILE: lambda store, text: catalogue.images(text),
     "user.cfg": _users,
     "domains.cfg": _realms,
     GUEST: lambda store, text: VmConfig.parse(100, text).settings,
@@ -246,7 +251,7 @@ def mistyped(line: str, rng: random.Random) -> Iterator[str]:
         not indent and separator == ": " and key in ("dir", "nfs", "vzdump", "realm-sync", "ldap", "smtp")
     )
     is_name |= key in ("matcher", "node-affinity", "resource-affinity", "device") or line == "group: fast"
-    is_name |= key in ("influxdb", "graphite", "cpu-model")
+    is_name |= key in ("influxdb", "graphite", "cpu-model") or line == "image: shop"
     if is_name or key in comments.PROSE | comments.NAMES | OPEN_VALUES:
         return
     yield from (

@@ -53,7 +53,7 @@ DELETIONS = {
         /access/tfa/.* /cluster/(backup|replication|jobs/realm-sync)/{id} /cluster/ha/(resources|rules)/.*
         /cluster/notifications/matchers/{name} /kvorum/cluster/(links/.*|qdevice|nodes/.*/page-certificate)
         /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail|templates)
-        /kvorum/nodes/{node}/(backup-exports/{id}|protect/task)
+        /kvorum/nodes/{node}/(backup-exports/{id}|vm-images/{image}|protect/task)
         /nodes/{node}/(certificates/custom|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
         /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}""",
 }

@@ -68,6 +68,7 @@ EXEMPT = {
     "/access/users": {"keys"},
     "/kvorum/cluster/join": {"secret"},
     "/kvorum/nodes/{node}/incoming": {"token"},
+    "/kvorum/nodes/{node}/launch": {"cipassword", "sshkeys"},
     "/kvorum/nodes/{node}/qemu/{vmid}/import": {"cipassword", "sshkeys"},
     "/nodes/{node}/certificates": {"key"},
     "/nodes/{node}/lxc": {"password", "ssh-public-keys"},

@@ -1709,6 +1709,15 @@ export interface Answers {
       volumes: Array<string>;
     }>;
   };
+  "GET /kvorum/nodes/{}/launch": {
+    data: {
+      sizes: Array<{ size: string; cores: number; memory: number; disk: number }>;
+      storage: string;
+      bridge: string;
+      reached: Array<{ vmid: number; address: string; way: string }>;
+    };
+  };
+  "POST /kvorum/nodes/{}/launch": { data: string };
   "POST /kvorum/nodes/{}/leftovers": { data: string };
   "GET /kvorum/nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
@@ -1791,6 +1800,18 @@ export interface Answers {
     };
   };
   "POST /kvorum/nodes/{}/updates": { data: string };
+  "GET /kvorum/nodes/{}/vm-images": {
+    data: Array<{
+      image: string;
+      title: string;
+      user: string;
+      cloudinit: 0 | 1;
+      signed: 0 | 1;
+      cached: 0 | 1;
+      error?: string;
+    }>;
+  };
+  "DELETE /kvorum/nodes/{}/vm-images/{}": { data: string };
   "GET /kvorum/nodes/{}/volume-path": { data: string };
   "GET /kvorum/orphaned-copies": { data: Array<{ vmid: number }> };
   "GET /kvorum/quorum": {
@@ -2856,6 +2877,7 @@ export interface Answers {
       bwlimit?: string;
       path?: string;
       format?: string;
+      discard?: 0 | 1;
       preallocation?: string;
       mkdir?: 0 | 1;
       "create-base-path"?: 0 | 1;
@@ -2924,6 +2946,7 @@ export interface Answers {
       bwlimit?: string;
       path?: string;
       format?: string;
+      discard?: 0 | 1;
       preallocation?: string;
       mkdir?: 0 | 1;
       "create-base-path"?: 0 | 1;

@@ -513,6 +513,8 @@ export const de: Dictionary = {
       move_volume: "Volume von Container {id} verschieben",
       ociregistrypull: "OCI-Image laden nach",
       qmcreate: "VM {id} erstellen",
+      qmlaunch: "VM {id} aus einem Image erstellen",
+      qmimagedel: "Image {id} entfernen",
       qmstart: "VM {id} starten",
       qmstop: "VM {id} stoppen",
       qmshutdown: "VM {id} herunterfahren",

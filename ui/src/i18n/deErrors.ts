@@ -103,6 +103,10 @@ export const deErrors: ErrorText = {
       "Die Festplatte {drive} von VM {vmid} kann in ihrem Format auf Storage {storage} keine Snapshots haben. Verschieben Sie sie nach qcow2 oder auf einen Storage mit Snapshots.",
     "snapshot-needs-disk":
       "Der Snapshot {snapshot} braucht die Festplatte {drive} von VM {vmid} an ihrem Ort. Löschen Sie zuerst die Snapshots, oder behalten Sie das Original.",
+    "image-unreachable":
+      "Der Knoten konnte das Image {image} nicht herunterladen. Prüfen Sie seinen Internetzugang, oder tragen Sie in den Optionen des Clusters einen Proxy ein. Der nächste Versuch setzt den Download fort.",
+    "image-not-signed":
+      "Dem Image {image} fehlt die Signatur seines Herausgebers, daher wurde es nicht verwendet. Versuchen Sie es später erneut.",
     "local-cd":
       "VM {vmid} kann nicht migrieren, weil dem Ziel die CD {volume} fehlt. Werfen Sie sie aus, und versuchen Sie es erneut.",
     "local-device":
@@ -187,6 +191,10 @@ export const deErrors: ErrorText = {
     "node-not-shut-down": "Knoten {node} ist offline. Falls er noch läuft, fahren Sie ihn selbst herunter.",
     "third-vote-removed":
       "Es bleiben zwei Knoten ohne dritte Stimme. Fällt einer aus, sind keine Änderungen mehr möglich.",
+    "image-not-refreshed":
+      "Der Knoten konnte keine neuere Version von {image} laden und hat die vorhandene verwendet.",
+    "address-unknown":
+      "VM {vmid} hat keine Adresse gezeigt. Sehen Sie in die Konsole, und prüfen Sie, ob die Bridge einen DHCP-Server erreicht.",
     "disk-not-backed-up":
       "Die Festplatte {drive} ({file}) liegt auf keinem Storage und fehlt daher in der Sicherung.",
     "restore-point-removed":

@@ -25,6 +25,9 @@ export const deStorageKinds: Readonly<Record<string, string>> = {
   Retention: "Aufbewahrung",
   "Which backups to keep. Without rules, all are kept.":
     "Welche Sicherungen erhalten bleiben. Ohne Regeln bleiben alle erhalten.",
+  "Trims for new disks": "Trim für neue Festplatten",
+  "Give a VM's new disk the option discard=on, unless its request says otherwise.":
+    "Neue Festplatten von VMs erhalten die Option discard=on, wenn nichts anderes angegeben wird.",
   "Default format": "Standardformat",
   "The format that a new disk gets if its request names none.":
     "Das Format einer neuen Festplatte, wenn keines angegeben wird.",

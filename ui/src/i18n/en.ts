@@ -494,6 +494,8 @@ export const en = {
       move_volume: "Move volume of container",
       ociregistrypull: "Pull an OCI image to",
       qmcreate: "Create VM",
+      qmlaunch: "Create VM from an image",
+      qmimagedel: "Remove image",
       qmstart: "Start VM",
       qmstop: "Stop VM",
       qmshutdown: "Shut down VM",

@@ -85,6 +85,10 @@ export const enErrors = {
       "The disk {drive} of VM {vmid} can't have snapshots on storage {storage} in its format. Move it to qcow2, or to a storage with snapshots.",
     "snapshot-needs-disk":
       "Snapshot {snapshot} needs the disk {drive} of VM {vmid} where it is. Delete the snapshots first, or keep the original.",
+    "image-unreachable":
+      "The node could not download the image {image}. Check its way to the internet, or set a proxy in the cluster's options. The next try goes on where this one ended.",
+    "image-not-signed":
+      "The image {image} does not have its publisher's signature, so it was not used. Try again later.",
     "local-cd":
       "VM {vmid} can't migrate, because the target lacks the CD {volume}. Eject it, then try again.",
     "local-device":
@@ -150,6 +154,9 @@ export const enErrors = {
     "node-not-shut-down": "Node {node} is offline. If it still runs, shut it down yourself.",
     "third-vote-removed":
       "Two nodes without a third vote remain. If one of them fails, nothing can be changed.",
+    "image-not-refreshed": "The node could not get a newer version of {image}, and used the one that it has.",
+    "address-unknown":
+      "VM {vmid} has shown no address. Look at its console, and check that its bridge reaches a DHCP server.",
     "disk-not-backed-up": "The disk {drive} ({file}) is not on a storage, so the backup lacks it.",
     "restore-point-removed": "The snapshot {snapshot}, a restore point inside the old disks, is removed.",
     "ha-no-majority":

@@ -23,6 +23,7 @@ _PRINTERS = {
     "pct listsnapshot": "guests:snapshots",
     "qm listsnapshot": "guests:snapshots",
     "qm disk leftovers": "guests:leftovers",
+    "qm images list": "storages:vm_images",
     "pct df": "storages:container_space",
     "pveam available": "storages:available_templates",
     "pveam list": "storages:templates",

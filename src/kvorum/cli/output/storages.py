@@ -88,6 +88,16 @@ def templates(value: object, presentation: Presentation) -> str:
     return "".join(f"{name:<60} {size}\n" for name, size in cells[0 if presentation.header else 1 :])
 
 
+def vm_images(value: object, presentation: Presentation) -> str:
+    """``qm images list``: each image of the catalogue, how it is checked, and whether the node has it."""
+    cells = [["Image", "System", "User", "Checked by", "State"]]
+    for row in value if isinstance(value, list) else []:
+        check = "" if "error" in row else "signature" if row["signed"] else "checksum"
+        state = row.get("error", "cached" if row["cached"] else "not downloaded")
+        cells.append([row["image"], row["title"], row["user"], check, state])
+    return _columns(cells[0 if presentation.header else 1 :], left=5)
+
+
 def _restore_test_summary(result: object) -> str:
     """Returns the result and the age of a restore test, such as ``ok, 3 days ago``."""
     if not isinstance(result, dict):

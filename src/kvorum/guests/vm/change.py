@@ -15,7 +15,7 @@ the value is still pending, and takes effect at the next start.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, replace
 
 from kvorum.core.errors import KvorumError, ParameterError
@@ -30,8 +30,8 @@ from kvorum.guests.config.changes import (
     volumes_at,
 )
 from kvorum.guests.config.devices import STATE_DISKS, render_size
-from kvorum.guests.config.drives import grown_size, is_cloudinit
-from kvorum.guests.config.references import replaced
+from kvorum.guests.config.drives import grown_size, is_cloudinit, parse_drives
+from kvorum.guests.config.references import replaced, volume_references
 from kvorum.guests.errors import GuestError, QmpRefused, RemovalRequested
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.lifecycle import next_start
@@ -46,7 +46,7 @@ from kvorum.guests.vm.cloudinit.settings import affects_drive
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.boot import boot_order_for_new_disk
 from kvorum.guests.vm.machine.hotplug import ApplyMode, Hotplug, apply_mode
-from kvorum.guests.volumes.creation import VolumeCreator
+from kvorum.guests.volumes.creation import VolumeCreator, with_storage_defaults
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import Storages, names
 from kvorum.storage.roles.disks import GuestDisks
@@ -111,6 +111,7 @@ class Changes:
                 settings = await VolumeCreator(
                     self._storages, vmid, operation, log_line, options.rates_kib_s
                 ).create_volumes(options.changes)
+                settings |= self._first_attached(config, settings)
                 if "boot" not in options.delete:
                     order, notice = boot_order_for_new_disk(config, settings)
                     settings |= order
@@ -125,6 +126,15 @@ class Changes:
                 )
             if running:
                 await self._hotplug_pending(changed, settings.keys() | options.delete, who, log_line)
+
+    def _first_attached(self, config: VmConfig, settings: Mapping[str, str]) -> dict[str, str]:
+        """Returns the drives that get an unused disk, such as an imported one, with their defaults."""
+        unused = {ref.volume for ref in volume_references(config) if ref.key in config.unused}
+        return {
+            key: str(with_storage_defaults(key, disk, kind))
+            for key, disk in parse_drives(settings).items()
+            if disk.volume in unused and (kind := self._storages.of(disk.volume)).entry.new_disk_options
+        }
 
     async def check_growth(
         self, vmid: int, key: str, size: str, *, digest: str = "", skiplock: bool = False

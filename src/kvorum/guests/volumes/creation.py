@@ -107,6 +107,13 @@ def random_mac(prefix: str) -> str:
     return ":".join(octets + rest)
 
 
+def with_storage_defaults(key: str, disk: Disk, kind: StorageKind) -> Disk:
+    """Returns a VM's new drive with the options that its storage gives to new disks."""
+    if key in STATE_DISKS or disk.is_cdrom or not is_disk_key(key):
+        return disk
+    return replace(disk, options={**kind.entry.new_disk_options, **disk.options})
+
+
 class VolumeCreator:
     """Creates a guest's volumes. ``rates_kib_s`` maps drive keys to speed limits for importing images."""
 
@@ -172,7 +179,7 @@ class VolumeCreator:
             return disk if "size" in disk.options else disk.with_volume(volume, size)
         size = await kind.size(new_volume)
         self._log(f"{key}: successfully created disk '{new_volume},size={render_size(size)}'")
-        return disk.with_volume(new_volume, size)
+        return with_storage_defaults(key, disk, kind).with_volume(new_volume, size)
 
     async def import_image(
         self,

@@ -38,7 +38,7 @@ from kvorum.tasks import TaskRunner
 
 LONG_TASKS = frozenset(
     {"vzdump", "qmclone", "qmmove", "qmimport", "qmrestore", "restoretest", "replicatest", "replicaclone"}
-    | {"vzclone", "move_volume", "vzrestore"}
+    | {"vzclone", "move_volume", "vzrestore", "qmlaunch"}
 )
 """The types of the tasks that a shutdown cancels. They can keep a guest or its disks busy for hours."""
 REPLICATE_S, REPLICATE_ALL_S = 300.0, 600.0

@@ -9,9 +9,8 @@ from pydantic import Field
 
 from kvorum.cluster import node_fingerprint
 from kvorum.core.errors import ParameterError
-from kvorum.guests import read_strays
 from kvorum.interface import Context, Encoded, LoggedIn, NoParameters, Parameters, Vmid, method, to_json
-from kvorum.node import datacenter, pools, record, resources
+from kvorum.node import free_ids, pools, record, resources
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.node.resources import GuestRow, NodeRow, PoolRow, Snapshot, StorageRow
@@ -77,23 +76,15 @@ async def cluster_nextid(ctx: Context, p: NextId) -> str:
     An id is not free if a VM or a container has it, or if an online node sees volumes with that id.
     The VMID is not reserved, so another caller may take it first.
     """
-    running = {record.vmid for records in read_strays(ctx.store).values() for record in records}
-    used_ids, with_volumes = {*map(int, ctx.store.guests()), *running}, stray_ids.read(ctx.store)
-    if p.vmid is not None:
-        if p.vmid in used_ids:
-            raise ParameterError({"vmid": f"VM {p.vmid} already exists"})
-        if node := with_volumes.get(p.vmid):  # clients look for the words "VM … already exists"
-            raise ParameterError(
-                {"vmid": f"a volume of VM {p.vmid} already exists on node '{node}'; choose another id"}
-            )
-        return str(p.vmid)
-    file = ctx.store.read(datacenter.FILE)
-    free = resources.next_id({*used_ids, *with_volumes}, *datacenter.next_ids(file.text if file else ""))
-    if free is None:
+    if p.vmid is None:
+        return str(free_ids.lowest(ctx.store))
+    if p.vmid in free_ids.of_guests(ctx.store):
+        raise ParameterError({"vmid": f"VM {p.vmid} already exists"})
+    if node := stray_ids.read(ctx.store).get(p.vmid):  # clients look for the words "VM … already exists"
         raise ParameterError(
-            {"vmid": "no VM id is free; remove a guest, or extend next-id in datacenter.cfg"}
+            {"vmid": f"a volume of VM {p.vmid} already exists on node '{node}'; choose another id"}
         )
-    return str(free)
+    return str(p.vmid)
 
 
 def _nodes(store: Store) -> dict[str, NodeRecord]:

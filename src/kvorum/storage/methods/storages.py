@@ -12,6 +12,7 @@ from kvorum.access import objects
 from kvorum.core import ids
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import ParameterError
+from kvorum.core.features import DISCARD_DEFAULT
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
     Boolean,
@@ -285,6 +286,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
     await _check_sharing(ctx, entry)
+    await _check_known(ctx, options)
     keys = await KeyChange.of(ctx.store, entry, key_in_place(ctx.store, entry) | given)
     await storages.set_up(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
@@ -355,6 +357,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         return config.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
 
     entry = change(old).get(p.storage)
+    await _check_known(ctx, changes)
     if not before.shared:
         await _check_sharing(ctx, entry)
     if entry.kind.encrypted and ("password" in delete or p.password == ""):
@@ -455,6 +458,12 @@ async def _check_sharing(ctx: Context, entry: StorageEntry) -> None:
     """Refuse a shared storage while a node lacks its kind. Any node can become the HA manager."""
     if entry.shared and entry.kind.sharing_needs is not None:
         await need_feature(ctx.store, entry.kind.sharing_needs)
+
+
+async def _check_known(ctx: Context, options: Mapping[str, str]) -> None:
+    """Refuse a setting that an older node does not know, because that node could not use the storage."""
+    if "discard" in options:
+        await need_feature(ctx.store, DISCARD_DEFAULT)
 
 
 def _warn_of_guests(ctx: Context, storage: str, effect: str) -> None:

@@ -20,7 +20,7 @@ from storage_world import File, World
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import storages as output
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.container.templates import catalogue, index, oci, registry, signature
+from kvorum.guests.container.templates import catalogue, index, oci, registry
 from kvorum.interface import Identity, plain
 from kvorum.storage import Storages
 
@@ -86,7 +86,7 @@ async def download(world: World, name: str) -> list[str]:
 
 
 def test_the_shipped_key_is_that_of_linuxcontainers_org(tmp_path: Path) -> None:
-    command = ["gpg", "--homedir", str(tmp_path), "--with-colons", "--show-keys", str(signature.SHIPPED_KEY)]
+    command = ["gpg", "--homedir", str(tmp_path), "--with-colons", "--show-keys", str(catalogue.SHIPPED_KEY)]
     keys = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     assert re.findall(r"^fpr:+(\w+)", keys, re.M) == ["E7FB0CAEC8173D669066514CBAEFF88C22F6E216"]
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.core import property_string
-from kvorum.guests.container.templates import index, signature
+from kvorum.guests.container.templates import index
 from kvorum.guests.container.templates.index import Template
 from kvorum.interface import TaskLog
+from kvorum.storage import signatures
 from kvorum.storage.arrival import IncomingFile, destination_of, has_checksum
 from kvorum.storage.errors import StorageError
-from kvorum.storage.fetch import fetching, redact_url
+from kvorum.storage.fetch import at_most, fetching, read_whole, redact_url
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.space import Need
 from kvorum.storage.storages import Storages
@@ -23,6 +23,8 @@ from kvorum.store.api import Store
 from kvorum.store.options import cluster_option
 
 DEFAULT_URL = "https://images.linuxcontainers.org"
+SHIPPED_KEY = Path(__file__).with_name("linuxcontainers.asc")
+"""The key "LXC pre-built images", with the fingerprint E7FB0CAEC8173D669066514CBAEFF88C22F6E216."""
 INDEX = "streams/v1/images.json"
 MAX_INDEX_BYTES = 16 << 20
 MAX_SIGNATURE_BYTES = 64 << 10
@@ -68,7 +70,7 @@ class Catalogue:
             option = property_string.parse(cluster_option(self._store, "templates"))
         except ValueError as error:
             raise StorageError(f"the option 'templates' in datacenter.cfg has an error: {error}") from None
-        key = Path(option.get("key", signature.SHIPPED_KEY))
+        key = Path(option.get("key", SHIPPED_KEY))
         url = option.get("url", DEFAULT_URL).rstrip("/")
         return Server(url, key, cluster_option(self._store, "http_proxy"))
 
@@ -120,7 +122,7 @@ class Catalogue:
                 self._storages.space.reserve([Need(kind.id, template.size_bytes)]) as room,
                 fetching(url, True, server.proxy, log.progress) as (_, chunks),
             ):
-                await room.guard(incoming.receive(_at_most(chunks, template.size_bytes, url)))
+                await room.guard(incoming.receive(at_most(chunks, template.size_bytes, url)))
         except TimeoutError:
             raise StorageError(f"'{redact_url(url)}' took over {DOWNLOAD_DEADLINE_S:g} s") from None
         await incoming.commit(template.sha256)
@@ -131,11 +133,12 @@ async def _read_index(server: Server) -> list[Template]:
     url = f"{server.url}/{INDEX}"
     try:
         async with asyncio.timeout(INDEX_DEADLINE_S):
-            data = await _read(url, MAX_INDEX_BYTES, server.proxy)
-            detached = await _read(f"{url}.gpg", MAX_SIGNATURE_BYTES, server.proxy)
+            data = await read_whole(url, MAX_INDEX_BYTES, server.proxy)
+            detached = await read_whole(f"{url}.gpg", MAX_SIGNATURE_BYTES, server.proxy)
     except TimeoutError:
         raise StorageError(f"'{redact_url(url)}' did not arrive within {INDEX_DEADLINE_S:g} s") from None
-    if not await asyncio.to_thread(signature.is_signed, data, detached, server.key):
+    advice = "correct 'key' of the option 'templates' in datacenter.cfg"
+    if not await asyncio.to_thread(signatures.is_signed, data, detached, server.key, advice):
         raise StorageError(
             f"'{redact_url(url)}' is not signed by the key '{server.key}', so Kvorum does not use it; try "
             "again, since the server may just be replacing it, or correct the option 'templates' in "
@@ -145,16 +148,3 @@ async def _read_index(server: Server) -> list[Template]:
         return await asyncio.to_thread(index.parse, data, index.node_architecture())
     except ValueError as error:
         raise StorageError(f"'{redact_url(url)}' is not an index of images: {error}") from None
-
-
-async def _read(url: str, max_bytes: int, proxy: str) -> bytes:
-    async with fetching(url, True, proxy) as (_, chunks):
-        return b"".join([chunk async for chunk in _at_most(chunks, max_bytes, url)])
-
-
-async def _at_most(chunks: AsyncIterator[bytes], max_bytes: int, url: str) -> AsyncIterator[bytes]:
-    length = 0
-    async for chunk in chunks:
-        if (length := length + len(chunk)) > max_bytes:
-            raise StorageError(f"'{redact_url(url)}' has more than the {max_bytes} bytes that it may have")
-        yield chunk

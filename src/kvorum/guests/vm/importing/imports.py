@@ -151,7 +151,7 @@ class _Copy:
                     break
             await durable.in_thread(operation.record_volume, volume)
             await Allocation.of(kind).hand_over(copies[target.slot], vmid, rest)
-            options = {"discard": "on"} if kind.capabilities.thin else {}
+            options = {"discard": "on"} if kind.capabilities.thin else kind.entry.new_disk_options
             drives[target.key] = str(Disk("", options).with_volume(volume, await kind.size(volume)))
             self._log.line(f"{target.key}: imported as '{volume}'")
         await durable.in_thread(self._intent.remove)

@@ -22,7 +22,7 @@ from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.vm.config import options
 from kvorum.guests.vm.config.boot import boot_order_for_new_disk
 from kvorum.guests.vm.methods.configuration import changes_of
-from kvorum.guests.volumes.creation import VolumeCreator, check_image
+from kvorum.guests.volumes.creation import VolumeCreator, check_image, with_storage_defaults
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
@@ -278,7 +278,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
             disk = (
                 Disk(str(volume), {})
                 if key.startswith("unused")
-                else Disk.parse(str(volume)).with_volume(volume, size)
+                else with_storage_defaults(key, Disk(str(volume), {}), kind).with_volume(volume, size)
             )
             order, notice = boot_order_for_new_disk(config, {key: str(disk)})
             # The drive's former volume becomes unused if it belongs to the guest.

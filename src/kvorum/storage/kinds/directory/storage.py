@@ -41,6 +41,7 @@ from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory import attributes, copied_snapshots
 from kvorum.storage.kinds.directory.disk_names import DiskName
 from kvorum.storage.model import (
+    DISCARD,
     Capabilities,
     InvalidSetting,
     Setting,
@@ -75,6 +76,7 @@ FOLDER_SETTINGS = (
         "format", label="Default format", advanced=True, choices=("raw", "qcow2"),
         description="The format that a new disk gets if its request names none.",
     ),
+    DISCARD,
     Setting(
         "preallocation", label="Preallocation", advanced=True, choices=("off", "metadata", "falloc", "full"),
         description="How to reserve space for new disk files. The default is off.",

@@ -24,7 +24,7 @@ from kvorum.storage.kinds.lvm.base import VGNAME, LogicalStorage, name_error, ow
 from kvorum.storage.kinds.lvm.group import DEADLINE_S
 from kvorum.storage.kinds.lvm.locator import NoGroup
 from kvorum.storage.kinds.lvm.report import GROWTH, Logical, Report, rows
-from kvorum.storage.model import Capabilities, InvalidSetting, Setting, StorageStatus
+from kvorum.storage.model import DISCARD, Capabilities, InvalidSetting, Setting, StorageStatus
 
 UNERASED = "kvorum-unerased:"
 """The prefix of a new disk's tag. It is followed by the node that is erasing the disk."""
@@ -54,6 +54,7 @@ class LvmStorage(LogicalStorage):
         Setting("saferemove_throughput", ignored="a disk is erased as fast as the storage allows"),
         Setting("saferemove-stepsize", int, ignored="a disk is erased as fast as the storage allows"),
         Setting("snapshot-as-volume-chain", bool, ignored="Kvorum makes no chains of images for snapshots"),
+        DISCARD,
     )  # fmt: skip
 
     @classmethod

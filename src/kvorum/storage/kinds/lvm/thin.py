@@ -17,6 +17,7 @@ from kvorum.storage.kinds.lvm import remedies
 from kvorum.storage.kinds.lvm.base import MARK, VGNAME, LogicalStorage, name_error, tag_options
 from kvorum.storage.kinds.lvm.report import ROLLBACK, Logical, Report, snapshot_volume
 from kvorum.storage.model import (
+    DISCARD,
     Capabilities,
     InvalidSetting,
     Scan,
@@ -44,6 +45,7 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
             "thinpool", fixed=True, required=True, description="The thin pool in the volume group.",
             label="Thin pool", example="data", scan=Scan("lvmthin", "lv", (("vg", "vgname"),)),
         ),
+        DISCARD,
     )  # fmt: skip
 
     @classmethod

@@ -40,6 +40,7 @@ from kvorum.storage.kinds.rbd import client, exports, settings
 from kvorum.storage.kinds.rbd.client import Client, ImageExists
 from kvorum.storage.kinds.rbd.worker import BASE
 from kvorum.storage.model import (
+    DISCARD,
     Capabilities,
     InvalidSetting,
     Secret,
@@ -98,6 +99,7 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
             description="The pool for new disks' data, such as an erasure-coded one.",
         ),
         Setting("krbd", bool),  # QEMU always connects to Ceph itself
+        DISCARD,
     )  # fmt: skip
 
     @classmethod

@@ -43,6 +43,7 @@ from kvorum.storage.kinds.zfspool.datasets import (
     reserve_read_clone,
 )
 from kvorum.storage.model import (
+    DISCARD,
     Capabilities,
     InvalidSetting,
     Scan,
@@ -101,6 +102,7 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
             "mountpoint", label="Mount point", advanced=True,
             description="Where the pool is mounted, if not at /POOL. Only zfs-fuse needs this.",
         ),
+        DISCARD,
     )  # fmt: skip
     supported_content = ("images", "rootdir")
     command_deadline_s = zfs.DEADLINE_S

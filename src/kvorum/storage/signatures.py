@@ -1,7 +1,7 @@
-"""Checks the OpenPGP signature of an image server's index.
+"""Checks the OpenPGP signature of a download.
 
 It uses gpgv. sqv refuses the key of images.linuxcontainers.org, because that key certifies its own name with
-SHA-1. The index itself must be signed with a stronger hash.
+SHA-1. The data itself must be signed with a stronger hash.
 """
 
 from __future__ import annotations
@@ -16,30 +16,36 @@ from kvorum.core.sandbox import Sandbox
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 
-SHIPPED_KEY = Path(__file__).with_name("linuxcontainers.asc")
-"""The key "LXC pre-built images", with the fingerprint E7FB0CAEC8173D669066514CBAEFF88C22F6E216."""
 MAX_KEY_BYTES = 1 << 20
 _DEADLINE_S = 20.0
+_SLOWEST_BYTES_S = 10 << 20
 _ARMOUR = re.compile(
     rb"-----BEGIN PGP PUBLIC KEY BLOCK-----.*?\n\s*?\n([\w+/=\s]*?)(?:\n=....\s*)?-----END", re.S
 )
 
 
-def is_signed(data: bytes, signature: bytes, key: Path) -> bool:
-    """Returns whether one of the keys in a file has signed ``data``. Blocks. Raises ``StorageError``."""
+def is_signed(data: bytes | Path, signature: bytes, key: Path, advice: str) -> bool:
+    """Returns whether one of the keys in a file has signed ``data``. Blocks.
+
+    If ``data`` is a file, everybody must be able to read it. Raises ``StorageError`` with ``advice`` if the
+    key can't be read.
+    """
     with tempfile.TemporaryDirectory(prefix="kvorum-index-") as name:
         folder = Path(name)
         folder.chmod(0o755)
-        files = {"keys.gpg": _keyring(key), "signature": signature, "data": data}
+        files = {"keys.gpg": _keyring(key, advice), "signature": signature}
+        files |= {"data": data} if isinstance(data, bytes) else {}
         for file, content in files.items():
             (folder / file).write_bytes(content)
             (folder / file).chmod(0o644)
+        signed = data if isinstance(data, Path) else folder / "data"
         arguments = ["gpgv", "--homedir", name, "--status-fd", "1", "--weak-digest", "SHA1", "--keyring"]
-        arguments += [str(folder / file) for file in files]
+        arguments += [str(folder / "keys.gpg"), str(folder / "signature"), str(signed)]
+        deadline_s = _DEADLINE_S + signed.stat().st_size / _SLOWEST_BYTES_S
         programs.require("gpgv")
         try:
             status = programs.run(
-                Sandbox(memory_bytes=256 << 20, reads=[folder]).command(arguments), _DEADLINE_S
+                Sandbox(memory_bytes=256 << 20, reads=[folder, signed]).command(arguments), deadline_s
             )
         except programs.ProgramFailed:
             return False
@@ -47,9 +53,8 @@ def is_signed(data: bytes, signature: bytes, key: Path) -> bool:
     return any(line.startswith("[GNUPG:] GOODSIG ") for line in status.splitlines())
 
 
-def _keyring(key: Path) -> bytes:
+def _keyring(key: Path, advice: str) -> bytes:
     """Returns the keys of a file in the binary form, which alone gpgv reads."""
-    advice = "correct 'key' of the option 'templates' in datacenter.cfg"
     try:
         if not key.is_file() or key.stat().st_size > MAX_KEY_BYTES:
             raise StorageError(f"'{key}' is not a file with a public key on this node; {advice}")
