@@ -612,6 +612,7 @@ NOT_KILLED = {
         f"POST /nodes/{{node}}/disks/{kind}": "cut at each step and repaired in node_disks_walk.py"
         for kind in ("directory", "lvm", "lvmthin", "zfs")
     },
+    "POST /kvorum/nodes/{node}/setup/storage": "apt outlives the daemon; the rest are the tasks for disks",
     "POST /nodes/{node}/disks/initgpt": "one program writes to an empty disk, and outlives the daemon",
     "PUT /nodes/{node}/disks/wipedisk": "it can be repeated; cut in node_disks_walk.py",
     "DELETE /nodes/{node}/disks/directory/{name}": "it can be repeated; cut in node_disks_walk.py",

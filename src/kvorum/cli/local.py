@@ -68,6 +68,18 @@ LOCAL: tuple[LocalCommand, ...] = (
         "kvorum.cluster:status_text",
     ),
     LocalCommand(
+        "pvenode setup",
+        "Set up this server: root's password, its name, a bridge, a cluster, a storage and notifications.",
+        "kvorum.cli.setup:run",
+        parameters={
+            "answers": {"description": "Ask nothing, and take the answers from this TOML file; - is stdin."},
+            "dry-run": {
+                "type": "boolean",
+                "description": "Show the server and the plan, and change nothing.",
+            },
+        },
+    ),
+    LocalCommand(
         "pveum user tfa delete",
         "Remove one of a user's second factors, or all of them.",
         "kvorum.cli.tfa_delete:delete",

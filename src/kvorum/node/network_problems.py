@@ -59,12 +59,8 @@ def problems_of(
     nouns = "VMs and containers" if containers else "VMs"
     bridges = {name for name, link in running.links.items() if link.kind == "bridge"}
     configured = [name for name in file.names() if "bridge-ports" in options_of(file, name)]
-    # Docker and libvirt create bridges for themselves, which lead to no card.
-    uplinks = (
-        running.master(name) for name, link in running.links.items() if link.kind in ("", "bond", "vlan")
-    )
-    has_uplink = not bridges.isdisjoint(uplinks)
-    if not configured and not any(name.startswith("vmbr") for name in bridges) and not has_uplink:
+    has_uplink = not bridges.isdisjoint(_uplinks(running))
+    if not configured and not guest_bridges(running):
         yield Problem(
             "no-bridge",
             Severity.WARNING,
@@ -112,6 +108,17 @@ def problems_of(
             )
     if tools.program:
         yield from _problems_of_file(node, file, tools, running, configured)
+
+
+def guest_bridges(running: Running) -> list[str]:
+    """Returns the bridges that are meant for guests. Those of Docker and libvirt lead to no card."""
+    uplinks = _uplinks(running)
+    bridges = (name for name, link in running.links.items() if link.kind == "bridge")
+    return sorted(name for name in bridges if name.startswith("vmbr") or name in uplinks)
+
+
+def _uplinks(running: Running) -> set[str | None]:
+    return {running.master(name) for name, link in running.links.items() if link.kind in ("", "bond", "vlan")}
 
 
 def _unplugged_cards(ports: list[Link]) -> list[str]:

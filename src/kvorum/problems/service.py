@@ -15,9 +15,19 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.guests import GuestManager
+from kvorum.node.host_files import HostFiles
 from kvorum.problems import acknowledgements, report
 from kvorum.problems.causes import by_cause
-from kvorum.problems.checks import clock, file_systems, host_name, packages, ports, sandbox, storages
+from kvorum.problems.checks import (
+    clock,
+    file_systems,
+    host_name,
+    packages,
+    ports,
+    root_password,
+    sandbox,
+    storages,
+)
 from kvorum.problems.checks.port_listener import PortListener
 from kvorum.problems.findings import listed, surroundings
 from kvorum.problems.runner import Runner
@@ -50,6 +60,7 @@ def add_checks(
         checks.add("sandbox", partial(sandbox.check, store.node), every_s=3600)
     if installed:
         checks.add("host-name", partial(host_name.check, store), every_s=30)
+        checks.add("root-password", partial(root_password.check, store.node, HostFiles()))
         checks.add("clock", partial(clock.check, store.node), every_s=30)
         find = partial(file_systems.check, store.node, file_systems.folders(Paths.system()))
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)

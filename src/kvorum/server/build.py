@@ -149,6 +149,8 @@ from kvorum.node.network_apply import NetworkChange
 from kvorum.node.network_host import NetworkHost
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.node.services import ServiceControl
+from kvorum.node.setup import survey as setup_survey
+from kvorum.node.setup.packages import Packages
 from kvorum.node.updates import installer as update_installer
 from kvorum.node.updates import problems as update_problems
 from kvorum.node.updates.apt import Apt
@@ -772,7 +774,13 @@ def _node(
     checks = base.services.get(FileChecks)
     tidy = partial(stale_files.keep_removing, paths, manager)
     part = node_service.running(store, checks, sampler, recorder, control, realm_jobs, base.warn, tidy)
-    return _Package([change.finisher, _disks(base, machine)], part)
+    disks, changes = _disks(base, machine), base.services.get(disk_changes.Changes)
+    add(
+        setup_survey.Survey,
+        setup_survey.Survey(store, base.storages, changes, files, network, machine.installed),
+    )
+    add(Packages, Packages(Apt(machine.root), changes.tools, paths.run / "setup-apt.log"))
+    return _Package([change.finisher, disks], part)
 
 
 def _updates(base: _Base, machine: Machine, manager: GuestManager, notifier: Notifier) -> Part:

@@ -1770,6 +1770,38 @@ export interface Answers {
   "DELETE /kvorum/nodes/{}/root-mail": { data: null };
   "GET /kvorum/nodes/{}/root-mail": { data: { enabled: 0 | 1 } };
   "POST /kvorum/nodes/{}/root-mail": { data: string };
+  "GET /kvorum/nodes/{}/setup": {
+    data: {
+      daemon: number;
+      proposal?: {
+        node: string;
+        has_password: 0 | 1;
+        addresses: Array<string>;
+        address: string;
+        needs_address: 0 | 1;
+        bridge: string;
+        card: string;
+        obstacle: string;
+        cluster: string;
+        members: Array<string>;
+        storages: Array<{ storage: string; type: string; group: string }>;
+        sources: Array<{
+          name: string;
+          kind: "disk" | "group" | "pool";
+          size: number;
+          model: string;
+          serial: string;
+          wwn: string;
+          holds: Array<string>;
+        }>;
+        pooled: Array<string>;
+        installed: Array<"lvmthin" | "zfspool">;
+        targets: Array<string>;
+      };
+    };
+  };
+  "POST /kvorum/nodes/{}/setup/address": { data: null };
+  "POST /kvorum/nodes/{}/setup/storage": { data: string };
   "DELETE /kvorum/nodes/{}/templates": { data: null };
   "GET /kvorum/nodes/{}/updates": {
     data: {

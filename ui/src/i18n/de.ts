@@ -600,6 +600,7 @@ export const de: Dictionary = {
       dirremove: "Verzeichnis {id} entfernen",
       lvmcreate: "Volume-Group {id} erstellen",
       lvmremove: "Volume-Group {id} entfernen",
+      setupstorage: "Storage {id} einrichten",
       lvmthincreate: "Thin-Pool {id} erstellen",
       lvmthinremove: "Thin-Pool {id} entfernen",
       zfscreate: "ZFS-Pool {id} erstellen",

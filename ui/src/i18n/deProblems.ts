@@ -147,6 +147,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} heißt jetzt „{name}“ und findet nach einem Neustart seine Gäste nicht.|Führen Sie dort „hostnamectl set-hostname {node}“ aus. Zum Umbenennen dient „pvecm rename“.",
     "host-name-unresolved":
       "Der Name {node} wird nicht aufgelöst. In Zertifikat und Mails fehlt die Domain.|Tragen Sie dort „ADRESSE {node}.DOMAIN {node}“ in /etc/hosts ein.",
+    "root-without-password":
+      "Root hat auf {node} kein Passwort und kann sich dort nicht an der Weboberfläche anmelden.|Führen Sie auf {node} „pvenode setup“ oder „passwd root“ aus.",
     "host-name-ambiguous":
       "Der Name {node} zeigt auf keine Adresse des Knotens ({addresses}).|Tragen Sie in /etc/hosts die Adresse ein, unter der andere Knoten ihn erreichen sollen.",
     "storage-unavailable":

@@ -581,6 +581,7 @@ export const en = {
       dirremove: "Remove directory",
       lvmcreate: "Create volume group",
       lvmremove: "Remove volume group",
+      setupstorage: "Set up storage",
       lvmthincreate: "Create thin pool",
       lvmthinremove: "Remove thin pool",
       zfscreate: "Create ZFS pool",

@@ -158,7 +158,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(spice|tpm)-/, { guest: "hardware", node: "shell" }],
   [/^device-/, { guest: "hardware", node: "devices" }],
   [/^guest-cannot-start$|^container-volume/, { guest: "hardware" }],
-  [/^(move-unconfirmed|sandbox-unavailable)$/, { node: "shell" }],
+  [/^(move-unconfirmed|root-without-password|sandbox-unavailable)$/, { node: "shell" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],
   [/^update-/, { node: "updates" }],

@@ -139,13 +139,24 @@ class Changes:
                 (group,) = [
                     row for row in await self.report("vg", "vg_name,vg_free") if row["vg_name"] == name
                 ]
-                data, metadata = thin_sizes(int(group["vg_free"]))
-                sizes = ("--size", f"{data}b", "--poolmetadatasize", f"{metadata}b")
-                pool = ("--type", "thin-pool", "--zero", "y", "--name", name)
-                await self.run(log, *lvm("lvcreate", "--yes", *pool, *sizes, name))
-                if shutil.which("thin_check") is None:
-                    log.warn("LVM may not activate the pool after a reboot; install thin-provisioning-tools")
+                await self.make_thin_pool(name, name, int(group["vg_free"]), log)
             await self._settle(device)
+
+    async def make_thin_pool(self, group: str, name: str, free: int, log: Log) -> None:
+        """Make a thin pool in ``free`` bytes of a volume group.
+
+        A stopped task waits for LVM, which would otherwise leave the pool's parts in the group.
+        """
+        data, metadata = thin_sizes(free)
+        sizes = ("--size", f"{data}b", "--poolmetadatasize", f"{metadata}b")
+        pool = ("--type", "thin-pool", "--zero", "y", "--name", name)
+        creation = asyncio.create_task(self.run(log, *lvm("lvcreate", "--yes", *pool, *sizes, group)))
+        try:
+            await asyncio.shield(creation)
+        finally:
+            await asyncio.wait([creation])
+        if shutil.which("thin_check") is None:
+            log.warn("LVM may not activate the pool after a reboot; install thin-provisioning-tools")
 
     async def make_pool(
         self,

@@ -27,6 +27,11 @@ def real_path(path: str | Path) -> str:
     return os.path.realpath(path)
 
 
+def is_lun(device: str) -> bool:
+    """Returns whether a disk or partition is reached by iSCSI."""
+    return "/session" in real_path(inventory.members(device)[-1])
+
+
 def guest_devices(store: Store) -> dict[str, tuple[GuestType, str]]:
     """Maps each device that a guest's configuration names, also in a snapshot, to the guest's type and id.
 
@@ -68,7 +73,7 @@ async def require_idle(tools: Tools, store: Store, device: str, serial: str | No
         )
     if "vmid" in row:
         raise DiskError(f"{row['used']} has '{device}' in its configuration; remove it there first")
-    if "/session" in real_path(inventory.members(str(disk["devpath"]))[-1]):
+    if is_lun(str(disk["devpath"])):
         raise DiskError(f"'{device}' is an iSCSI LUN, which other nodes may use; change it in a shell")
     if row.get("used") in inventory.SYSTEM_PARTITIONS.values():
         raise DiskError(

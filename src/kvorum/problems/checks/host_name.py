@@ -15,10 +15,8 @@ from dataclasses import dataclass
 from kvorum.cluster import default_address, local_addresses
 from kvorum.cluster.current import configuration_of
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.storage.host.probe import Probe
+from kvorum.node.host_identity import resolve
 from kvorum.store import Store
-
-LOOKUP_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,17 +54,10 @@ async def check(store: Store) -> list[Problem]:
     node, cluster = store.node, configuration_of(store)
     own = cluster.node(node) if cluster is not None else None
     link_names = list(own.addresses.values()) if own is not None else []
-    resolved, *of_links = await asyncio.gather(*map(_resolve, [node, *link_names]))
+    resolved, *of_links = await asyncio.gather(*map(resolve, [node, *link_names]))
     links = dict(zip(link_names, of_links, strict=True)) if cluster is not None else None
     local = await asyncio.to_thread(local_addresses)
     return judge(Names(node, socket.gethostname().partition(".")[0], resolved, local, links))
-
-
-async def _resolve(name: str) -> list[str]:
-    """Returns a name's addresses. A name server that does not answer in time counts as "no address"."""
-    # A thread of its own, so that a dead name server does not occupy the daemon's thread pool.
-    lookup = Probe(name, lambda: socket.getaddrinfo(name, None, type=socket.SOCK_STREAM))
-    return [str(address[0]) for *_, address in (await lookup.ask(LOOKUP_S)).value or ()]
 
 
 def _is_loopback(address: str) -> bool:

@@ -1,0 +1,155 @@
+"""Collects a server's facts. It changes nothing, and opens no disk by itself."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from kvorum.cluster import local_addresses
+from kvorum.cluster.current import configuration_of
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_types import GuestType
+from kvorum.node import network_bridge
+from kvorum.node.disks import guard, zpool
+from kvorum.node.disks.changes import Changes
+from kvorum.node.disks.inventory import Row
+from kvorum.node.disks.tools import DiskError
+from kvorum.node.host_files import HostFiles
+from kvorum.node.host_identity import resolve, root_has_password
+from kvorum.node.interfaces import Interfaces
+from kvorum.node.network_apply import CURRENT
+from kvorum.node.network_host import NetworkHost
+from kvorum.node.network_problems import guest_bridges
+from kvorum.node.network_sources import sourced
+from kvorum.node.setup.facts import Disk, Facts, Group, Network, Pool, Storage, StorageType
+from kvorum.notifications.notifier import configuration
+from kvorum.storage import Storages
+from kvorum.store import Store
+
+_PROGRAMS: Mapping[StorageType, Sequence[str]] = {"lvmthin": ("lvm", "thin_check"), "zfspool": ("zpool",)}
+_SHARED = ("/dev/mapper/mpath", "/dev/mapper/3", "/dev/drbd")
+"""How the devices of DRBD and multipath begin. Multipath names a LUN by a number or by its WWID."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """Looks at this server. Only a daemon that ``owns_host`` may set it up; ``kvorum serve`` does not."""
+
+    store: Store
+    storages: Storages
+    changes: Changes
+    files: HostFiles
+    host: NetworkHost
+    owns_host: bool
+
+    async def facts(self) -> Facts:
+        """Returns the server's facts. Raises ``KvorumError``."""
+        store, cluster = self.store, configuration_of(self.store)
+        rows = await asyncio.to_thread(_present_disks, guard.guest_devices(store))
+        groups, pools = await self._groups_and_pools(rows)
+        targets = configuration(store).targets.values()
+        return Facts(
+            node=store.node,
+            has_password=await asyncio.to_thread(root_has_password, self.files),
+            network=await self._network(),
+            cluster=cluster.cluster_name if cluster else "",
+            members=[node.name for node in cluster.nodes] if cluster else (),
+            disks=disks_of(rows),
+            groups=groups,
+            pools=pools,
+            storages=[
+                Storage(
+                    entry.id, entry.type, entry.options, not entry.nodes or store.node in entry.nodes,
+                    entry.holds_disks and not entry.disabled, entry.shared,
+                )
+                for entry in self.storages.config().entries
+            ],
+            installed=await asyncio.to_thread(_installed),
+            targets=[target.name for target in targets if target.origin == "user-created"],
+        )  # fmt: skip
+
+    async def _network(self) -> Network:
+        running = await self.host.running()
+        routed = {
+            str(own.interface.ip)
+            for link in running.links.values()
+            if link.gateways
+            for own in link.addresses
+        }
+        local = await asyncio.to_thread(local_addresses)
+        network = Network(
+            sorted(local, key=lambda address: (":" in address, address not in routed)),
+            await resolve(self.store.node),
+            bridge=next(iter(guest_bridges(running)), ""),
+        )
+        try:
+            file = Interfaces.parse(await asyncio.to_thread(self.files.read, CURRENT))
+            included = await asyncio.to_thread(sourced, self.files, file)
+            foreign = await asyncio.to_thread(self.host.foreign, running.links.values())
+            facts = network_bridge.Facts(file, included, running, foreign)
+            return replace(network, card=network_bridge.plan(facts, network_bridge.DEFAULT_BRIDGE, None).card)
+        except ParameterError as error:
+            return replace(network, obstacle="; ".join(error.errors.values()))
+        except KvorumError as error:
+            return replace(network, obstacle=str(error))
+
+    async def _groups_and_pools(self, rows: Sequence[Row]) -> tuple[list[Group], list[Pool]]:
+        changes = self.changes
+        own = await changes.without_guests(self.store)
+        members = await changes.report("pv", "pv_name,vg_name,vg_free", *own)
+        volumes = await changes.report("lv", "lv_name,vg_name,lv_attr,lv_size", *own) if members else []
+        pools = [
+            Pool("lvmthin", row["lv_name"], row["vg_name"], int(row["lv_size"]))
+            for row in volumes
+            if row["lv_attr"].startswith("t")
+        ]
+        with suppress(DiskError):  # the programs may be there without the kernel's module
+            pools += [Pool("zfspool", name) for name in await zpool.states(changes.tools)]
+        return groups_of(members, rows), pools
+
+
+def disks_of(rows: Sequence[Row]) -> list[Disk]:
+    """Returns the whole disks among the rows of the list of disks."""
+    disks = []
+    for row in (row for row in rows if "parent" not in row):
+        family = [row, *(part for part in rows if part.get("parent") == row["devpath"])]
+        disks.append(
+            Disk(
+                str(row["devpath"]).removeprefix("/dev/"),
+                int(str(row["size"])),
+                model=str(row.get("model", "")),
+                serial=str(row.get("serial", "")),
+                wwn=str(row.get("wwn", "")),
+                uses=list(dict.fromkeys(str(each["used"]) for each in family if "used" in each)),
+                has_guest=any("vmid" in each for each in family),
+            )
+        )
+    return disks
+
+
+def groups_of(members: Sequence[Mapping[str, str]], rows: Sequence[Row]) -> list[Group]:
+    """Returns the volume groups of LVM's report of physical volumes."""
+    remote = {row["devpath"] for row in rows if row.get("used") == "iSCSI"}
+    shared = {
+        row["vg_name"] for row in members if row["pv_name"] in remote or row["pv_name"].startswith(_SHARED)
+    }
+    free = {row["vg_name"]: int(row["vg_free"]) for row in members if row["vg_name"]}
+    return [Group(name, size, is_local=name not in shared) for name, size in free.items()]
+
+
+def _present_disks(guests: Mapping[str, tuple[GuestType, str]]) -> list[Row]:
+    """A container sees its host's disks in sysfs, but has no devices for them."""
+    rows = guard.listing(guests)
+    return [
+        row | ({"used": "iSCSI"} if guard.is_lun(str(row["devpath"])) else {})
+        for row in rows
+        if Path(str(row["devpath"])).exists()
+    ]
+
+
+def _installed() -> list[StorageType]:
+    return [type for type, programs in _PROGRAMS.items() if all(map(shutil.which, programs))]

@@ -1,0 +1,119 @@
+"""Tests ``pvenode setup`` against a fake daemon. Root always has a password here, so none is ever set."""
+
+from __future__ import annotations
+
+import io
+import signal
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from kvorum.cli import setup
+from kvorum.cli.main import main
+from kvorum.cli.setup_questions import Interview
+from kvorum.node.setup.facts import Disk, Facts, Network
+from kvorum.node.setup.plan import plan
+from kvorum.node.setup.proposal import GIB, propose
+
+FACTS = Facts(
+    "n1", network=Network(["192.0.2.1"], ["127.0.1.1"], card="eno1"), disks=[Disk("sdb", 9 * GIB, "", "S1")]
+)
+STATE, BRIDGE = "GET /kvorum/nodes/localhost/setup", "/kvorum/nodes/n1/network/bridge"
+FINGERPRINT = ":".join(["AB"] * 32)
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+@pytest.fixture
+def server(api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setenv("KVORUM_ROOT", str(tmp_path))
+    monkeypatch.setattr(setup, "_set_password", lambda step: pytest.fail("this is the test's own host"))
+    api.default_answer = ("200 OK", b"{}")
+    api.answer(STATE, {"daemon": 1, "proposal": propose(FACTS)})
+    return api
+
+
+def posts(api) -> list[str]:
+    return [path for verb, path, _ in api.requests if verb == "POST" and path != "/cluster/problems"]
+
+
+def typing(monkeypatch: pytest.MonkeyPatch, *lines: str) -> int:
+    monkeypatch.setattr("sys.stdin", Terminal("".join(f"{line}\n" for line in lines)))
+    return main("pvenode", ["setup"])
+
+
+def from_file(tmp_path: Path, text: str, *options: str) -> int:
+    (tmp_path / "answers.toml").write_text(text)
+    return main("pvenode", ["setup", "--answers", str(tmp_path / "answers.toml"), *options])
+
+
+def test_enter_and_yes_never_choose_a_disk(server, monkeypatch, capsys) -> None:
+    assert typing(monkeypatch, "", "", "", "yes", "", "", "yes") == 0
+    assert posts(server) == [BRIDGE]
+    assert "'yes' is not an unused disk" in capsys.readouterr().out
+
+
+def test_a_typed_disk_is_erased_only_after_a_yes(server, monkeypatch, capsys) -> None:
+    assert typing(monkeypatch, "", "no", "", "sdb", "", "", "no") == 255
+    assert "1. ERASE sdb (9 GiB, serial S1, empty)" in capsys.readouterr().out and posts(server) == []
+    assert typing(monkeypatch, "", "no", "", "sdb", "", "", "yes") == 0
+    assert posts(server) == ["/kvorum/nodes/n1/setup/storage"]
+
+
+def test_an_interrupted_interview_changes_nothing(server, monkeypatch, capsys) -> None:
+    assert typing(monkeypatch, "n2", "yes") == 130
+    assert "nothing was changed" in capsys.readouterr().err and posts(server) == []
+
+
+def test_without_a_terminal_it_names_the_option(server, monkeypatch, capsys) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO("yes\n" * 9))
+    assert main("pvenode", ["setup"]) == 255
+    assert "--answers" in capsys.readouterr().err and server.requests == []
+
+
+def test_a_node_without_the_package_is_not_set_up(server, tmp_path, capsys) -> None:
+    server.answer(STATE, {"daemon": 1})
+    assert from_file(tmp_path, "") == 255
+    assert "does not set up its server" in capsys.readouterr().err
+
+
+def test_a_dry_run_and_a_wrong_file_change_nothing(server, tmp_path, capsys) -> None:
+    assert from_file(tmp_path, 'name = "n2"', "--dry-run") == 0
+    assert "1. Rename the server from n1 to n2." in capsys.readouterr().out
+    assert from_file(tmp_path, 'name = "n2"\n[storage]\ndisks = ["S2"]') == 255
+    assert posts(server) == []
+
+
+def test_the_step_after_a_renaming_waits_for_the_new_daemon(server, tmp_path) -> None:
+    server.answer(STATE, *({"daemon": pid, "proposal": propose(FACTS)} for pid in (1, 1, 1, 2)))
+    assert from_file(tmp_path, 'name = "n2"') == 0
+    last_words = [path.rpartition("/")[2] for _, path, _ in server.requests]
+    assert last_words[:6] == ["setup", "setup", "rename", "setup", "setup", "bridge"]
+
+
+def test_a_failed_step_ends_the_setup(server, tmp_path, capsys) -> None:
+    server.refuse(f"POST {BRIDGE}", "409 Conflict", {"message": "other changes are pending"})
+    assert from_file(tmp_path, '[cluster]\ncreate = "home"') == 255
+    assert "pending\nThe setup has stopped in step 1 of 2" in capsys.readouterr().err
+    assert posts(server) == [BRIDGE]
+
+
+def test_ctrl_c_lets_the_bridge_finish_and_begins_nothing_more(server, tmp_path, monkeypatch, capsys) -> None:
+    server.answer(f"POST {BRIDGE}", "UPID:")
+    monkeypatch.setattr(setup, "follow", lambda *_: signal.raise_signal(signal.SIGINT) or 0)
+    assert from_file(tmp_path, '[cluster]\ncreate = "home"') == 130
+    assert "interrupted after step 1 of 2" in capsys.readouterr().err and posts(server) == [BRIDGE]
+
+
+def test_secrets_are_typed_unseen_and_a_join_asks_for_no_notifications() -> None:
+    proposal = propose(replace(FACTS, has_password=False))
+    seen = iter(["", "no", "join", "192.0.2.9", "yes", ""])
+    unseen = iter(["short", "long enough", "mistyped", "long enough", "long enough", "theirs"])
+    interview = Interview(proposal, lambda _: next(seen), lambda _: next(unseen), lambda _: FINGERPRINT)
+    password, join = plan(proposal, *interview.run())
+    assert password.parameters == {"text": "long enough"}
+    assert (join.parameters["password"], join.parameters["fingerprint"]) == ("theirs", FINGERPRINT)

@@ -1,0 +1,65 @@
+"""Tests how the setup installs packages, with a private apt and a stand-in for systemd."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog
+from kvorum.node.disks.tools import DiskError, Tools
+from kvorum.node.setup.packages import CONTRIB, Packages
+from kvorum.node.updates.apt import Apt
+
+SOURCES = """deb [signed-by=/usr/share/keyrings/debian.gpg] http://mirror.invalid/debian/ trixie main
+deb http://mirror.invalid/debian trixie-updates main contrib
+deb-src http://mirror.invalid/debian trixie main
+deb http://vendor.invalid/debian trixie main
+"""
+
+
+class DebianApt(Apt):
+    async def ask(self, argv, proxy=""):
+        return "http://mirror.invalid/debian/ trixie\nhttp://mirror.invalid/debian/ trixie-updates\n"
+
+
+class Recorded(Tools):
+    """Runs nothing. With ``error``, an installation fails with that output."""
+
+    def __init__(self, output: Path, error: str) -> None:
+        self.commands: list[str] = []
+        self.output, self.error = output, error
+
+    async def run(self, *command: str, **options: object) -> str:
+        self.commands.append(" ".join(command))
+        if self.error and "install" in command:
+            self.output.write_text(self.error)
+            raise DiskError("systemd-run failed")
+        return ""
+
+
+def packages(root: Path, error: str = "") -> Packages:
+    (root / "etc/apt").mkdir(parents=True)
+    (root / "etc/apt/sources.list").write_text(SOURCES)
+    (root / "apt.conf").touch()
+    return Packages(DebianApt(root), Recorded(root / "apt.log", error), root / "apt.log")
+
+
+async def test_zfs_gets_contrib_only_where_debian_lacks_it(tmp_path: Path) -> None:
+    host = packages(tmp_path)
+    await host.install("zfspool", "http://anna:secret@proxy.invalid", DaemonLog())
+    assert (tmp_path / CONTRIB).read_text() == (
+        "Types: deb\nURIs: http://mirror.invalid/debian\nSuites: trixie\nComponents: contrib\n"
+        "Signed-By: /usr/share/keyrings/debian.gpg\n"
+    )
+    *_, update, install = host.tools.commands
+    assert update.endswith(" update") and install.endswith("linux-headers-amd64 zfs-dkms zfsutils-linux")
+    assert "secret" not in install and not list(tmp_path.glob("*.env"))
+
+
+async def test_without_internet_the_sources_stay_as_they_were(tmp_path: Path) -> None:
+    host = packages(tmp_path, "E: Failed to fetch http://mirror.invalid/zfs.deb\nE: Unable to fetch some\n")
+    with pytest.raises(KvorumError, match=r"not installed \(Failed to fetch .*zfs.deb\); check the server's"):
+        await host.install("zfspool", "", DaemonLog())
+    assert not (tmp_path / CONTRIB).exists()
