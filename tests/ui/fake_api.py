@@ -27,6 +27,7 @@ import fake_protect
 import fake_replication
 import fake_rights
 import fake_rolling
+import fake_setup
 import fake_storage
 import fake_updates
 import fake_verdicts
@@ -143,6 +144,7 @@ def application(world: World) -> web.Application:
     app.router.add_post(f"{api}/access/ticket", fake_access.ticket)
     app.router.add_get("/api2/events", fake_events.events)
     fake_disks.add_routes(app.router, api)
+    fake_setup.add_routes(app.router, api)
     fake_updates.add_routes(app.router, api)
     app.router.add_post(f"{api}/access/tfa/{{user}}", fake_access.add_factor)
     app.router.add_delete(f"{api}/access/tfa/{{user}}/{{id}}", fake_access.remove_factor)

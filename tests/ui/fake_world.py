@@ -17,6 +17,7 @@ from fake_guests import Consoles, GuestDetails
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import plain
+from kvorum.node.setup.facts import Facts
 from kvorum.server import replies
 
 PAGE = Path(__file__).parents[2] / "src" / "kvorum" / "server" / "page"
@@ -166,6 +167,8 @@ class World:
     requests: list[tuple[str, str, dict[str, str]]] = field(default_factory=list)
     clustered: bool = True
     """Whether the node ``pve``, which serves the API, is in a cluster."""
+    server: Facts | None = None
+    """What the setup finds on a node. Without it, the setup proposes nothing."""
     votes: dict[str, int] = field(default_factory=lambda: dict.fromkeys(NODES, 1))
     device: Json = field(default_factory=dict)
     """The QDevice's status; empty without one."""

@@ -13,6 +13,7 @@ import { useChangeRefusal } from "../shell/ListPanel";
 import { Act, Panel } from "../shell/parts";
 import { hrefOf, type Route } from "../shell/route";
 import { isVm, type Cluster } from "../tree/model";
+import { useServerSteps } from "./serverSteps";
 import "../protection/protection.css";
 
 const CreateWizard = laterDialog(async () => (await import("../create/CreateWizard")).default);
@@ -31,7 +32,9 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
   const [creating, setCreating] = useState(false);
   const guest = cluster.guests.find(isVm);
   const node = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
-  if (isHidden || !node || (guest && jobs?.length !== 0 && isNotified !== false && !creating)) return null;
+  const isOver = isHidden || Boolean(guest && jobs?.length !== 0 && isNotified !== false && !creating);
+  const server = useServerSteps(node?.name ?? "", !isOver && node !== undefined);
+  if (isOver || !node) return null;
   const storage = node.storages.find(({ resource }) => resource.content?.split(",").includes("iso"))?.name;
   const link = (route: Route, text: string) => <a href={hrefOf(route)}>{text}</a>;
   const images: Route = storage
@@ -75,17 +78,27 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
   return (
     <Panel title={p.title} aside={<Act name={p.hide} onClick={hide} />}>
       <ol className="kv-checklist">
-        {steps.map(([name, title, isDone, button]) => (
+        {[
+          ...server.steps,
+          ...steps.map(([name, title, isDone, button]) => ({
+            name,
+            title,
+            text: p.texts[name],
+            isDone,
+            button,
+          })),
+        ].map(({ name, title, text, isDone, button }) => (
           <li key={name}>
             <Mark state={isDone ? "done" : "waiting"} />
             <div>
               {title}
-              <p className="kv-quiet">{p.texts[name]}</p>
+              <p className="kv-quiet">{text}</p>
               {button && <p className="kv-spaced">{button}</p>}
             </div>
           </li>
         ))}
       </ol>
+      {server.dialog}
       {creating && <CreateWizard cluster={cluster} node={node.name} onClose={() => setCreating(false)} />}
     </Panel>
   );

@@ -21,6 +21,8 @@ export interface FieldSpec {
   hint?: string;
   placeholder?: string;
   isRequired?: boolean;
+  /** The text that the user must type before the form can be sent, such as the name of what is erased. */
+  mustBe?: string;
   isDisabled?: boolean;
   /** Whether the field is folded away under "More settings". */
   isRare?: boolean;
@@ -81,7 +83,9 @@ export function FormDialog({ initial, fields, save, onClose, onEdit, children, .
       {...frame}
       focus="#dialog-form :is(input, select, textarea)"
       attempt={state}
-      ready={specs.every(({ name, isRequired }) => !isRequired || shown[name] !== "")}
+      ready={specs.every(({ name, isRequired, mustBe }) =>
+        mustBe === undefined ? !isRequired || shown[name] !== "" : shown[name]?.trim() === mustBe,
+      )}
       onSubmit={() => void attempt(() => save(shown).then(onClose))}
       onClose={onClose}
     >

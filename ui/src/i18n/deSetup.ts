@@ -1,0 +1,29 @@
+import type { Shape } from "./en";
+import type { enSetup } from "./enSetup";
+
+/** The first steps that set up the server, in German. */
+export const deSetup: Shape<typeof enSetup> = {
+  address: "Adresse des Servers wählen",
+  addressText: (node) =>
+    `Der Name ${node} muss auf die Adresse zeigen, unter der andere Server ihn erreichen.`,
+  choose: "Adresse wählen",
+  addressLabel: "Adresse",
+  save: "Speichern",
+  bridge: "Den Gästen ein Netz geben",
+  bridgeText: (card) => `Eine Bridge auf ${card} verbindet sie. Der Server behält seine Adressen.`,
+  bridgeDone: (bridge) => `Gäste nutzen die Bridge ${bridge}.`,
+  noCard: "Keine Netzwerkkarte bietet sich an. Legen Sie die Bridge im Netzwerk des Knotens an.",
+  storage: "Storage mit Snapshots anlegen",
+  storageText: (source) => `Gäste bekommen schnelle Snapshots und Klone. Platz ist auf ${source}.`,
+  storageDone: (storages) => `Die Disks der Gäste haben Platz auf ${storages}.`,
+  make: "Storage anlegen",
+  where: "Ort",
+  empty: "leer",
+  holds: (content) => `enthält Daten: ${content}`,
+  kinds: { group: "frei in einer Volume-Group", pool: "ein Pool ohne Storage" },
+  type: "Typ",
+  installs: "Der Knoten installiert zuerst die fehlenden Pakete.",
+  installsZfs:
+    "Der Knoten trägt Debians Komponente contrib in apt ein und baut ZFS. Das dauert einige Minuten.",
+  confirm: (disk) => `Geben Sie ${disk} ein, um diesen Datenträger zu löschen`,
+};
