@@ -52,11 +52,17 @@ class Server:
     def shell(self, script: str) -> str:
         return self.run("sh", "-ec", script)
 
-    def install(self, *packages: str) -> None:
+    def skip_slow_triggers(self) -> None:
         """Saves the minutes for the manual pages' index, and for an initramfs that QEMU would not load."""
         self.shell(
             "echo update_initramfs=no >/etc/initramfs-tools/update-initramfs.conf\n"
-            "rm -f /var/lib/man-db/auto-update; apt-get update -qq\n"
+            "rm -f /var/lib/man-db/auto-update"
+        )
+
+    def install(self, *packages: str) -> None:
+        self.skip_slow_triggers()
+        self.shell(
+            "apt-get update -qq\n"
             f"apt-get install -qq -y --no-install-recommends {' '.join(packages)} >/dev/null"
         )
 
@@ -94,20 +100,21 @@ class Server:
         )
 
     def create_guest(self, vmid: int, *settings: str, disk: str = "local:0.0157,format=qcow2") -> Guest:
-        """Creates the test guest, with a card on vmbr0 and a small disk for its numbers.
-
-        QEMU loads the guest's kernel itself, because a boot loader takes minutes under nested KVM.
-        """
+        """Creates the test guest, with a card on vmbr0 and a small disk for its numbers."""
         guest = Guest(self.lab, vmid)
-        append = re.search(r"APPEND (.*)", (image.GUEST_FILES / "syslinux.cfg").read_text())[1]
-        boot = f"-kernel {GUEST_FILES}/vmlinuz -initrd {GUEST_FILES}/initrd -append '{append}'"
         self.run(
             *("qm", "create", str(vmid), "--memory", "160", "--vga", "none", "--serial0", "socket"),
             *("--net0", f"virtio={guest.mac},bridge=vmbr0", "--virtio0", disk),
-            *("--args", boot, *settings),
+            *("--args", guest_arguments(), *settings),
         )
-        self.lab.exec("switch", ["ip", "route", "replace", "198.19.0.0/16", "dev", "sw0"], check=True)
+        guest.add_route()
         return guest
+
+
+def guest_arguments() -> str:
+    """Lets QEMU load the test guest's kernel itself, because a boot loader takes minutes under nested KVM."""
+    append = re.search(r"APPEND (.*)", (image.GUEST_FILES / "syslinux.cfg").read_text())[1]
+    return f"-kernel {GUEST_FILES}/vmlinuz -initrd {GUEST_FILES}/initrd -append '{append}'"
 
 
 @dataclass(frozen=True)
@@ -120,6 +127,10 @@ class Guest:
     @property
     def mac(self) -> str:
         return f"52:54:00:6b:01:{self.vmid % 250 + 1:02x}"
+
+    def add_route(self) -> None:
+        """Lets the router reach the guest."""
+        self.lab.exec("switch", ["ip", "route", "replace", "198.19.0.0/16", "dev", "sw0"], check=True)
 
     def report(self, wanted: Callable[[dict], bool] = lambda report: True, timeout_s: float = 1200) -> dict:
         """Waits until the guest answers over HTTP with a report that ``wanted`` accepts, and returns it."""

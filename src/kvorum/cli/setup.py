@@ -55,11 +55,11 @@ def run(answers: str = "", dry_run: str = "0") -> str:
     carry_out(client, steps)
     with suppress(CommandFailure):
         client.call("POST", "/cluster/problems")  # so that the list no longer has what the setup has mended
-    address = _proposal(client)["address"] or local_node()
-    return (
-        f"\nThe server is set up. Open https://{f'[{address}]' if ':' in address else address}:8006 and log "
-        "in as root.\n'pvenode problems' lists what else needs you."
-    )
+    proposal = _proposal(client)
+    address = proposal["address"] or local_node()
+    page = f"https://{f'[{address}]' if ':' in address else address}:8006"
+    login = "log in as root" if proposal["has_password"] else "log in as root, after 'passwd root'"
+    return f"\nThe server is set up. Open {page} and {login}.\n'pvenode problems' lists what else needs you."
 
 
 def _proposal(client: Client) -> Proposal:

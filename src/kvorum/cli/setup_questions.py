@@ -43,11 +43,10 @@ def findings(proposal: Proposal) -> str:
         "Root's password": "is set, and stays" if proposal["has_password"] else "none",
         "Bridge for guests": proposal["bridge"] or no_bridge,
         "Cluster": f"{proposal['cluster']} ({members})" if proposal["cluster"] else "none",
-        "Storage with snapshots": ", ".join(row["storage"] for row in proposal["storages"])
-        or "only 'local', on the system's disk",
+        "Storage pool": ", ".join(row["storage"] for row in proposal["storages"]) or "none",
         "Notifications": ", ".join(proposal["targets"]) or "only root's local mail",
     }
-    lines = [f"{title + ':':<24}{text}" for title, text in rows.items()]
+    lines = [f"{title + ':':<19}{text}" for title, text in rows.items()]
     if proposal["sources"]:
         lines += ["Room for a storage:", *_places(proposal)]
     return "\n".join(lines)

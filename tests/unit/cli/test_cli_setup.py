@@ -77,7 +77,7 @@ def test_without_a_terminal_it_names_the_option(server, monkeypatch, capsys) -> 
 
 def test_a_node_without_the_package_is_not_set_up(server, tmp_path, capsys) -> None:
     server.answer(STATE, {"daemon": 1})
-    assert from_file(tmp_path, "") == 255
+    assert from_file(tmp_path, "bridge = true") == 255
     assert "does not set up its server" in capsys.readouterr().err
 
 

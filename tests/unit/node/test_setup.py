@@ -85,7 +85,7 @@ def test_the_same_answers_do_nothing_the_second_time() -> None:
 
 
 def test_no_answer_erases_nothing() -> None:
-    assert [step.kind for step in steps(FRESH, "")] == ["bridge"]
+    assert [step.kind for step in steps(FRESH, "# nothing")] == ["bridge"]
     assert steps(FRESH, "bridge = false") == []
 
 
@@ -151,9 +151,9 @@ def test_nodes_share_a_storage_name_only_for_equal_pools() -> None:
 
 def test_only_a_name_that_leaves_a_doubt_gets_an_address() -> None:
     two = replace(FRESH, network=Network(["192.0.2.1", "172.17.0.1"], ["127.0.1.1"]))
-    assert [step.parameters for step in steps(two, "")] == [{"address": "192.0.2.1"}]
+    assert [step.parameters for step in steps(two, "# nothing")] == [{"address": "192.0.2.1"}]
     assert [step.parameters for step in steps(two, 'address = "172.17.0.1"')] == [{"address": "172.17.0.1"}]
-    assert steps(replace(two, cluster="home"), "") == []
+    assert steps(replace(two, cluster="home"), "# nothing") == []
     assert not propose(FRESH)["needs_address"]
 
 
@@ -185,6 +185,8 @@ def test_the_hosts_file_keeps_all_other_names(before: str, after: str) -> None:
         (FRESH, '[storage]\ndisks = ["S1"]\ntype = "zfs"\nraid = "mirror"', "needs at least 2 disks"),
         (FRESH, '[storage]\nvolume-group = "sdb"', "'sdb' is not an unused disk or a volume group"),
         (FRESH, '[storage]\nvolume-group = "vg0"\ntype = "zfs"', "ZFS needs whole disks"),
+        (FRESH, "\n", "the file is empty"),
+        (FRESH, 'root-password = "secret\xa0words"', "printable"),
         (FRESH, "[storage]", "either 'disks' or 'volume-group'"),
         (FRESH, '[storage]\ndisks = "S1"', "'storage.disks' must be a list"),
         (FRESH, "[storage]\ndisks = [123]", "'storage.disks' must have a text in quotes"),

@@ -129,7 +129,7 @@ def _disk(name: str, file: Path, *, slot: int) -> tuple[str, ...]:
     # Without flushes, a power cut still loses the server's page cache, and nothing that reached the disk.
     return (
         *("-drive", f"file={file},format=raw,if=none,id={name},cache=unsafe,discard=unmap"),
-        *("-device", f"virtio-blk-pci,drive={name},addr={slot},serial={name}"),
+        *("-device", f"virtio-blk-pci,drive={name},addr={slot},serial=LAB-{name}"),
     )
 
 

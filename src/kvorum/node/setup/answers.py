@@ -70,6 +70,8 @@ def parse(data: bytes) -> Answers:
     """Returns the answers in a file. Raises ``SetupError``, whose message quotes no secret."""
     if len(data) > MAX_BYTES:
         raise SetupError(f"the file is larger than {MAX_BYTES >> 10} KiB, so it is not a file of answers")
+    if not data.strip():
+        raise SetupError("the file is empty; to take only what is proposed, write bridge = true")
     try:
         # A guessed encoding could turn a password into another one.
         text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
