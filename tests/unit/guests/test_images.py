@@ -82,6 +82,12 @@ def test_a_storage_with_snapshots_beats_a_larger_one_without() -> None:
     assert [plan.best_bridge(each) for each in (["br0", "vmbr0"], ["lan", "dmz"], [])] == ["vmbr0", "dmz", ""]
 
 
+def test_a_pool_with_room_beats_a_larger_system_disk() -> None:
+    local = plan.Candidate("local", True, 900 << 30)
+    pools = (plan.Candidate("local-lvm", True, gib << 30) for gib in (200, 2))
+    assert [plan.best_storage([local, pool]) for pool in pools] == ["local-lvm", "local"]
+
+
 def arp(sender: bytes, address: str) -> bytes:
     return b"\xff" * 6 + sender + b"\x08\x06" + bytes(8) + sender + ip_address(address).packed + bytes(10)
 

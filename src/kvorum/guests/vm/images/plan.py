@@ -35,8 +35,16 @@ class Candidate:
 
 
 def best_storage(candidates: Iterable[Candidate]) -> str:
-    """Returns a storage with snapshots if there is one, and among those the emptiest; or "" for none."""
-    best = max(candidates, key=lambda each: (each.has_snapshots, each.avail_bytes), default=None)
+    """Returns a storage with snapshots if there is one, and among those the emptiest; or "" for none.
+
+    A storage that was added for guests beats ``local`` on the system's disk, as long as it has room.
+    """
+
+    def rank(each: Candidate) -> tuple[bool, bool, int]:
+        has_room = each.avail_bytes >= SIZES["small"].disk_gib << 30
+        return each.has_snapshots, each.storage != "local" and has_room, each.avail_bytes
+
+    best = max(candidates, key=rank, default=None)
     return best.storage if best else ""
 
 
