@@ -1,60 +1,156 @@
-"""Follows the README's steps word by word, on a server as Debian's installer leaves it."""
+"""Follows the README's steps word by word, on servers as Debian's installer leaves them."""
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 
 import pytest
-from lab_servers import LIMIT_S, Server
+from lab_servers import LIMIT_S, Guest, Server, guest_arguments
+from lab_terminal import converse
 from manual import ROOT
-from test_boot_from_iso import bootable
 
+from kvorum.lab import image
 from kvorum.lab.commands import find_deb
+from kvorum.lab.guest.ring import address_of
 from kvorum.lab.plan import Plan
 
 pytestmark = [
     pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="runs with KVORUM_SOAK=1"),
-    pytest.mark.timeout(7200),
+    pytest.mark.timeout(14400),
+]
+PASSWORD = "correct horse"
+FIRST_ANSWERS = [
+    ("Root's new password", PASSWORD),
+    ("again: ", PASSWORD),
+    ("Name of this server", ""),
+    ("Give guests a network", ""),
+    ("Cluster (", "create"),
+    ("Name of the cluster", ""),
+    ("Type a name from this list", "vdb"),
+    ("Type of the storage", ""),
+    ("Send problems to", ""),
+    ("Carry it out", "yes"),
 ]
 
 
-def type_over_ssh(server: Server, line: str) -> str:
-    """Runs a line in an SSH session, answers apt's question with yes, and returns the output."""
+def readme_blocks() -> list[list[str]]:
+    section = (ROOT / "README.md").read_text().partition("## Install it on servers")[2].partition("\n## ")[0]
+    return [block.splitlines() for block in re.findall(r"```sh\n(.*?)```", section, re.S)]
+
+
+def type_over_ssh(server: Server, line: str, input: str = "y\n") -> str:
+    """Runs a line in an SSH session, and returns the output. The default input answers apt's question."""
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     with server.lab.popen(server.name, ["bash", "-lc", line], **pipes) as session:
-        output = session.communicate(b"y\n", timeout=LIMIT_S)[0].decode(errors="replace")
+        output = session.communicate(input.encode(), timeout=LIMIT_S)[0].decode(errors="replace")
     print(f"{server.name}# {line}\n{output[-3000:]}")
     assert session.returncode == 0, line
     return output
 
 
-def test_the_steps_for_a_server_give_a_network_and_a_guest_that_survive_a_reboot(make_lab):
-    section = (ROOT / "README.md").read_text().partition("## Install it on servers")[2].partition("\n## ")[0]
-    install, first_vm = (block.splitlines() for block in re.findall(r"```sh\n(.*?)```", section, re.S))
-    server = Server(make_lab(Plan(0, fresh=1)), "d1")
-    shutil.copy(find_deb(os.environ.get("KVORUM_LAB_DEB", "auto")), server.lab.places.shared)
-    (server.lab.places.shared / "debian.iso").write_bytes(bootable(1))
+def install(server: Server, lines: list[str]) -> str:
+    """Copies the package to a server, types the lines that install it, and returns their output."""
     server.shell("cp /mnt/shared/*.deb /root")
+    server.skip_slow_triggers()
     server.until("ip -4 route | grep -q default")  # the card appears after the boot has ended
+    return "".join(type_over_ssh(server, line) for line in lines)
 
-    _, installation, _, problems = (type_over_ssh(server, line) for line in install)
-    assert f"https://{server.address}:8006" in installation
-    assert "pvenode network bridge" in installation and "pvenode network bridge" not in problems
-    type_over_ssh(server, re.search(r"`(pvecm create .*?)`", section)[1])
-    server.shell("cp /mnt/shared/debian.iso /var/lib/vz/template/iso/debian.iso")
-    for line in first_vm:
-        type_over_ssh(server, line)
+
+def publish_test_guest_as_debian(server: Server, guest: Guest) -> None:
+    """Replaces the catalogue's entry by the lab's small guest, which the server serves to itself."""
+    folder = server.lab.places.shared / "images"
+    folder.mkdir()
+    (folder / "guest.qcow2").write_bytes(content := image.build().read_bytes())
+    (folder / "SHA256SUMS").write_text(f"{hashlib.sha256(content).hexdigest()}  guest.qcow2\n")
     server.add_guest_files()
-    guest = server.create_guest(101, "--onboot", "1")
-    server.run("qm", "stop", "100")  # this guest would ignore the power button for three minutes
+    server.shell(
+        "cp -r /mnt/shared/images /srv/images\n"
+        "systemd-run --collect python3 -m http.server --bind 127.0.0.1 --directory /srv/images 8080"
+    )
+    server.until("ss -ltn | grep -q 127.0.0.1:8080")
+    entry = [
+        "image: debian",
+        "url http://127.0.0.1:8080/guest.qcow2",
+        "checksums SHA256SUMS",
+        "user debian",
+        "disk virtio0",
+        "set vga=none",
+        f"set net0=virtio={guest.mac},bridge=vmbr0",
+        f"set args={guest_arguments()}",
+    ]
+    server.run("sh", "-c", "cat > /etc/pve/vm-images.cfg", input="\n\t".join(entry) + "\n")
+    guest.add_route()
 
-    server.lab.reboot(server.name)
-    assert server.answers()
-    assert f" {server.address}/24 " in server.run("ip", "-brief", "address", "show", "vmbr0")
-    server.until("qm status 101 | grep -q running")
-    assert server.uses_kvm(100) and server.uses_kvm(101)
+
+def assert_protected(server: Server, guest: Guest) -> None:
+    """The guest runs from a clone on the pool, and has a snapshot, a backup job and a backup."""
     guest.report()
-    assert server.run("systemctl", "--failed", "--plain", "--no-legend") == ""
+    assert server.uses_kvm(guest.vmid)
+    path = f"/nodes/{server.name}/qemu/{guest.vmid}"
+    disk = server.get(f"{path}/config")["virtio0"]
+    assert disk.startswith("local-lvm:") and "discard=on" in disk
+    assert server.run("lvs", "--noheadings", "-o", "discards", "local-lvm/local-lvm").strip() == "passdown"
+    assert "fresh" in {snapshot["name"] for snapshot in server.get(f"{path}/snapshot")}
+    assert [str(job["vmid"]) for job in server.get("/cluster/backup")] == [str(guest.vmid)]
+    assert f"vzdump-qemu-{guest.vmid}-" in server.run("pvesm", "list", "local", "--content", "backup")
+
+
+def join_from_a_file(first: Server, second: Server, setup: str) -> None:
+    """The second server gets a new name, and its storage in the free space of a volume group."""
+    second.install("lvm2")
+    second.shell("vgcreate vg0 /dev/vdb; lvcreate --yes --size 1G --name home vg0")
+    token = re.search(r"kvorum-join-\S+", first.run("pvecm", "token"))[0]
+    answers = f'name = "second"\n[cluster]\ntoken = "{token}"\n[storage]\nvolume-group = "vg0"\n'
+    assert "The server is set up" in type_over_ssh(second, f"{setup} --answers -", answers)
+    assert "nothing to do" in type_over_ssh(second, f"{setup} --answers -", answers)
+    assert "second" in first.run("pvecm", "nodes")
+    assert f" {second.address}/24 " in second.run("ip", "-brief", "address", "show", "vmbr0")
+    second.until("pvesm status --storage local-lvm-second | grep -qw active")
+    assert second.run("lvs", "--noheadings", "-o", "name", "vg0").split() == ["home", "local-lvm-second"]
+
+
+def test_the_steps_give_a_protected_guest_that_survives_a_reboot_and_a_second_server_joins(make_lab):
+    (*installation, setup), (launch,), protection = readme_blocks()
+    lab = make_lab(Plan(0, fresh=2))
+    first, second, guest = Server(lab, "d1"), Server(lab, "d2"), Guest(lab, 100)
+    shutil.copy(find_deb(os.environ.get("KVORUM_LAB_DEB", "auto")), lab.places.shared)
+    first.run("usermod", "--password", "*", "root")  # as after an installation with sudo
+
+    output = install(first, installation)
+    assert f"https://{first.address}:8006" in output and setup in output
+    assert {"root-without-password", "no-bridge"} <= first.problems()
+    status, screen = converse(lab, first.name, setup, FIRST_ANSWERS, LIMIT_S)
+    assert status == 0 and "ERASE vdb (60 GiB, serial LAB-empty, empty)" in screen and "  vda " not in screen
+    assert not {"root-without-password", "no-bridge"} & first.problems()
+
+    publish_test_guest_as_debian(first, guest)
+    with ThreadPoolExecutor() as pool:
+        # The guest sends no frame unasked, and so would not show its address.
+        launched = pool.submit(type_over_ssh, first, launch)
+        while not launched.done():
+            with suppress(AssertionError):
+                guest.report(timeout_s=5)
+            wait([launched], timeout=1)
+    assert address_of(guest.mac) in launched.result()
+    for line in protection:
+        type_over_ssh(first, line)
+    assert_protected(first, guest)
+
+    lab.reboot(first.name)
+    assert first.answers()
+    assert f" {first.address}/24 " in first.run("ip", "-brief", "address", "show", "vmbr0")
+    first.until(f"qm status {guest.vmid} | grep -q running")
+    assert_protected(first, guest)
+    assert first.run("systemctl", "--failed", "--plain", "--no-legend") == ""
+    again = '[cluster]\ncreate = "home"\n[storage]\ndisks = ["LAB-empty"]\n'
+    assert "nothing to do" in type_over_ssh(first, f"{setup} --answers -", again)
+    first.run("qm", "stop", str(guest.vmid))  # a running guest slows both servers down
+
+    install(second, installation)
+    join_from_a_file(first, second, setup)

@@ -78,6 +78,7 @@ async def test_an_empty_disk_becomes_a_thin_pool_for_both_types_of_guest(server:
     assert [change.split()[1] for change in server.changes] == ["--all", "vgcreate", "lvcreate"]
     entry = server.storages.config().get("local-lvm")
     assert (entry.type, entry.nodes, set(entry.content)) == ("lvmthin", {"n1"}, {"images", "rootdir"})
+    assert entry.new_disk_options == {"discard": "on"}
 
 
 async def test_a_volume_group_only_gets_a_new_volume_and_keeps_a_tenth(server: Server) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Mapping
 from typing import NotRequired, TypedDict
 
 from pydantic import Field
@@ -11,6 +12,7 @@ from pydantic import Field
 from kvorum.access import objects
 from kvorum.cluster import local_addresses
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError
+from kvorum.core.features import DISCARD_DEFAULT
 from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method
 from kvorum.node.disks import guard
 from kvorum.node.disks.changes import Changes
@@ -26,6 +28,7 @@ from kvorum.node.setup.storage import Choice, Level, choose, placement
 from kvorum.node.setup.survey import Survey
 from kvorum.node.updates.service import Updates
 from kvorum.storage import StorageConfig, Storages
+from kvorum.store.node_versions import node_versions
 
 _PATH = "/kvorum/nodes/{node}/setup"
 
@@ -105,7 +108,16 @@ async def make_storage(ctx: Context, p: FirstStorage) -> Work:
         placement(latest, choose(propose(latest)["sources"], p.on, p.type, p.raidlevel), name)
         await _idle_disks(ctx, p, choice)
         await _make_pool(ctx, p, choice, pool, disks, log)
-        await storages.change(lambda old: _with_storage(old, name, p.node, pool), who=ctx.identity.name)
+        options = {"sparse": "1"} if pool.type == "zfspool" else {}
+        if node_versions(ctx.store).missing_feature_message(DISCARD_DEFAULT):
+            log.warn(
+                f"trims don't reach the storage; after all nodes' upgrade, run 'pvesm set {name} --discard 1'"
+            )
+        else:
+            options["discard"] = "1"
+        await storages.change(
+            lambda old: _with_storage(old, name, p.node, pool, options), who=ctx.identity.name
+        )
         log.line(f"the storage '{name}' is ready for VMs and containers")
 
     if all(entry.id != name for entry in facts.storages):
@@ -160,11 +172,13 @@ async def _make_pool(
     await work.run(log)
 
 
-def _with_storage(config: StorageConfig, name: str, node: str, pool: Pool) -> StorageConfig:
-    """A storage that other nodes already have keeps its settings."""
+def _with_storage(
+    config: StorageConfig, name: str, node: str, pool: Pool, options: Mapping[str, str]
+) -> StorageConfig:
+    """Only a new storage gets ``options``. One that other nodes already have keeps its settings."""
     changed = disk_changes.with_storage(
         config, name, node, pool.type, {**pool.options, "content": "images,rootdir"}
     )
     if any(entry.id == name for entry in config.entries):
         return changed
-    return changed.update(name, {"sparse": "1"} if pool.type == "zfspool" else {})
+    return changed.update(name, options)
