@@ -65,10 +65,10 @@ def resolve(table: Table, verb: str, path: str) -> tuple[MethodEntry, dict[str, 
 def _bind(template: list[str], parts: list[str]) -> dict[str, str] | None:
     """Match an API path against a template such as ``/nodes/{node}``. Both are given as lists of segments.
 
-    Returns the value of each placeholder, or ``None`` if the path does not match. Volume ids contain slashes,
-    so a final ``{volume}`` takes the rest of the path.
+    Returns the value of each placeholder, or ``None`` if the path does not match. Volume ids and networks
+    contain slashes, so a final ``{volume}`` or ``{cidr}`` takes the rest of the path.
     """
-    if template[-1:] == ["{volume}"] and len(parts) > len(template):
+    if template[-1:] in (["{volume}"], ["{cidr}"]) and len(parts) > len(template):
         parts = [*parts[: len(template) - 1], "/".join(parts[len(template) - 1 :])]
     if len(template) != len(parts):
         return None

@@ -15,6 +15,7 @@ from kvorum.access import read_users
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.core import sections
 from kvorum.core.guest_types import named
+from kvorum.guests import firewall
 from kvorum.storage import StorageConfig, StorageEntry, identities
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
@@ -40,6 +41,8 @@ class GuestImport:
     """The text of each guest's file in ``identities/``, if the guest has one."""
     containers: Mapping[str, str] = field(default_factory=dict)
     """The containers' configurations by vmid. A node of 0.3 ignores them; see ``cluster.containers``."""
+    rules: Mapping[str, str] = field(default_factory=dict)
+    """The text of each guest's firewall rules, if the guest has any."""
 
     @property
     def configurations(self) -> dict[str, str]:
@@ -48,7 +51,12 @@ class GuestImport:
 
     def text(self) -> str:
         """Returns this data as JSON for the join request."""
-        mappings = {"guests": self.guests, "containers": self.containers, "identities": self.identities}
+        mappings = {
+            "guests": self.guests,
+            "containers": self.containers,
+            "identities": self.identities,
+            "rules": self.rules,
+        }
         return json.dumps({"storages": self.storages, **{key: dict(each) for key, each in mappings.items()}})
 
 
@@ -62,6 +70,7 @@ def read_import(text: str | None) -> GuestImport:
         containers = dict(raw.get("containers", {}))
         both = guests | containers
         known = {vmid: str(text) for vmid, text in dict(raw.get("identities", {})).items() if vmid in both}
+        rules = {vmid: str(text) for vmid, text in dict(raw.get("rules", {})).items() if vmid in both}
     except (ValueError, KeyError, TypeError):
         raise ValueError(
             "is not a valid list of a node's guests; install the same version of Kvorum on both nodes"
@@ -69,7 +78,7 @@ def read_import(text: str | None) -> GuestImport:
     for vmid, configuration in (*guests.items(), *containers.items()):
         if not _VMID.fullmatch(vmid) or not isinstance(configuration, str):
             raise ValueError(f"the entry '{vmid}' is not a VM id with a configuration")
-    return GuestImport(guests, storages, known, containers)
+    return GuestImport(guests, storages, known, containers, rules)
 
 
 def brought_identities(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
@@ -77,6 +86,11 @@ def brought_identities(store: Store, vmids: Iterable[str], renumbered: Mapping[s
     files = {vmid: store.read(identities.path(int(vmid))) for vmid in vmids if vmid not in renumbered}
     kept = {vmid: file.text for vmid, file in files.items() if file is not None}
     return kept | {new: f"{identities.new_token()}\n" for new in renumbered.values()}
+
+
+def brought_rules(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
+    """Returns ``GuestImport.rules``."""
+    return {renumbered.get(vmid, vmid): text for vmid in vmids if (text := firewall.read(store, vmid))}
 
 
 def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:
@@ -168,7 +182,7 @@ def lost_storage_warnings(cluster_text: str, node_text: str, node: str) -> list[
 
 
 def lost_settings_warnings(store: Store) -> list[str]:
-    """Returns warnings that list the backup jobs, HA resources and pools that this node loses by joining."""
+    """Returns warnings that list the settings that this node loses by joining, such as its backup jobs."""
 
     def entries(path: str) -> tuple[sections.Section, ...]:
         file = store.read(path)
@@ -178,6 +192,9 @@ def lost_settings_warnings(store: Store) -> list[str]:
         "backup jobs": [job.id for job in entries(JOBS) if job.type == JOB_TYPE],
         "HA resources": [f"{resource.type}:{resource.id}" for resource in entries("ha/resources.cfg")],
         "pools": sorted(read_users(store).pools),
+        "firewall rules": [
+            p for p in ("firewall/cluster.fw", f"nodes/{store.node}/host.fw") if store.read(p)
+        ],
     }
     return [
         f"the {kind} of this node were not taken into the cluster: {', '.join(names)}; add them again if "

@@ -24,6 +24,7 @@ from kvorum.core import plain_text
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.guests import firewall
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.names import owner
 from kvorum.storage.roles.allocation import Allocation
@@ -175,6 +176,8 @@ async def carry_out(
         text, new_vmid = renumbering.apply_to(file.text), renumbering.vmids.get(vmid)
         if new_vmid is not None:
             operations += [Delete(file.path), Write.of(f"{folder}/{new_vmid}.conf", text)]
+            operations += firewall.giving(store, new_vmid, firewall.read(store, vmid))
+            operations += firewall.giving(store, vmid, "")
         elif text != file.text:
             operations.append(Write.of(file.path, text))
         else:

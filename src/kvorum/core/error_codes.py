@@ -73,6 +73,7 @@ class ErrorCode(Enum):
     NAME_TAKEN = "An object of this kind already has the name.", "name"
     EDITED = ("The settings have changed since the caller read their digest. Nothing was saved.",)
     INTERNAL_ERROR = "The daemon has met an unexpected error, and has logged it.", "incident"
+    OLD_CONNECTION = ("The method needs a new connection. The client should repeat the request.",)
 
     # Login and rights
     LOGIN_FAILED = ("The user name, the password or the second factor is wrong, or the user is locked out.",)
@@ -177,6 +178,18 @@ class ErrorCode(Enum):
     LAST_COPY = "The job's replica may be the last copy of the guest.", "vmid", "job"
     BACKUP_FAILED = "The backup of these guests has failed. The task's log has the reasons.", "vmids"
     BACKUP_DAMAGED = ("The backup's archive is damaged.",)
+
+    # The firewall
+    FIREWALL_CUTS_ACCESS = (
+        "The change would lock the caller out, and was not made.",
+        "address",
+        "node",
+        "port",
+    )
+    FIREWALL_ON_TRIAL = "Another change waits for its confirmation.", "user"
+    FIREWALL_TRIAL_OVER = ("No change waits for a confirmation. It may have been undone.",)
+    FIREWALL_NAME_IN_USE = "A rule or an IP set needs the alias, IP set or group as it is.", "name", "file"
+    FIREWALL_FILE_BROKEN = "Warning: the file has an error, so its last good rules stay.", "file", "line"
 
     # Warnings. The value 'reason' has English sentences.
     HA_NO_OTHER_NODE = "Warning: no other node may run the guest.", "vmid", "node"

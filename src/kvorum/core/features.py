@@ -85,6 +85,7 @@ CONTAINERS = Feature("containers", "A container", "0.4")
 NOTIFICATION_PRESETS = Feature("notification-presets", "A preset for a chat or push service", "0.4")
 PACKAGE_FILES = Feature("package-files", "An update from a package file", "0.4")
 DISCARD_DEFAULT = Feature("discard-default", "A storage's setting 'discard'", "0.4")
+FIREWALL = Feature("firewall", "The firewall", "0.4")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -125,6 +126,7 @@ FEATURES: tuple[Feature, ...] = (
     NOTIFICATION_PRESETS,
     PACKAGE_FILES,
     DISCARD_DEFAULT,
+    FIREWALL,
 )
 """The features that were added after 0.1.0.
 

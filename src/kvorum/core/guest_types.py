@@ -11,6 +11,8 @@ _Id = TypeVar("_Id", int, str)
 ApiName = Literal["qemu", "lxc"]
 CONFIG_PATH = re.compile(r"nodes/(?P<node>[^/]+)/(?P<folder>qemu-server|lxc)/(?P<vmid>\d+)\.conf")
 """Matches the path of a guest's configuration below /etc/pve."""
+FIREWALL_FILE = "firewall/{vmid}.fw"
+"""The path of the firewall rules of a guest of either type."""
 
 
 class GuestType(Enum):

@@ -16,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.core import plain_text
+from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import stripped
 from kvorum.core.sections import Problem
 from kvorum.firewall import values
@@ -39,6 +40,9 @@ class Level(enum.Enum):
     GUEST = (Part.OPTIONS, Part.ALIASES, Part.IPSET, Part.RULES)
 
 
+NOUNS = {Part.IPSET: "IPSet", Part.GROUP: "security group"}
+"""The words in errors. Clients recognize a missing object by them."""
+
 _HEADER = re.compile(r"\[\s*([A-Za-z]+)(?:\s+([^\s\]]+))?\s*\]")
 _OPTION = re.compile(r"[A-Za-z_]{3,}\s*(=|:(?![0-9A-Fa-f]*:))")
 _RULE = re.compile(
@@ -57,6 +61,11 @@ class Entry:
     comment: str = ""
     is_stray: bool = False
     """Whether the line is a rule or an option outside its section."""
+
+
+def missing(beginning: str) -> KvorumError:
+    """Returns the error for a missing object. Some clients look for its beginning, and others for its end."""
+    return KvorumError(plain_text.visible(f"{beginning}: it does not exist"))
 
 
 def with_comment(content: str, comment: str) -> str:
@@ -86,6 +95,16 @@ class Document:
     def entries(self, part: Part, name: str = "") -> Sequence[Entry]:
         """Returns the entries of a section. The case of ``name`` does not count."""
         return self._entries.get((part, name.lower()), ())
+
+    def section(self, part: Part, name: str) -> Sequence[Entry]:
+        """Returns the entries of an IP set or a group. Raises ``KvorumError`` if it does not exist."""
+        if not self.headers(part, name):
+            raise missing(f"no such {NOUNS[part]} '{name}'")
+        return self.entries(part, name)
+
+    def rules(self, group: str) -> Sequence[Entry]:
+        """Returns the rules of a group, like ``section``. With "", returns the file's own rules."""
+        return self.section(Part.GROUP, group) if group else self.entries(Part.RULES)
 
     def headers(self, part: Part, name: str = "") -> Sequence[Entry]:
         """Returns the headers of a section. There are none if the section does not exist."""

@@ -17,11 +17,12 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from ipaddress import IPv4Address, IPv6Address, summarize_address_range
+from ipaddress import IPv4Address, IPv6Address
 
+from kvorum.core.guest_types import FIREWALL_FILE
 from kvorum.core.sections import Problem
 
-CLUSTER_FILE, HOST_FILE, GUEST_FILE = "firewall/cluster.fw", "nodes/{node}/host.fw", "firewall/{vmid}.fw"
+CLUSTER_FILE, HOST_FILE, GUEST_FILE = "firewall/cluster.fw", "nodes/{node}/host.fw", FIREWALL_FILE
 
 BLACKLIST, MANAGEMENT, IP_FILTER = "blacklist", "management", "ipfilter-{card}"
 """The IP sets with a meaning of their own. The first two are the cluster's, and the last is a guest's."""
@@ -92,11 +93,10 @@ class Span:
 
     def __str__(self) -> str:
         """Returns an address, a network or ``first-last``. Both nft and the files accept these forms."""
-        first, last = self.ends
-        if first == last:
-            return str(first)
-        network = next(summarize_address_range(first, last))
-        return str(network) if network.broadcast_address == last else f"{first}-{last}"
+        (first, last), size = self.ends, self.last - self.first + 1
+        if size.bit_count() > 1 or self.first % size:
+            return f"{first}-{last}"
+        return f"{first}/{first.max_prefixlen + 1 - size.bit_length()}" if size > 1 else str(first)
 
 
 @dataclass(frozen=True, slots=True)

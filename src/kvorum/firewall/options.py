@@ -84,7 +84,11 @@ OPTIONS: Mapping[str, Option] = {
     "ebtables": Option(_flag, no_effect="Kvorum uses no ebtables; write 'macfilter: 0' in a guest's file"),
     "nftables": Option(_flag),
 }
-DEFAULTS = {Level.CLUSTER: ClusterOptions(), Level.HOST: HostOptions(), Level.GUEST: GuestOptions()}
+DEFAULTS: Mapping[Level, Any] = {
+    Level.CLUSTER: ClusterOptions(),
+    Level.HOST: HostOptions(),
+    Level.GUEST: GuestOptions(),
+}
 KEYS = {level: tuple(each.name for each in dataclasses.fields(kind)) for level, kind in DEFAULTS.items()}
 
 

@@ -99,8 +99,10 @@ class Names:
         """Returns resolved rules."""
         return tuple(map(self._rule_or_broken, rules))
 
-    def rule(self, rule: Rule | GroupRule) -> Rule | GroupRule:
+    def rule(self, rule: AnyRule) -> Rule | GroupRule:
         """Returns a resolved rule. Raises ``FieldError``."""
+        if isinstance(rule, BrokenRule):
+            raise FieldError("", rule.cause)
         if isinstance(rule, GroupRule):
             if rule.group not in self._cluster.groups:
                 raise FieldError("action", f"there is no security group '{rule.group}'")
@@ -119,7 +121,7 @@ class Names:
         try:
             return rule if isinstance(rule, BrokenRule) else self.rule(rule)
         except FieldError as error:
-            cause = f"{error.field}: {error}"
+            cause = error.sentence
         if rule.enabled:
             self.problems.append(Problem(rule.line, cause, fatal=True))
         blocks, direction = (

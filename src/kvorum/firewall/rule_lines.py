@@ -47,6 +47,11 @@ class FieldError(ValueError):
         super().__init__(visible(message))
         self.field = field
 
+    @property
+    def sentence(self) -> str:
+        """The message with the field's name, if it concerns one field."""
+        return f"{self.field}: {self}" if self.field else str(self)
+
 
 @contextlib.contextmanager
 def _field(name: str) -> Iterator[None]:
@@ -95,7 +100,7 @@ def read(entry: Entry, level: Level, *, in_group: bool) -> AnyRule:
     try:
         rule = build(fields, level, in_group=in_group)
     except FieldError as error:
-        cause = cause if cause and error.field not in ("type", "action") else f"{error.field}: {error}"
+        cause = cause if cause and error.field not in ("type", "action") else error.sentence
     else:
         if not cause:
             return replace(rule, line=entry.line, text=entry.content)

@@ -3,7 +3,6 @@
 from functools import partial
 
 from kvorum.core.entry_checks import Named
-from kvorum.guests import firewall
 from kvorum.guests.config import checks
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.vm.config import VmConfig, cpu_models
@@ -20,11 +19,6 @@ FILES = (
         rename_node=lambda text, old, new: f"{new}\n" if text.strip() == old else text,
         remove_node=lambda text, node: "\n" if text.strip() == node.name else text,
     ),
-    ClusterFile(
-        firewall.CLUSTER_FILE, check=firewall.problems
-    ),  # first, because the next path matches it too
-    ClusterFile(firewall.GUEST_FILE, check=firewall.problems),
-    ClusterFile(firewall.HOST_FILE, check=partial(firewall.problems, default=True)),
     ClusterFile(cpu_models.FILE, check=cpu_models.problems, report=str),
     ClusterFile(catalogue.FILE, check=catalogue.problems),
     ClusterFile("disk-ids/{vmid}"),

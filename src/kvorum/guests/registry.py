@@ -14,7 +14,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError, PermissionDenied
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
-from kvorum.guests import disk_ids
+from kvorum.guests import disk_ids, firewall
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
 from kvorum.guests.config.references import volume_references
@@ -251,9 +251,16 @@ class Registry:
                 self.config(vmid)
 
     async def create(
-        self, config: GuestConfig, who: str, identity: str = "", passwords: Passwords | None = None
+        self,
+        config: GuestConfig,
+        who: str,
+        identity: str = "",
+        passwords: Passwords | None = None,
+        rules: str = "",
     ) -> None:
-        """Write a new guest's configuration and identity. Raises ``Conflict`` if any node uses the id.
+        """Write a new guest's configuration, identity and firewall ``rules``.
+
+        Raises ``Conflict`` if any node uses the id. Rules that a former guest has left are removed.
 
         A guest that returns from its backup passes its former ``identity``. ``passwords`` has the plain
         text of a new ``cipassword``, here and in the other methods that write.
@@ -265,7 +272,8 @@ class Registry:
         ids = disk_ids.following(self.store, None, config)
         ids.append(Write.of(identities.path(config.vmid), f"{identity or identities.new_token()}\n"))
         path = config.type.config_path(self.store.node, config.vmid)
-        await self._write(config, Expect(path, None), who, ids, passwords)
+        further = [*ids, *firewall.giving(self.store, config.vmid, rules)]
+        await self._write(config, Expect(path, None), who, further, passwords)
 
     async def edit(
         self,
@@ -338,9 +346,9 @@ class Registry:
                 )
 
     async def remove(self, vmid: int, who: str) -> None:
-        """Remove a guest's configuration, identity and passwords."""
+        """Remove a guest's configuration, identity, passwords and firewall rules."""
         file = self.file(vmid)
-        own = (file.path, identities.path(vmid), windows_passwords.path(vmid))
+        own = (file.path, identities.path(vmid), windows_passwords.path(vmid), firewall.path(vmid))
         paths = [path for path in own if self.store.read(path) is not None]
         await self.store.transact([*map(Delete, paths)], [Expect(file.path, file.version)], who=who)
         self._written.pop(vmid, None)
@@ -360,10 +368,15 @@ class Registry:
         self._written.pop(vmid, None)
 
     async def _write(
-        self, config: GuestConfig, expect: Expect, who: str, ids: Sequence[Write], passwords: Passwords | None
+        self,
+        config: GuestConfig,
+        expect: Expect,
+        who: str,
+        further: Sequence[Write | Delete],
+        passwords: Passwords | None,
     ) -> None:
         self.check_containers_volumes(config, who)
         operation = Write.of(expect.path, config.document.render())
         secrets = windows_passwords.following(self.store, config, passwords or {})
-        version = await self.store.transact([operation, *ids, *secrets], [expect], who=who)
+        version = await self.store.transact([operation, *further, *secrets], [expect], who=who)
         self._written[config.vmid] = config, version

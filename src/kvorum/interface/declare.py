@@ -36,6 +36,8 @@ from kvorum.store import Store
 
 S = TypeVar("S")
 LOCAL = "local"
+NEW_CONNECTION_S = 1.0
+"""Up to which age a connection counts as new, in seconds from the end of its TLS handshake."""
 
 
 class Parameters(BaseModel):
@@ -378,6 +380,8 @@ class Method:
     """
     websocket: bool = False
     """Whether the method answers with a websocket. It then returns a ``WebSocketHandler``."""
+    new_connection: bool = False
+    """Whether a request from the network must come over a new connection. An older one is closed."""
     option_groups: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False)
     """For the help: headings, each with the names and descriptions of parameters that apply in that case."""
 
@@ -398,6 +402,7 @@ def method(
     upload: bool = False,
     works_offline: bool = False,
     websocket: bool = False,
+    new_connection: bool = False,
     option_groups: Mapping[str, Mapping[str, str]] | None = None,
 ) -> Callable[[Callable[[Context, Any], Awaitable[Any]]], Callable[[Context, Any], Awaitable[Any]]]:
     """Returns a decorator that declares a function ``(ctx: Context, p: SomeParameters)`` as an API method.
@@ -428,6 +433,7 @@ def method(
             upload=upload,
             works_offline=works_offline,
             websocket=websocket,
+            new_connection=new_connection,
             option_groups=option_groups or {},
         )
         return function

@@ -4,8 +4,8 @@ Each method declares a path template, such as ``/nodes/{node}/qemu``. The router
 templates once.
 
 A literal path segment has priority over a parameter. If a path has no GET method of its own, a GET request
-lists the path's children. If a template ends with ``{volume}``, that parameter takes the rest of the path,
-since volume ids contain slashes.
+lists the path's children. If a template ends with ``{volume}`` or ``{cidr}``, that parameter takes the
+rest of the path, since volume ids and networks contain slashes.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from kvorum.interface.declare import Method
 from kvorum.interface.decode import Decoder
 from kvorum.interface.requirements import NodeOnly
 
-_GREEDY = "volume"
+_GREEDY = ("volume", "cidr")
 _NO_VALUES: Mapping[str, str] = {}
 
 
@@ -124,8 +124,8 @@ class Router:
         child = node.parameter
         if child is None:
             return None
-        if child.name == _GREEDY and not child.static and child.parameter is None:
-            return child.match(verb, values | {_GREEDY: "/".join(segments[position:])})
+        if child.name in _GREEDY and not child.static and child.parameter is None:
+            return child.match(verb, values | {child.name: "/".join(segments[position:])})
         return self._walk(child, verb, segments, position + 1, values | {child.name: segment})
 
     def _add(self, method: Method) -> None:

@@ -14,7 +14,7 @@ import msgspec
 from kvorum.access.objects import Removal
 from kvorum.core import plain_text
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.moving import guests, hold, jobs, settings, storages, users
+from kvorum.moving import firewall, guests, hold, jobs, settings, storages, users
 from kvorum.moving.archive import Archive
 from kvorum.moving.hold import ORIGINS, RECORD, Waiting
 from kvorum.moving.plan import Move, Part, Plan
@@ -43,6 +43,7 @@ def start(edit: Edit, archive: Archive, old: str, present: StorageConfig, files:
     before = hold.decode(file) if (file := edit.original(RECORD.format(node=move.node))) else None
     guests.adopt(move, before.guests if before else ())
     settings.adopt(move, files)
+    firewall.adopt(move)
     if is_new := old not in origins:
         move.new.add(f"/nodes/{move.node}")
         edit.write(path := ORIGINS.format(node=move.node), f"{edit.text(path)}{old}\n")
@@ -192,7 +193,7 @@ def _name_the_rest(move: Move) -> None:
         if path.startswith(f"nodes/{move.old}/pveproxy-ssl."):
             plan.add(Part.LEFT_OUT, "the web page's own certificate ('pvenode cert set' installs it)")
         elif path.endswith(".fw") and not is_elsewhere:
-            plan.add(Part.LEFT_OUT, "firewall rules, because Kvorum has no firewall", path)
+            plan.add(Part.LEFT_OUT, "the firewall rules of SDN and of guests that are left out", path)
         elif archive.store[path].strip() and not (
             is_elsewhere or _KEYS.fullmatch(path) or _STATE.fullmatch(path)
         ):

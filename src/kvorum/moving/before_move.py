@@ -462,8 +462,10 @@ def check_others(server: Server) -> Iterator[Finding]:
     """Yields the findings about the firewall, the network and the cluster."""
     for name in server.files:
         is_rules = re.fullmatch(r"etc/pve/(firewall/[^/]+|nodes/[^/]+/host)\.fw", name)
-        if is_rules and re.search(r"(?mi)^\s*(enable:\s*1|(IN|OUT|FORWARD|GROUP)\s)", server.text(name)):
-            yield WONT_START, f"/{name}: Kvorum has no firewall, so these rules protect nothing"
+        if is_rules and re.search(r"(?m)^[^#|]*\+sdn/", server.text(name)):
+            yield WONT_START, f"/{name}: Kvorum has no SDN, so rules with its IP sets are errors"
+    if re.search(r"(?mi)^\s*enable:\s*[1-9]", server.text("etc/pve/firewall/cluster.fw")):
+        yield DIFFERS, "the firewall's rules move along, but stay off until you confirm them"
     features = (
         ("etc/network/interfaces", r"(?m)^\s*ovs_type", "Open vSwitch; use Linux bridges"),
         ("etc/pve/sdn/zones.cfg", r"\w", "SDN; use bridges and VLANs"),

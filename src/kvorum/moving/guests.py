@@ -52,7 +52,7 @@ def adopt(move: Move, held: Collection[int]) -> None:
     """Add the old node's guests whose ids are free. The guests in ``held`` are on hold already."""
     taken = move.edit.store.guests()
     for vmid, node, path in old_guests(move):
-        text, rules = move.text(path), firewall.GUEST_FILE.format(vmid=vmid)
+        text, rules = move.text(path), firewall.path(vmid)
         here = taken.get(str(vmid))
         if here and (origin := provenance.read(move.edit, move.archive, vmid)):
             move.handled.add(rules)
@@ -91,8 +91,9 @@ def _add(move: Move, vmid: int, path: str) -> None:
         _note_container(move, ContainerConfig.parse(vmid, text, target))
     else:
         text = _adopted(move, VmConfig.parse(vmid, text)).document.render()
-    if move.copy(firewall.GUEST_FILE.format(vmid=vmid)):
-        move.plan.add(Part.NOTE, "Kvorum has no firewall, so the rules of these guests do nothing", vmid)
+    move.edit.delete(firewall.path(vmid))  # a former guest may have left rules
+    if move.copy(firewall.path(vmid)):
+        move.plan.add(Part.ADOPTED, "the firewall rules of guests", vmid)
     move.edit.write(target, text)
     provenance.write(move.edit, move.archive, vmid, move.old, old=old, adopted=text)
 

@@ -9,6 +9,7 @@ the method, and ``interface.caller`` calls it.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import cast
@@ -37,7 +38,9 @@ from kvorum.interface import (
     read_form,
     read_json,
 )
+from kvorum.interface.declare import NEW_CONNECTION_S
 from kvorum.server import credentials, replies
+from kvorum.server.connection import Connection
 from kvorum.server.description import Description
 from kvorum.server.events import PATH as PATH_OF_EVENTS
 from kvorum.server.events import Events
@@ -143,6 +146,8 @@ class Api:
     ) -> web.StreamResponse:
         match = self._router.match(request.method, path)
         _check_format(match, response_format)
+        if (refusal := _refuse_old_connection(request, match, response_format)) is not None:
+            return refusal
         creds = credentials.read(request.headers)
         if creds.token and self._daemon is not None and not _is_public(match):
             return await self._forward_token_request(request, creds, self._daemon)
@@ -412,6 +417,22 @@ def _is_non_browser_upload(request: web.BaseRequest, match: Match) -> bool:
     """
     route = match.target
     return isinstance(route, Route) and route.method.upload and hdrs.ORIGIN not in request.headers
+
+
+def _refuse_old_connection(
+    request: web.BaseRequest, match: Match, response_format: str
+) -> web.Response | None:
+    """Returns an error that closes the connection, if the method needs a newer one."""
+    if not (isinstance(match.target, Route) and match.target.method.new_connection and request.remote):
+        return None
+    if time.monotonic() - cast(Connection, request.protocol).opened <= NEW_CONNECTION_S:
+        return None
+    error = KvorumError("this request needs a new connection; send it again").because(
+        ErrorCode.OLD_CONNECTION
+    )
+    response = replies.failure(error, response_format)
+    response.force_close()
+    return response
 
 
 def _address(request: web.BaseRequest) -> str:

@@ -66,6 +66,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.core.recovery import Finisher, Recovery, Urgency
+from kvorum.firewall import upkeep as firewall_upkeep
 from kvorum.guests import service as guests_service
 from kvorum.guests import start_problems
 from kvorum.guests.claims import ConfigurationClaims
@@ -399,6 +400,7 @@ def build(
         "cluster": cluster.part,
         "ha": _ha(base, node_guests, shutdown, followers, notifications),
         "node": node.part,
+        "firewall's files": _firewall_upkeep(base),
         "updates": _updates(base, machine, manager, notifications.notifier),
         "rolling": _rolling(base, closing, notifications.conditions),
         "verdicts": _verdicts(base),
@@ -781,6 +783,13 @@ def _node(
     )
     add(Packages, Packages(Apt(machine.root), changes.tools, paths.run / "setup-apt.log"))
     return _Package([change.finisher, disks], part)
+
+
+def _firewall_upkeep(base: _Base) -> Part:
+    checks, name = base.services.checks, firewall_upkeep.CHECK
+    upkeep = firewall_upkeep.Upkeep(base.store, base.warn, partial(checks.run_soon, name))
+    checks.add(name, upkeep.problems)
+    return upkeep.running()
 
 
 def _updates(base: _Base, machine: Machine, manager: GuestManager, notifier: Notifier) -> Part:

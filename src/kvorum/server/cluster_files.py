@@ -5,6 +5,7 @@ from functools import partial
 from kvorum.access import cluster_files as access
 from kvorum.backup import cluster_files as backup
 from kvorum.cluster import cluster_files as cluster
+from kvorum.firewall import cluster_files as firewall
 from kvorum.guests import cluster_files as guests
 from kvorum.ha import cluster_files as ha
 from kvorum.interface import Services, file_entries
@@ -30,6 +31,7 @@ CLUSTER_FILES = ClusterFiles(
         *access.FILES,
         *guests.FILES,
         *ha.FILES,
+        *firewall.FILES,
         *rolling.FILES,
         *notifications.FILES,
         *problems.FILES,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections import Counter
 from typing import Any
 
@@ -30,7 +31,14 @@ The limit is high because many users may share one address behind a proxy or NAT
 class Connection(RequestHandler):
     """The connection of one client."""
 
-    __slots__ = ()
+    __slots__ = ("opened",)
+    opened: float
+    """When the connection was ready for requests, by ``time.monotonic``."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Note the time, and begin to serve the connection."""
+        self.opened = time.monotonic()
+        super().connection_made(transport)
 
     def handle_error(
         self,

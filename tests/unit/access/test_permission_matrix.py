@@ -194,6 +194,7 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
     }
     assert open_to_all == {
         ("GET", "/kvorum/storage-kinds"),
+        *((verb, "/kvorum/firewall/trial") for verb in ("GET", "POST", "DELETE")),  # the caller's own change
         (
             "GET",
             "/kvorum/cluster/removed",

@@ -29,6 +29,7 @@ VALUES = {
     "node": "n1", "vmid": "100", "storage": "local", "snapname": "s1", "realm": "pam", "userid": "a@pve",
     "groupid": "g", "roleid": "PVEAdmin", "poolid": "p", "tokenid": "t", "id": "job", "service": "cron",
     "iface": "lo", "sid": "vm:100", "rule": "r", "group": "g", "volume": "local:iso/x.iso",
+    "pos": "0", "cidr": "10.0.0.1",
 }  # fmt: skip
 SAMPLE_VALUES = {
     "timeframe": "hour", "schedule": "*/15", "ds": "cpu", "feature": "snapshot", "type": "user", "port": "1",

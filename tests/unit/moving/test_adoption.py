@@ -82,12 +82,14 @@ async def test_the_plan_names_each_container_that_will_not_start() -> None:
         "firewall/202.fw": "[OPTIONS]\nenable: 1\n",
     }
     plan = await new.start(STORE | texts)
+    assert "the firewall rules of guests: 100, 202" in plan[Part.ADOPTED]
+    assert new.text("firewall/cluster.fw") and new.text("firewall/consent") == "awaited\n"
+    assert "the firewall stays off until" in plan[Part.NOTE]
     assert "containers: 200, 201, 202" in plan[Part.ADOPTED] and "CT 200" not in plan[Part.NOTE]
     for text in (
         "201.conf line 2: lxc.unknown",
         "'pct convert 202'",
         "/srv/a (202: mp0)",
-        "nothing: 100, 202",
     ):
         assert text in plan[Part.NOTE]
     with pytest.raises(Conflict, match="CT 200 is on hold"):
@@ -125,7 +127,6 @@ async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_key
         "110",
         "tank",
         "files",
-        "cluster.fw",
         "zones.cfg",
         "migration",
         "acme",

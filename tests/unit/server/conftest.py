@@ -229,6 +229,7 @@ TEST_METHODS = (
     _method("GET", "/kvorum/{node}/secret", echo, Echo, permission=NodeOnly()),
     _method("POST", "/kvorum/{node}/secret", echo, Echo, permission=NodeOnly()),
     _method("GET", "/nodes/{node}/die", die, protected=False),
+    replace(_method("POST", "/nodes/{node}/fresh", echo, Echo), new_connection=True),
     _method("GET", "/nodes/{node}/refuse", refuse),
     _method("GET", "/nodes/{node}/say", refuse_with_text, Echo),
     _method("GET", "/nodes/{node}/hang", hang),

@@ -74,6 +74,7 @@ priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{na
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
 notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
 mapping/removed vm-images.cfg
+firewall/consent firewall/trial.json
 status.cfg priv/metricserver/{name}.pw priv/metricserver/{name}.headers virtual-guest/cpu-models.conf
 """
 """The files that contain no names of nodes or guests."""
@@ -219,7 +220,7 @@ async def test_the_report_shows_the_main_files_and_no_secrets(tmp_path: Path) ->
     assert [path for path, _ in CLUSTER_FILES.report(store)] == [
         "storage.cfg", "datacenter.cfg", "corosync.conf", "replication.cfg", "jobs.cfg",
         "virtual-guest/cpu-models.conf", "mapping/pci.cfg", "mapping/usb.cfg", "mapping/directory.cfg",
-        "status.cfg",
+        "firewall/cluster.fw", "nodes/n1/host.fw", "status.cfg",
     ]  # fmt: skip
 
 

@@ -35,7 +35,7 @@ PUT /nodes/{node}/qemu/{vmid}/config
 PUT /nodes/{node}/qemu/{vmid}/resize
 PUT /storage/{storage}
 """
-"""The methods of the Proxmox VE API that take ``digest``, except those for SDN, firewalls and the like."""
+"""The methods of the Proxmox VE API that take ``digest``, except those for SDN, the firewall and the like."""
 
 REFUSED = r"^detected modified configuration - file changed by other user\? Try again\.$"
 OLD = "0" * 40

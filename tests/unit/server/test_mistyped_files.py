@@ -27,7 +27,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import SectionFile
-from kvorum.guests import firewall
+from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.guests.config import reading
 from kvorum.guests.config.document import Document
 from kvorum.guests.container.config import ContainerConfig
@@ -85,8 +85,8 @@ SAMPLES = {
     CONTAINER: "memory: 2048\nonboot: 0\nprotection: 1\nrootfs: local:100/vm-100-disk-0.raw,replicate=0\n"
     "net0: name=eth0,hwaddr=BC:24:11:00:00:01,link_down=1\nunprivileged: 1\n",
     "firewall/cluster.fw": "[OPTIONS]\nenable: 1\n",
-    "firewall/{vmid}.fw": "[OPTIONS]\nenable: 1\n",
-    "nodes/{node}/host.fw": "[OPTIONS]\nenable: 1\n",
+    "firewall/{vmid}.fw": "[OPTIONS]\nenable: 1\nipfilter: 1\nradv: 1\n",
+    "nodes/{node}/host.fw": "[OPTIONS]\nenable: 0\ntcpflags: 1\n",
     "ha/resources.cfg": "vm: 100\n\tstate stopped\n\tfailback 0\n\nvm: 101\n\tgroup fast\n\tmax_restart 3\n",
     "ha/rules.cfg": "node-affinity: away\n\tresources vm:100\n\tnodes bravo\n\taffinity negative\n"
     "\tstrict 1\n\nresource-affinity: apart\n\tresources vm:100,vm:101\n\taffinity negative\n\tdisable 1\n",
@@ -99,10 +99,11 @@ SAMPLES = {
     "\tverify-certificate 0\n\ngraphite: carbon\n\tserver 192.0.2.21\n\tport 2003\n\tproto tcp\n",
     "priv/notifications.cfg": "smtp: relay\n\tpassword hunter2 #3\n",
 }
-ALWAYS_REPORTED = ("vzdump.cron", "firewall/cluster.fw", "firewall/{vmid}.fw", "nodes/{node}/host.fw")
+ALWAYS_REPORTED = ("vzdump.cron",)
 TEMPLATES = "notification-templates/default/{name}.hbs"
 """These files are free text with tags. They have tests of their own."""
 NOT_CHECKED = """
+firewall/consent firewall/trial.json
 corosync.conf priv/known_hosts priv/authorized_keys ceph.conf acknowledged-problems.json
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
 cluster-update.json copies/{vmid} failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
@@ -197,6 +198,9 @@ MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
     **{kind.file: partial(_mappings, kind) for kind in mappings.Kind},
     cpu_models.FILE: lambda store, text: cpu_models.parse(text),
     catalogue.FILE: lambda store, text: catalogue.images(text),
+    "firewall/cluster.fw": lambda store, text: parse_cluster(text).options,
+    "firewall/{vmid}.fw": lambda store, text: parse_guest(text).options,
+    "nodes/{node}/host.fw": lambda store, text: parse_host(text).options,
     "user.cfg": _users,
     "domains.cfg": _realms,
     GUEST: lambda store, text: VmConfig.parse(100, text).settings,
@@ -360,12 +364,8 @@ async def test_a_file_that_kvorum_does_not_follow_is_reported_however_it_is_spel
     for changed in (line, *spellings, *tolerated(line)):
         await store.write(path, "\r\n".join((*head, changed)))
         assert [problem.line for problem in checks.problems(path)] == [len(head) + 1], changed
-        assert firewall.start_warning(store, VmConfig.parse(100, ""))
-    await store.write(
-        path, "# 0 2 * * * root vzdump\nPATH=/bin\n" if "cron" in path else "enable: False # x\n"
-    )
+    await store.write(path, "# 0 2 * * * root vzdump\nPATH=/bin\n")
     assert checks.problems(path) == ()
-    assert bool(firewall.start_warning(store, VmConfig.parse(100, ""))) == ("{vmid}" not in template)
 
 
 @pytest.mark.parametrize(

@@ -120,6 +120,7 @@ async def check_changes(client: Client, kind: Kind) -> None:
 def test_every_put_has_an_example() -> None:
     puts = {method.path for method in packages.methods() if method.verb == "PUT"}
     by_hand = {"/access/tfa/{userid}/{id}", "/nodes/{node}/storage/{storage}/content/{volume}"}
+    by_hand |= {path for path in puts if "/firewall/" in path}  # in test_firewall_api.py
     assert puts == {template(kind) for kind in (*KINDS, *SINGLE)} | by_hand | NO_SETTINGS
 
 

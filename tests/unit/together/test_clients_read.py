@@ -35,6 +35,8 @@ OUT_OF_REACH = re.compile(
     r"|/kvorum/move-in/confirm"
     # A container's snapshot needs a real volume. test_containers_move.py reads one.
     r"|.*/lxc/{vmid}/snapshot/.*"
+    # test_firewall_api.py makes these checks with the firewall's objects.
+    r"|.*/firewall/(rules|aliases|ipset|groups)/.*"
     # These need a guest with an agent, or answer with something other than JSON.
     r"|.*/agent/.*|.*/(vncwebsocket|spicesocket|screenshot|preview|rrd)|/kvorum/metrics"
 )

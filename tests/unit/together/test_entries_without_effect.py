@@ -101,9 +101,7 @@ async def test_jobs_and_matchers_that_never_work_say_so(
 
     with pytest.raises(ParameterError, match="'bridge' is empty"):
         await three_nodes.call("PUT", "/nodes/n1/qemu/100/config", {"net0": "virtio,bridge="})
-    await store.write("firewall/100.fw", "[OPTIONS]\nenable: 1\npolicy_in: DROP\n")
-    start = await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
-    assert start.log.count("VM 100 starts unprotected") == 1
+    await store.write("firewall/100.fw", "[OPTIONS]\nenable: 1\n[RULES]\nIN ACCEPT -source +nobody\n")
     (warning,) = await file_problems(three_nodes, "firewall/100.fw")
     assert warning["object"] == {"type": "guest", "id": "100"}
 

@@ -47,6 +47,8 @@ DELETIONS = {
         /access/users/{userid} /access/users/{userid}/token/{tokenid} /access/roles/{roleid}""",
     "can't be removed while another object names them": r"""
         /cluster/ha/groups/{group} /cluster/notifications/endpoints/\w+/{name}""",
+    "can't be removed while a rule names them, or have no name": r"""
+        .*/firewall/(aliases|ipset|groups|rules)/.* /kvorum/firewall/trial""",
     "have no ACL path, and take their secrets along": """
         /cluster/metrics/server/{id} /kvorum/cluster/ha/fence-devices/{device} /kvorum/cluster/tokens/{id}""",
     "have no rights of their own": r"""

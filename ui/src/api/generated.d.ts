@@ -343,6 +343,188 @@ export interface Answers {
   };
   "GET /cluster/config/qdevice": { data: { [key: string]: string } };
   "GET /cluster/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/firewall/aliases": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+      cidr: string;
+      ipversion: number;
+    }>;
+  };
+  "POST /cluster/firewall/aliases": { data: null };
+  "DELETE /cluster/firewall/aliases/{}": { data: null };
+  "GET /cluster/firewall/aliases/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+      cidr: string;
+      ipversion: number;
+    };
+  };
+  "PUT /cluster/firewall/aliases/{}": { data: null };
+  "GET /cluster/firewall/groups": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      group: string;
+    }>;
+  };
+  "POST /cluster/firewall/groups": { data: null };
+  "DELETE /cluster/firewall/groups/{}": { data: null };
+  "GET /cluster/firewall/groups/{}": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    }>;
+  };
+  "POST /cluster/firewall/groups/{}": { data: null };
+  "DELETE /cluster/firewall/groups/{}/{}": { data: null };
+  "GET /cluster/firewall/groups/{}/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    };
+  };
+  "PUT /cluster/firewall/groups/{}/{}": { data: null };
+  "GET /cluster/firewall/ipset": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+    }>;
+  };
+  "POST /cluster/firewall/ipset": { data: null };
+  "DELETE /cluster/firewall/ipset/{}": { data: null };
+  "GET /cluster/firewall/ipset/{}": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      cidr: string;
+      nomatch?: 0 | 1;
+    }>;
+  };
+  "POST /cluster/firewall/ipset/{}": { data: null };
+  "DELETE /cluster/firewall/ipset/{}/{}": { data: null };
+  "GET /cluster/firewall/ipset/{}/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      cidr: string;
+      nomatch?: 0 | 1;
+    };
+  };
+  "PUT /cluster/firewall/ipset/{}/{}": { data: null };
+  "GET /cluster/firewall/macros": { data: Array<{ macro: string; descr: string; definition: string }> };
+  "GET /cluster/firewall/options": {
+    data: {
+      digest: string;
+      policy_in?: string;
+      policy_out?: string;
+      enable: 0 | 1;
+      policy_forward?: string;
+      log_ratelimit?: string;
+      ebtables?: 0 | 1;
+      "kvorum-trouble"?: string;
+      "kvorum-unconfirmed"?: 0 | 1;
+    };
+  };
+  "PUT /cluster/firewall/options": { data: null };
+  "GET /cluster/firewall/refs": {
+    data: Array<{
+      type: "alias" | "ipset";
+      name: string;
+      ref: string;
+      scope: string;
+      comment?: string;
+    }>;
+  };
+  "GET /cluster/firewall/rules": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    }>;
+  };
+  "POST /cluster/firewall/rules": { data: null };
+  "DELETE /cluster/firewall/rules/{}": { data: null };
+  "GET /cluster/firewall/rules/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    };
+  };
+  "PUT /cluster/firewall/rules/{}": { data: null };
   "POST /cluster/ha/groups": { data: null };
   "DELETE /cluster/ha/groups/{}": { data: null };
   "PUT /cluster/ha/groups/{}": { data: null };
@@ -1606,6 +1788,10 @@ export interface Answers {
   };
   "POST /kvorum/copies/{}/clone": { data: string };
   "POST /kvorum/copies/{}/recover": { data: string };
+  "GET /kvorum/firewall": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /kvorum/firewall/trial": { data: null };
+  "GET /kvorum/firewall/trial": { data: { user: string; seconds: number } | null };
+  "POST /kvorum/firewall/trial": { data: null };
   "GET /kvorum/links": {
     data: {
       links: Array<{
@@ -2080,6 +2266,79 @@ export interface Answers {
   "DELETE /nodes/{}/disks/zfs/{}": { data: string };
   "PUT /nodes/{}/dns": { data: null };
   "GET /nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/firewall/options": {
+    data: {
+      digest: string;
+      log_level_in?: string;
+      log_level_out?: string;
+      ndp?: 0 | 1;
+      enable: 0 | 1;
+      log_level_forward?: string;
+      nosmurfs?: 0 | 1;
+      smurf_log_level?: string;
+      tcpflags?: 0 | 1;
+      tcp_flags_log_level?: string;
+      protection_synflood?: 0 | 1;
+      protection_synflood_rate?: number | string;
+      protection_synflood_burst?: number | string;
+      nf_conntrack_allow_invalid?: 0 | 1;
+      nf_conntrack_max?: number | string;
+      nf_conntrack_tcp_timeout_established?: number | string;
+      nf_conntrack_tcp_timeout_syn_recv?: number | string;
+      nf_conntrack_helpers?: string;
+      log_nf_conntrack?: 0 | 1;
+      nftables?: 0 | 1;
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /nodes/{}/firewall/options": { data: null };
+  "GET /nodes/{}/firewall/rules": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    }>;
+  };
+  "POST /nodes/{}/firewall/rules": { data: null };
+  "DELETE /nodes/{}/firewall/rules/{}": { data: null };
+  "GET /nodes/{}/firewall/rules/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    };
+  };
+  "PUT /nodes/{}/firewall/rules/{}": { data: null };
   "GET /nodes/{}/hardware/pci": {
     data: Array<{
       id: string;
@@ -2133,6 +2392,133 @@ export interface Answers {
   };
   "PUT /nodes/{}/lxc/{}/config": { data: null };
   "GET /nodes/{}/lxc/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/lxc/{}/firewall/aliases": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+      cidr: string;
+      ipversion: number;
+    }>;
+  };
+  "POST /nodes/{}/lxc/{}/firewall/aliases": { data: null };
+  "DELETE /nodes/{}/lxc/{}/firewall/aliases/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/aliases/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+      cidr: string;
+      ipversion: number;
+    };
+  };
+  "PUT /nodes/{}/lxc/{}/firewall/aliases/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/ipset": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+    }>;
+  };
+  "POST /nodes/{}/lxc/{}/firewall/ipset": { data: null };
+  "DELETE /nodes/{}/lxc/{}/firewall/ipset/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/ipset/{}": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      cidr: string;
+      nomatch?: 0 | 1;
+    }>;
+  };
+  "POST /nodes/{}/lxc/{}/firewall/ipset/{}": { data: null };
+  "DELETE /nodes/{}/lxc/{}/firewall/ipset/{}/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/ipset/{}/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      cidr: string;
+      nomatch?: 0 | 1;
+    };
+  };
+  "PUT /nodes/{}/lxc/{}/firewall/ipset/{}/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/options": {
+    data: {
+      digest: string;
+      log_level_in?: string;
+      log_level_out?: string;
+      ndp?: 0 | 1;
+      policy_in?: string;
+      policy_out?: string;
+      enable: 0 | 1;
+      dhcp?: 0 | 1;
+      radv?: 0 | 1;
+      macfilter?: 0 | 1;
+      ipfilter?: 0 | 1;
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /nodes/{}/lxc/{}/firewall/options": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/refs": {
+    data: Array<{
+      type: "alias" | "ipset";
+      name: string;
+      ref: string;
+      scope: string;
+      comment?: string;
+    }>;
+  };
+  "GET /nodes/{}/lxc/{}/firewall/rules": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    }>;
+  };
+  "POST /nodes/{}/lxc/{}/firewall/rules": { data: null };
+  "DELETE /nodes/{}/lxc/{}/firewall/rules/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/rules/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    };
+  };
+  "PUT /nodes/{}/lxc/{}/firewall/rules/{}": { data: null };
   "GET /nodes/{}/lxc/{}/interfaces": {
     data: Array<{
       name: string;
@@ -2356,6 +2742,133 @@ export interface Answers {
   "POST /nodes/{}/qemu/{}/config": { data: string };
   "PUT /nodes/{}/qemu/{}/config": { data: null };
   "GET /nodes/{}/qemu/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/qemu/{}/firewall/aliases": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+      cidr: string;
+      ipversion: number;
+    }>;
+  };
+  "POST /nodes/{}/qemu/{}/firewall/aliases": { data: null };
+  "DELETE /nodes/{}/qemu/{}/firewall/aliases/{}": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/aliases/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+      cidr: string;
+      ipversion: number;
+    };
+  };
+  "PUT /nodes/{}/qemu/{}/firewall/aliases/{}": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/ipset": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      name: string;
+    }>;
+  };
+  "POST /nodes/{}/qemu/{}/firewall/ipset": { data: null };
+  "DELETE /nodes/{}/qemu/{}/firewall/ipset/{}": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/ipset/{}": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      cidr: string;
+      nomatch?: 0 | 1;
+    }>;
+  };
+  "POST /nodes/{}/qemu/{}/firewall/ipset/{}": { data: null };
+  "DELETE /nodes/{}/qemu/{}/firewall/ipset/{}/{}": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/ipset/{}/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      cidr: string;
+      nomatch?: 0 | 1;
+    };
+  };
+  "PUT /nodes/{}/qemu/{}/firewall/ipset/{}/{}": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/options": {
+    data: {
+      digest: string;
+      log_level_in?: string;
+      log_level_out?: string;
+      ndp?: 0 | 1;
+      policy_in?: string;
+      policy_out?: string;
+      enable: 0 | 1;
+      dhcp?: 0 | 1;
+      radv?: 0 | 1;
+      macfilter?: 0 | 1;
+      ipfilter?: 0 | 1;
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /nodes/{}/qemu/{}/firewall/options": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/refs": {
+    data: Array<{
+      type: "alias" | "ipset";
+      name: string;
+      ref: string;
+      scope: string;
+      comment?: string;
+    }>;
+  };
+  "GET /nodes/{}/qemu/{}/firewall/rules": {
+    data: Array<{
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    }>;
+  };
+  "POST /nodes/{}/qemu/{}/firewall/rules": { data: null };
+  "DELETE /nodes/{}/qemu/{}/firewall/rules/{}": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/rules/{}": {
+    data: {
+      digest: string;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "icmp-type"?: string;
+      "kvorum-line"?: string;
+      pos: number;
+      type: string;
+      action: string;
+      enable: number;
+      macro?: string;
+      iface?: string;
+      source?: string;
+      dest?: string;
+      proto?: string;
+      dport?: string;
+      sport?: string;
+      log?: string;
+      ipversion?: number;
+    };
+  };
+  "PUT /nodes/{}/qemu/{}/firewall/rules/{}": { data: null };
   "GET /nodes/{}/qemu/{}/migrate": {
     data: {
       running: 0 | 1;

@@ -199,6 +199,16 @@ export const deErrors: ErrorText = {
       "Die Festplatte {drive} ({file}) liegt auf keinem Storage und fehlt daher in der Sicherung.",
     "restore-point-removed":
       "Der Snapshot {snapshot}, ein Wiederherstellungspunkt in den alten Festplatten, geht verloren.",
+    "old-connection": "Dafür ist eine neue Verbindung nötig. Versuchen Sie es erneut.",
+    "firewall-cuts-access":
+      "Nach dieser Änderung erreicht Ihre Adresse {address} Port {port} von {node} nicht mehr.",
+    "firewall-on-trial":
+      "Eine Firewall-Änderung von {user} wartet auf ihre Bestätigung. Versuchen Sie es in einer Minute erneut.",
+    "firewall-trial-over":
+      "Keine Änderung wartet auf eine Bestätigung. Vielleicht wurde sie schon zurückgenommen.",
+    "firewall-name-in-use": "{name} wird in {file} verwendet. Ändern Sie das zuerst.",
+    "firewall-file-broken":
+      "{file} hat einen Fehler in Zeile {line}. Bis Sie ihn beheben, gelten die letzten fehlerfreien Regeln.",
     "ha-no-majority":
       "Fällt {node} aus, startet HA keine VMs, weil die übrigen Knoten keine Mehrheit haben. Grund: {reason}",
     "backup-damaged": "Die Sicherung ist beschädigt oder unvollständig. Wählen Sie eine andere.",

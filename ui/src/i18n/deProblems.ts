@@ -200,6 +200,10 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-old-replica":
       "Fällt Knoten {node} aus, startet {guest} aus einem Replikat, das kein Job aktuell hält.|Aktivieren Sie einen Replikationsjob für die VM, oder legen Sie einen an.",
     "ha-immovable": "{guest} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|{reason}",
+    "firewall-unconfirmed":
+      "Die Firewall ist aus, obwohl cluster.fw sie einschaltet: Niemand hat diese Regeln bisher bestätigt.|Prüfen Sie die Regeln, und schalten Sie die Firewall dann ein oder aus.",
+    "firewall-old-nodes":
+      "Die Firewall ist eingeschaltet, aber das ältere Kvorum auf {nodes} hat keine.|Aktualisieren Sie {nodes}. Bis dahin wird dort nichts gefiltert.",
     "ha-no-majority":
       "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und Knoten mit HA-VMs werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
     "replication-failed":

@@ -159,6 +159,15 @@ export const enErrors = {
       "VM {vmid} has shown no address. Look at its console, and check that its bridge reaches a DHCP server.",
     "disk-not-backed-up": "The disk {drive} ({file}) is not on a storage, so the backup lacks it.",
     "restore-point-removed": "The snapshot {snapshot}, a restore point inside the old disks, is removed.",
+    "old-connection": "This needs a new connection. Try again.",
+    "firewall-cuts-access":
+      "After this change, your address {address} could no longer reach port {port} of {node}.",
+    "firewall-on-trial":
+      "A change of the firewall by {user} waits for its confirmation. Try again in a minute.",
+    "firewall-trial-over": "No change waits for a confirmation. It may have been undone.",
+    "firewall-name-in-use": "{name} is used in {file}. Change that first.",
+    "firewall-file-broken":
+      "{file} has an error in line {line}. Until you mend it, the last good rules stay in force.",
     "ha-no-majority":
       "If {node} fails, HA can't start VMs, because the other nodes have no majority. {reason}",
   },

@@ -166,7 +166,7 @@ class Restores:
                 if before is None:
                     empty = VmConfig.parse(vmid, "", self._registry.path(vmid))
                     before = empty.edit({"lock": CREATE_LOCK})
-                    await self._registry.create(before, who, prepared.identity)
+                    await self._registry.create(before, who, prepared.identity, rules=prepared.plan.firewall)
                 new_disks = await self._allocate(prepared, operation, log)
                 after = _restored_config(prepared.plan, new_disks, before)
                 if options.live:
@@ -177,7 +177,8 @@ class Restores:
             store = self._registry.store
             if secrets := windows_passwords.following(store, after, prepared.plan.passwords):
                 await store.transact(secrets, who=who)
-            await firewall.restore(store, vmid, prepared.plan.firewall, existing is not None, who, log.line)
+            if existing is not None:
+                await firewall.overwrite(store, vmid, prepared.plan.firewall, who, log.line)
         pool = read_users(self._registry.store).pools.get(options.pool)
         if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)

@@ -23,7 +23,7 @@ from kvorum.backup.worker.jobs import Disk as PackedDisk
 from kvorum.backup.worker.jobs import Packed, Writing
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.core.guest_types import GuestType
+from kvorum.core.guest_types import FIREWALL_FILE, GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config import Disk
@@ -33,7 +33,6 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.container.config import ContainerConfig, Mount
 from kvorum.guests.container.inside import archives, backups
 from kvorum.guests.container.volumes.views import Export, Views
-from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.nbd import NbdError
 from kvorum.guests.point_in_time import PointInTime, PointsInTime

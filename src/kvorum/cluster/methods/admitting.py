@@ -23,6 +23,7 @@ from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.guests import firewall
 from kvorum.interface import Context, RootOnly, method
 from kvorum.storage import identities
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
@@ -138,6 +139,8 @@ def _import_operations(store: Store, request: Admission) -> tuple[list[Operation
         for vmid, configuration in guests.items()
     ]
     operations += [Write.of(identities.path(int(vmid)), each) for vmid, each in imported.identities.items()]
+    for vmid in imported.configurations:
+        operations += firewall.giving(store, vmid, imported.rules.get(vmid, ""))
     if file is None or text != file.text:
         operations.append(Write.of("storage.cfg", text))
     return operations, [Expect.as_read("storage.cfg", file)]

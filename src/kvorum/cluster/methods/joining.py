@@ -18,6 +18,7 @@ from kvorum.cluster.create_join import Cluster, check_no_cluster_change, create,
 from kvorum.cluster.guest_import import (
     GuestImport,
     brought_identities,
+    brought_rules,
     clashes,
     lost_settings_warnings,
     lost_storage_warnings,
@@ -134,8 +135,9 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
         raise Conflict(format_refusals(conflicts)).because(ErrorCode.JOIN_IDS_TAKEN)
     if keeps_guests:
         identities = brought_identities(ctx.store, guests, renumbering.vmids)
+        rules = brought_rules(ctx.store, guests, renumbering.vmids)
         form["brought"] = GuestImport(
-            renumbering.of_guests(vms), storages, identities, renumbering.of_guests(containers)
+            renumbering.of_guests(vms), storages, identities, renumbering.of_guests(containers), rules
         ).text()
     if secret is None:
         form["withdrawal"] = new_secret()

@@ -20,6 +20,7 @@ from kvorum.core.errors import Conflict, unknown_node
 from kvorum.core.features import INSTANCE_IDS
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.guests import firewall
 from kvorum.guests.clone import container, plan
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.clone.running import copy_running
@@ -140,7 +141,10 @@ class Clones:
                 elif text := instance.shared_id_warning(clone, plan.original(config, options.snapshot)):
                     log.warn(text)
             await self._registry.create(
-                clone, who, passwords=windows_passwords.read(self._store, options.vmid)
+                clone,
+                who,
+                passwords=windows_passwords.read(self._store, options.vmid),
+                rules=firewall.read(self._store, options.vmid),
             )
             for path in plan.shared_paths(config, options.snapshot):
                 log.line(f"'{path}' is not copied: the clone shows the same files of the node")

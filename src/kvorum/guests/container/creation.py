@@ -119,10 +119,8 @@ class Creation:
             async with self._manager.gate.hold(operation):
                 await self._check_id(plan, operation)
                 await self._create(plan, operation, new, log)
-                if plan.is_restore:
-                    await firewall.restore(
-                        ctx.store, vmid, plan.firewall, plan.replaces is not None, who, log.line
-                    )
+                if plan.is_restore and plan.replaces is not None:
+                    await firewall.overwrite(ctx.store, vmid, plan.firewall, who, log.line)
             if plan.pool and vmid not in read_users(ctx.store).pools[plan.pool].vms:
                 await put_in_pool(ctx.store, plan.pool, vmid, who=who)
             if plan.start:
@@ -160,7 +158,7 @@ class Creation:
                 before = empty.edit(
                     {"hostname": plan.config.hostname, "lock": CREATE_LOCK, "unprivileged": "1"}
                 )
-                await registry.create(before, operation.who, plan.identity)
+                await registry.create(before, operation.who, plan.identity, rules=plan.firewall)
             config = plan.config.edit(await new.create(record, log.line))
             if plan.source:
                 log.line(f"extracting archive '{plan.source}'")

@@ -22,7 +22,6 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import DeadlineExceeded, Failure, KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.errors import GuestError
-from kvorum.guests.firewall import start_warning
 from kvorum.guests.gate import Gate, Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
@@ -178,8 +177,6 @@ class GuestManager:
             if await runner.wake(config, log_line):
                 return
             config = await runner.prepare(config, log_line)
-            if firewall_warning := start_warning(self.store, config):
-                log_line(f"WARN: {firewall_warning}")
             await hooks.run(self.storages, config, Phase.PRE_START, log_line)
             guest = await runner.launch(config, log_line)
             self.adopt(guest)

@@ -24,7 +24,7 @@ from kvorum.interface import (
     Where,
     method,
 )
-from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
+from kvorum.node.methods.models import CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 
 _NO_EFFECT = "Has no effect: the answer is always empty."
 
@@ -44,10 +44,6 @@ class SdnList(VnetList):
 
 
 class TypeFilter(Parameters):
-    type: str | None = Field(None, description=_NO_EFFECT)
-
-
-class GuestTypeFilter(GuestPath):
     type: str | None = Field(None, description=_NO_EFFECT)
 
 
@@ -71,9 +67,7 @@ class GuestLogQuery(GuestPath):
 
 _ANY = LoggedIn()
 _CEPH = Privilege("/", "Sys.Audit", "Datastore.Audit", any_of=True)
-_GUEST = Privilege("/vms/{vmid}", "VM.Audit")
 _SDN = Privilege("/sdn", "SDN.Audit")
-_OFF: Row = {"enable": 0}
 _NO_DAEMONS: Row = {"mds": {}, "mgr": {}, "mon": {}, "node": {}, "osd": []}
 
 _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], ...] = (
@@ -185,109 +179,11 @@ _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], .
         "Get an empty list of a node's SDN zones. Kvorum has no SDN.",
     ),
     (
-        "/cluster/firewall/groups",
-        NoParameters,
-        _ANY,
-        [],
-        "Get an empty list of firewall rule groups. Kvorum has no firewall.",
-    ),
-    (
-        "/cluster/firewall/rules",
-        NoParameters,
-        CLUSTER_AUDIT,
-        [],
-        "Get an empty list of the cluster's firewall rules. Kvorum has no firewall.",
-    ),
-    (
-        "/cluster/firewall/ipset",
-        NoParameters,
-        CLUSTER_AUDIT,
-        [],
-        "Get an empty list of the cluster's IP sets. Kvorum has no firewall.",
-    ),
-    (
-        "/cluster/firewall/aliases",
-        NoParameters,
-        CLUSTER_AUDIT,
-        [],
-        "Get an empty list of the cluster's address aliases. Kvorum has no firewall.",
-    ),
-    (
-        "/cluster/firewall/macros",
-        NoParameters,
-        _ANY,
-        [],
-        "Get an empty list of firewall macros. Kvorum has no firewall.",
-    ),
-    (
-        "/cluster/firewall/refs",
-        TypeFilter,
-        CLUSTER_AUDIT,
-        [],
-        "Get an empty list of the cluster's IP sets and aliases. Kvorum has no firewall.",
-    ),
-    (
-        "/cluster/firewall/options",
-        NoParameters,
-        CLUSTER_AUDIT,
-        _OFF,
-        "Get the cluster's firewall options, always 'enable' 0. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/firewall/rules",
-        NodePath,
-        AUDIT,
-        [],
-        "Get an empty list of a node's firewall rules. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/firewall/options",
-        NodePath,
-        AUDIT,
-        _OFF,
-        "Get a node's firewall options, always 'enable' 0. Kvorum has no firewall.",
-    ),
-    (
         "/nodes/{node}/firewall/log",
         LogQuery,
         Privilege("/nodes/{node}", "Sys.Syslog"),
         [],
         "Get an empty list of a node's firewall log lines. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/qemu/{vmid}/firewall/rules",
-        GuestPath,
-        _GUEST,
-        [],
-        "Get an empty list of a VM's firewall rules. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/qemu/{vmid}/firewall/ipset",
-        GuestPath,
-        _GUEST,
-        [],
-        "Get an empty list of a VM's IP sets. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/qemu/{vmid}/firewall/aliases",
-        GuestPath,
-        _GUEST,
-        [],
-        "Get an empty list of a VM's address aliases. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/qemu/{vmid}/firewall/refs",
-        GuestTypeFilter,
-        _GUEST,
-        [],
-        "Get an empty list of a VM's IP sets and aliases. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/qemu/{vmid}/firewall/options",
-        GuestPath,
-        _GUEST,
-        _OFF,
-        "Get a VM's firewall options, always 'enable' 0. Kvorum has no firewall.",
     ),
     (
         "/nodes/{node}/qemu/{vmid}/firewall/log",

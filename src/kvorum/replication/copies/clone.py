@@ -14,7 +14,7 @@ from kvorum.backup.restore_test import clones
 from kvorum.backup.restore_test.isolation import has_external_effects
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestManager, firewall
 from kvorum.guests.clone import plan
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
@@ -113,7 +113,8 @@ async def clone_copy(
             new = tree.with_raw_lines(new, tree.raw_lines(config))
         for warning in warnings:
             log.warn(warning)
-        await manager.registry.create(new, who, identity, passwords=manager.registry.passwords(config.vmid))
+        passwords, rules = manager.registry.passwords(config.vmid), firewall.read(manager.store, config.vmid)
+        await manager.registry.create(new, who, identity, passwords, rules)
         new_disks = {}
         for key, (source, snapshot) in volumes.items():
             volume = await room.guard(

@@ -1,0 +1,114 @@
+"""Writes the API's changes to the store, and confirms or undoes a change on trial.
+
+await change(ctx, target, lambda edit: edit.update(target.path, new_text), Guard.CHECK)
+"""
+
+from __future__ import annotations
+
+import enum
+import time
+from collections import Counter
+from collections.abc import Callable
+
+from kvorum.core import plain_text
+from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.errors import Conflict
+from kvorum.firewall import edits, stored, trial
+from kvorum.firewall.document import Level, Part
+from kvorum.firewall.lockout import refuse_lockout
+from kvorum.firewall.model import Name, Scope
+from kvorum.firewall.stored import Reader, Target
+from kvorum.interface import Context
+from kvorum.store import Store, Write
+from kvorum.store.edits import Edit, edit_files
+
+
+class Guard(enum.StrEnum):
+    """How a caller wants to be protected from locking themselves out."""
+
+    CHECK = "check"
+    UNDO = "undo"
+
+
+async def change(ctx: Context, target: Target, make: Callable[[Edit], None], guard: Guard | None) -> None:
+    """Commit what ``make`` does to a file and its dependents. Adds a warning if the file has errors."""
+
+    def guarded(edit: Edit) -> None:
+        if target.level is Level.GUEST:  # the rules of a guest that is being destroyed must not return
+            path = ctx.store.guests().get(target.owner)
+            if path is None or not edit.exists(path):
+                raise Conflict(f"guest {target.owner} was removed or has moved; try again")
+        make(edit)
+        if guard is Guard.CHECK:
+            refuse_lockout(ctx, target, stored.reader(ctx.store), edit.text)
+        elif guard is Guard.UNDO:
+            _put_on_trial(edit, ctx.identity.name)
+
+    await edit_files(ctx.store, guarded, who=ctx.identity.name)
+    if fatal := [each for each in target.resolved(stored.reader(ctx.store)).problems if each.fatal]:
+        text = f"{target.path} {fatal[0]}; until that is mended, the nodes keep the file's last good rules"
+        cause = ErrorCode.FIREWALL_FILE_BROKEN.cause(file=target.path, line=fatal[0].line)
+        ctx.warnings.append(CodedWarning(text, cause))
+
+
+def refuse_breaking(edit: Edit, target: Target, name: str) -> None:
+    """Raise ``Conflict`` if an edit of an alias, an IP set or a group breaks a line that uses it."""
+
+    def causes(file: Target, read: Reader) -> Counter[str]:
+        return Counter(each.cause for each in file.resolved(read).problems if each.fatal)
+
+    before = stored.reader(edit.store)
+    for file in _mentioning(edit, target, name):
+        new = causes(file, edit.text) - causes(file, before)
+        for problem in file.resolved(edit.text).problems if new else ():
+            if problem.cause in new:
+                raise Conflict(
+                    f"{file.path} uses '{name}', and would get an error ({problem.cause}); change that first"
+                ).because(ErrorCode.FIREWALL_NAME_IN_USE, name=name, file=file.path)
+
+
+def follow_rename(edit: Edit, target: Target, part: Part, old: str, new: str) -> None:
+    """Give an alias, an IP set or a group its new name wherever it is used."""
+    name = Name(old.lower(), Scope.GUEST if target.level is Level.GUEST else Scope.CLUSTER)
+    for file in _mentioning(edit, target, old) if old.lower() != new.lower() else ():
+        names = file.names(stored.reader(edit.store))
+        edit.update(file.path, edits.follow_rename(file.document(edit.text), part, name, new, names))
+
+
+def _mentioning(edit: Edit, target: Target, name: str) -> list[Target]:
+    read = stored.reader(edit.store)
+    return [file for file in target.with_dependents(edit.store) if name.lower() in read(file.path).lower()]
+
+
+def _put_on_trial(edit: Edit, user: str) -> None:
+    read = stored.reader(edit.store)
+    changes = {
+        each.path: trial.Texts(plain_text.encode(read(each.path)), each.data)
+        for each in edit.operations
+        if isinstance(each, Write)
+    }
+    pending = trial.decode(edit.original(trial.FILE))
+    if pending is not None and (pending.user != user or not stored.trial_left_s(edit.store)):
+        raise Conflict(
+            f"a change of the firewall by {pending.user} waits for its confirmation; try again in a minute"
+        ).because(ErrorCode.FIREWALL_ON_TRIAL, user=pending.user)
+    if changes:
+        edit.write(trial.FILE, trial.extended(pending, user, time.time(), changes).encode())
+
+
+async def end_trial(store: Store, ended: trial.Trial, *, keep: bool, who: str) -> bool:
+    """Keep or undo the changes on trial. Returns false if that trial is no longer the current one."""
+
+    def end(edit: Edit) -> bool:
+        if trial.decode(edit.original(trial.FILE)) != ended:
+            return False
+        edit.delete(trial.FILE)
+        for path, texts in ended.files.items() if not keep else ():
+            if (file := edit.original(path)) is not None:  # a destroyed guest's file stays away
+                if data := texts.undone(file.data):
+                    edit.write(path, data)
+                else:
+                    edit.delete(path)
+        return True
+
+    return await edit_files(store, end, who=who)

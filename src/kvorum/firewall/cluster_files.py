@@ -1,0 +1,31 @@
+"""Declares the firewall's files in /etc/pve."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kvorum.core.entry_checks import Known
+from kvorum.core.sections import Problem
+from kvorum.firewall import trial
+from kvorum.firewall.document import Level
+from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE
+from kvorum.firewall.stored import CONSENT_FILE, Target
+from kvorum.store.cluster_files import ClusterFile
+
+
+def _declared(template: str, level: Level) -> ClusterFile:
+    target = Target(level)
+
+    def check(text: str, known: Known) -> Iterable[Problem]:
+        return target.resolved(lambda path: text if path == target.path else known.text(path)).problems
+
+    return ClusterFile(template, check=check, report=None if level is Level.GUEST else str)
+
+
+FILES = (
+    _declared(CLUSTER_FILE, Level.CLUSTER),  # first, because a guest's path matches it too
+    _declared(GUEST_FILE, Level.GUEST),
+    _declared(HOST_FILE, Level.HOST),
+    ClusterFile(CONSENT_FILE),
+    ClusterFile(trial.FILE),
+)

@@ -1,0 +1,127 @@
+"""API methods for the rules of the cluster, of security groups, of nodes and of guests."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+from pydantic import Field
+
+from kvorum.firewall import edits, rows
+from kvorum.firewall.document import Document
+from kvorum.firewall.macros import MACROS
+from kvorum.firewall.methods.places import CLUSTER, GROUP, GUESTS, HOST, Call, WithComment, WithDigest, at
+from kvorum.firewall.model import LogLevel
+from kvorum.firewall.resolve import Names
+from kvorum.firewall.rows import RuleRow
+from kvorum.firewall.rule_lines import FLAGS
+from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, TextList, method
+
+_PLACES = (CLUSTER, GROUP, HOST, *GUESTS)
+_Type = Literal["in", "out", "forward", "group"]
+_TYPE = "The direction, or 'group' for the rules of a security group."
+_ACTION = "ACCEPT, DROP or REJECT, or the name of the security group."
+_ADDRESSES = "addresses, networks, ranges and aliases, separated by commas, or '+' and an IP set."
+_PORTS = "ports, ranges such as 80:85 and names from /etc/services, separated by commas."
+
+
+class RuleFields(WithComment, WithDigest):
+    enable: int | None = Field(None, ge=0, description="Whether the rule is in force. A new rule needs 1.")
+    macro: str | None = Field(None, max_length=128, description="A macro, which sets protocols and ports.")
+    iface: str | None = Field(None, max_length=20, description="A node's interface, or a card such as net0.")
+    source: str | None = Field(None, max_length=512, description=f"The source: {_ADDRESSES}")
+    dest: str | None = Field(None, max_length=512, description=f"The destination: {_ADDRESSES}")
+    proto: str | None = Field(None, max_length=40, description="The IP protocol, as a name or a number.")
+    sport: str | None = Field(None, max_length=512, description=f"The source {_PORTS}")
+    dport: str | None = Field(None, max_length=512, description=f"The destination {_PORTS}")
+    icmp_type: str | None = Field(
+        None, alias="icmp-type", max_length=40, description="The ICMP type, such as echo-request."
+    )
+    log: LogLevel | None = Field(None, description="The level at which matching packets are logged.")
+
+    def fields(self) -> dict[str, str]:
+        """Returns the given fields of the rule, by their names in the API."""
+        given = self.model_dump(by_alias=True, exclude_none=True)
+        fields = {
+            key: str(given[key]) for key in ("type", "action", "macro", "comment", *FLAGS) if key in given
+        }
+        return fields if self.enable is None else {**fields, "enable": str(min(self.enable, 1))}
+
+
+class NewRule(RuleFields):
+    type: _Type = Field(description=_TYPE)
+    action: str = Field(min_length=2, max_length=20, description=_ACTION)
+    pos: int = Field(0, ge=0, description="The new rule's position. The first rule has 0.")
+
+
+class Position(Parameters):
+    pos: int = Field(ge=0, description="The rule's position. The first rule has 0.")
+
+
+class ChangedRule(RuleFields, Position):
+    type: _Type | None = Field(None, description=_TYPE)
+    action: str | None = Field(None, min_length=2, max_length=20, description=_ACTION)
+    moveto: int | None = Field(
+        None, ge=0, description="Move the rule above the one at this position. All fields are then ignored."
+    )
+    delete: TextList = Field((), description="The fields to remove.")
+
+
+class RemovedRule(WithDigest, Position):
+    pass
+
+
+class MacroRow(TypedDict):
+    """A macro, with its protocols and ports in ``definition``."""
+
+    macro: str
+    descr: str
+    definition: str
+
+
+@at(_PLACES, "GET", "/rules")
+async def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
+    """List the firewall rules of {owner}."""
+    return rows.rules(call.document, call.group, call.target.names(call.read))
+
+
+@at(_PLACES, "GET", "/rules/{pos}")
+async def get_rule(call: Call, p: Position) -> RuleRow:
+    """Get a firewall rule of {owner}."""
+    edits.rule_at(document := call.document, call.group, p.pos)
+    return rows.rules(document, call.group, call.target.names(call.read))[p.pos]
+
+
+@at(_PLACES, "POST", "/rules")
+async def create_rule(call: Call, p: NewRule) -> None:
+    """Add a firewall rule to {owner}."""
+    fields = {"enable": "0", **p.fields()}
+    await call.change(lambda file, names: edits.add_rule(file, call.group, names, fields, p.pos, p.digest))
+    if p.enable is None:
+        call.ctx.warnings.append("the new rule is disabled; set 'enable' to 1 to put it in force")
+
+
+@at(_PLACES, "PUT", "/rules/{pos}")
+async def change_rule(call: Call, p: ChangedRule) -> None:
+    """Change or move a firewall rule of {owner}."""
+
+    def new_text(file: Document, names: Names) -> str:
+        if p.moveto is not None:
+            return edits.move_rule(file, call.group, p.pos, p.moveto, p.digest)
+        entry = edits.rule_at(file, call.group, p.pos, p.digest)
+        return edits.change_rule(file, call.group, names, entry, p.fields(), p.delete)
+
+    await call.change(new_text)
+
+
+@at(_PLACES, "DELETE", "/rules/{pos}")
+async def remove_rule(call: Call, p: RemovedRule) -> None:
+    """Remove a firewall rule of {owner}."""
+    await call.change(
+        lambda file, _: edits.replaced(file, [edits.rule_at(file, call.group, p.pos, p.digest)])
+    )
+
+
+@method("GET", "/cluster/firewall/macros", permission=LoggedIn())
+async def list_macros(ctx: Context, p: NoParameters) -> list[MacroRow]:
+    """List the macros that firewall rules may use."""
+    return [MacroRow(macro=m.name, descr=m.description, definition=m.definition) for m in MACROS.values()]

@@ -1,0 +1,128 @@
+"""Reads the firewall's state from the store: the texts that are in force, and whether they may be loaded.
+
+    if is_armed(store):
+        cluster = resolve_cluster(parse_cluster(text_in_force(store, CLUSTER_FILE)))
+
+Both answers change with the files below ``firewall/`` and with host.fw, and when ``trial_left_s`` has passed.
+"""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from kvorum.core import plain_text
+from kvorum.firewall import options, trial
+from kvorum.firewall.document import Document, Level
+from kvorum.firewall.model import (
+    CLUSTER_FILE,
+    GUEST_FILE,
+    HOST_FILE,
+    ClusterFirewall,
+    GuestFirewall,
+    HostFirewall,
+)
+from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
+from kvorum.firewall.resolve import Names, resolve_cluster, resolve_guest, resolve_host
+from kvorum.store import Store
+
+CONSENT_FILE = "firewall/consent"
+"""Says whether the administrator knows that ``enable`` in cluster.fw has an effect. In 0.3 it had none.
+
+The file is missing until cluster.fw enables the firewall for the first time.
+"""
+GIVEN, AWAITED = "given\n", "awaited\n"
+CONFIRM = "pvesh set /cluster/firewall/options --enable 1"
+
+Reader = Callable[[str], str]
+"""Returns the text of a file in /etc/pve. A missing file is empty."""
+
+
+def reader(store: Store) -> Reader:
+    """Returns the reader of the files as they are stored."""
+    return lambda path: file.text if (file := store.read(path)) else ""
+
+
+def trial_left_s(store: Store) -> float | None:
+    """Returns the seconds until a change on trial is undone, or ``None`` if there is no such change."""
+    if (pending := trial.decode(store.read(trial.FILE))) is None:
+        return None
+    left = pending.until - time.time()
+    return (
+        max(left, 0.0) if left < 2 * trial.TRIAL_S else 0.0
+    )  # a clock that was set back must not prolong it
+
+
+def text_in_force(store: Store, path: str) -> str:
+    """Returns a file's text, without a change whose trial has ended.
+
+    A node without quorum can't undo such a change in the file, and must still stop enforcing it.
+    """
+    data = file.data if (file := store.read(path)) else b""
+    pending = trial.decode(store.read(trial.FILE))
+    if pending is not None and path in pending.files and not trial_left_s(store):
+        data = pending.files[path].undone(data)
+    return plain_text.decode(data)
+
+
+def is_armed(store: Store) -> bool:
+    """Returns whether ``enable`` in cluster.fw may take effect."""
+    return has_consent(text_in_force(store, CONSENT_FILE))
+
+
+def has_consent(text: str) -> bool:
+    """Returns whether the text of ``CONSENT_FILE`` arms the firewall."""
+    return text.strip() == GIVEN.strip()
+
+
+def enables(cluster_text: str) -> bool:
+    """Returns whether the text of cluster.fw asks for the firewall."""
+    return bool(options.read(Document(cluster_text, Level.CLUSTER))[0].get("enable"))
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """One of the firewall's files."""
+
+    level: Level
+    owner: str = ""
+    """The node's name or the guest's id."""
+
+    @property
+    def path(self) -> str:
+        """The path below /etc/pve."""
+        template = {Level.CLUSTER: CLUSTER_FILE, Level.HOST: HOST_FILE, Level.GUEST: GUEST_FILE}[self.level]
+        return template.format(node=self.owner, vmid=self.owner)
+
+    def document(self, read: Reader) -> Document:
+        """Returns the file's lines."""
+        return Document(read(self.path), self.level)
+
+    def resolved(self, read: Reader) -> ClusterFirewall | HostFirewall | GuestFirewall:
+        """Returns the file's contents. The alias ``local_network`` has no addresses unless it is defined."""
+        cluster = _cluster(read(CLUSTER_FILE))
+        if self.level is Level.HOST:
+            return resolve_host(parse_host(read(self.path)), cluster)
+        return resolve_guest(parse_guest(read(self.path)), cluster) if self.level is Level.GUEST else cluster
+
+    def names(self, read: Reader) -> Names:
+        """Returns the names that the file may use."""
+        own = self.resolved(read) if self.level is Level.GUEST else None
+        return Names(_cluster(read(CLUSTER_FILE)), own if isinstance(own, GuestFirewall) else None)
+
+    def with_dependents(self, store: Store) -> Iterator[Target]:
+        """Yields this file, and the files that may use its names."""
+        yield self
+        if self.level is Level.CLUSTER:
+            yield from (Target(Level.HOST, node) for node in store.names("nodes"))
+            yield from (Target(Level.GUEST, vmid) for vmid in sorted(store.guests()))
+
+
+CLUSTER = Target(Level.CLUSTER)
+
+
+@functools.lru_cache(maxsize=2)
+def _cluster(text: str) -> ClusterFirewall:
+    return resolve_cluster(parse_cluster(text))

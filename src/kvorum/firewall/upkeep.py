@@ -1,0 +1,108 @@
+"""Undoes a change whose trial has ended, and decides whether an enabled cluster.fw needs a confirmation.
+
+Every node's pvedaemon does both, so neither depends on the node that took the change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Callable
+
+from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core.errors import KvorumError
+from kvorum.core.features import FIREWALL
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.firewall import stored, trial
+from kvorum.firewall.changes import end_trial
+from kvorum.firewall.model import CLUSTER_FILE
+from kvorum.firewall.stored import AWAITED, CONSENT_FILE, GIVEN
+from kvorum.store import Store
+from kvorum.store.edits import Edit, edit_files
+from kvorum.store.node_versions import node_versions
+
+log = logging.getLogger(__name__)
+
+CHECK = "firewall-consent"
+RETRY_S = 1.0
+_WHO = "root@pam"
+
+
+class Upkeep:
+    """Follows cluster.fw, the consent and the trial. ``on_change`` is called when ``problems`` may differ."""
+
+    def __init__(self, store: Store, warn: Callable[[str], None], on_change: Callable[[], None]) -> None:
+        self._store, self._warn, self._on_change = store, warn, on_change
+        self._read = stored.reader(store)
+        self._changed = asyncio.Event()
+        self._saw_it_off = False
+        """Whether this daemon has seen a cluster.fw that left the firewall off."""
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Do the work while the context is open."""
+        self._saw_it_off = not stored.enables(self._read(CLUSTER_FILE))
+        async with cancelled_on_exit(
+            keep_running("firewall's files", self._watch), keep_running("firewall's upkeep", self._work)
+        ):
+            yield
+
+    async def problems(self) -> list[Problem]:
+        """Returns why a firewall that cluster.fw enables is not in force everywhere."""
+        if not stored.enables(self._read(CLUSTER_FILE)):
+            return []
+        versions = node_versions(self._store)
+        if old := [
+            n.node for n in versions.nodes if n.advertised.version and not versions.has(n.node, FIREWALL)
+        ]:
+            nodes = ", ".join(old)
+            message = f"The firewall is enabled, but the older Kvorum on {nodes} has none."
+            remedy = f"Upgrade {nodes}. Until then, nothing filters the traffic there."
+            return [
+                Problem(
+                    "firewall-old-nodes", Severity.ERROR, Object.cluster(), message, remedy, {"nodes": nodes}
+                )
+            ]
+        if stored.is_armed(self._store) or not self._read(CONSENT_FILE):
+            return []
+        message = "The firewall is off, although cluster.fw enables it: nobody has confirmed these rules yet."
+        remedy = f"Check the rules, then run '{stored.CONFIRM}'. To leave it off, write '--enable 0'."
+        return [Problem("firewall-unconfirmed", Severity.WARNING, Object.cluster(), message, remedy)]
+
+    async def _watch(self) -> None:
+        async for change in self._store.watch("firewall/"):
+            if change.path in (CLUSTER_FILE, CONSENT_FILE, trial.FILE):
+                self._changed.set()
+                self._on_change()
+
+    async def _work(self) -> None:
+        while True:
+            self._changed.clear()
+            try:
+                await self._undo_if_due()
+                await edit_files(self._store, self._settle_consent, who=_WHO)
+                wait_s = stored.trial_left_s(self._store)
+            except KvorumError as error:
+                log.debug("can't write the firewall's files now: %s", error)
+                wait_s = RETRY_S
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(wait_s):
+                    await self._changed.wait()
+
+    async def _undo_if_due(self) -> None:
+        pending = trial.decode(self._store.read(trial.FILE))
+        if pending is None or stored.trial_left_s(self._store):
+            return
+        if await end_trial(self._store, pending, keep=False, who=_WHO):
+            self._warn(f"undid a change of the firewall by {pending.user}, because nobody confirmed it")
+
+    def _settle_consent(self, edit: Edit) -> None:
+        """Whoever enables the firewall while all nodes have one means it. An older file proves nothing."""
+        if not stored.enables(edit.text(CLUSTER_FILE)):
+            self._saw_it_off = True
+            if not stored.has_consent(edit.text(CONSENT_FILE)):
+                edit.delete(CONSENT_FILE)
+        elif not edit.text(CONSENT_FILE):
+            is_meant = self._saw_it_off and node_versions(self._store).all_have(FIREWALL)
+            edit.write(CONSENT_FILE, GIVEN if is_meant else AWAITED)

@@ -1,0 +1,257 @@
+"""Tests the firewall's API, its confirmations, and how rules follow their guests."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from api_schema import answer_faults
+from known_api import known_methods, shape_faults
+from three_nodes import ThreeNodes, until
+
+from kvorum.core import features
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.firewall import stored, trial
+from kvorum.firewall.methods import trial as trial_methods
+from kvorum.firewall.model import CLUSTER_FILE
+from kvorum.interface import Identity
+from kvorum.server import packages
+from kvorum.store import Delete
+
+DC, HOST, TRIAL = "/cluster/firewall", "/nodes/n2/firewall", "/kvorum/firewall/trial"
+VM, CT = "/nodes/n1/qemu/100/firewall", "/nodes/n1/lxc/200/firewall"
+ON = "[OPTIONS]\nenable: 1\n"
+SSH = {"type": "in", "action": "ACCEPT", "macro": "SSH", "enable": 1}
+DROP = {"type": "in", "action": "DROP", "enable": 1}
+UNDO = {"kvorum-guard": "undo"}
+
+
+def text(cluster: ThreeNodes, path: str = CLUSTER_FILE) -> str:
+    return stored.reader(cluster.store)(path)
+
+
+async def with_guests(cluster: ThreeNodes) -> None:
+    await cluster.store.write("nodes/n1/qemu-server/100.conf", "memory: 32\n")
+    await cluster.store.write("nodes/n1/lxc/200.conf", "hostname: dns\n")
+
+
+async def problem_codes(cluster: ThreeNodes) -> set[str]:
+    return {row["code"] for row in await cluster.call("POST", "/cluster/problems")}
+
+
+async def test_a_client_creates_reads_changes_and_removes_everything(three_nodes: ThreeNodes) -> None:
+    await with_guests(three_nodes)
+    call, group = three_nodes.call, f"{DC}/groups/web"
+    await call("POST", f"{DC}/groups", {"group": "web", "comment": "für alle"})
+    objects: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {}
+    for base in (DC, VM, CT):
+        await call("POST", f"{base}/aliases", {"name": "Office", "cidr": "192.0.2.0/24", "comment": "a # b"})
+        await call("POST", f"{base}/ipset", {"name": "admins"})
+        await call("POST", f"{base}/ipset/admins", {"cidr": "10.0.0.0/8", "nomatch": 1})
+        objects[f"{base}/aliases/office"] = {"name": "Office", "comment": "a # b"}, {"cidr": "2001:db8::/64"}
+        objects[f"{base}/ipset/admins/10.0.0.0/8"] = {"cidr": "10.0.0.0/8", "nomatch": 1}, {"comment": "new"}
+    rule = {**DROP, "proto": "tcp", "dport": "80,ssh", "source": "+admins", "log": "info", "iface": "net0"}
+    for rules in (f"{DC}/rules", group, f"{HOST}/rules", f"{VM}/rules", f"{CT}/rules"):
+        await call("POST", rules, rule)
+        objects[f"{rules}/0"] = rule, {"dest": "192.0.2.1", "enable": 0}
+    for base, option in ((DC, "log_ratelimit"), (HOST, "nf_conntrack_max"), (VM, "dhcp"), (CT, "dhcp")):
+        first = {option: {DC: "enable=1,rate=5/minute", HOST: 50000}.get(base, 1)}
+        await call("PUT", f"{base}/options", first)
+        objects[f"{base}/options"] = first, {"policy_in": "REJECT"} if base == DC else {"ndp": 0}
+
+    names = {"node": "n2", "pos": "0", "group": "web", "cidr": "10.0.0.0%2F8"}
+    for method in packages.methods():
+        known = known_methods().get((method.verb, method.path))
+        if method.verb == "GET" and "/firewall/" in method.path and known and "/log" not in method.path:
+            name, vmid = (
+                "office" if "aliases" in method.path else "admins",
+                200 if "lxc" in method.path else 100,
+            )
+            answer = await call("GET", path := method.path.format(**names, name=name, vmid=vmid))
+            assert answer and not [*answer_faults("GET", path, {"data": answer})], path
+            assert not [*shape_faults(answer, known["returns"], path)]
+
+    for path, (first, second) in reversed(objects.items()):
+        row = await call("GET", path)
+        assert row.items() >= first.items(), path
+        await call("PUT", path, {**second, "digest": row["digest"]})
+        after = await call("GET", path)
+        assert after.items() >= ({**first, **second} if path[-2:] in ("/0", "ns") else second).items(), path
+        with pytest.raises(KvorumError, match="detected modified configuration"):
+            await call("PUT", path, {**second, "digest": row["digest"]})
+        if not path.endswith("/options"):
+            await call("DELETE", path, {"digest": after["digest"]})
+            with pytest.raises(
+                KvorumError, match=r"^no (such alias|such address|rule at position).*not exist"
+            ):
+                await call("GET", path)
+    for path in (group, f"{DC}/ipset/admins", f"{VM}/ipset/admins"):
+        await call("DELETE", path)
+        with pytest.raises(KvorumError, match=r"^no such (IPSet|security group)"):
+            await call("GET", path)
+    with pytest.raises(KvorumError, match="no node has a CT 201"):
+        await call("POST", "/nodes/n1/lxc/201/firewall/rules", DROP)
+
+
+def test_every_method_of_the_published_api_exists() -> None:
+    declared = {(method.verb, method.path) for method in packages.methods()}
+    wanted = {key for key in known_methods() if "/firewall/" in key[1] and "/sdn/" not in key[1]}
+    assert wanted <= declared
+
+
+async def test_changes_keep_comments_line_endings_and_unreadable_lines(three_nodes: ThreeNodes) -> None:
+    lines = ["# Zürich", "[RULES]", "# for the NAS", "IN ACCEPT -sorce 192.0.2.1", "IN  DROP # last", ""]
+    await three_nodes.store.write(CLUSTER_FILE, "\r\n".join(lines).encode("cp1252"))
+    warnings: list[str] = []
+    await three_nodes.answer(Identity("root@pam"), "POST", f"{DC}/rules", SSH, warnings=warnings)
+    assert "line 5" in warnings[0] and "last good rules" in warnings[0]
+    broken = (await three_nodes.call("GET", f"{DC}/rules"))[1]
+    assert broken["kvorum-line"] == lines[3] and "-sorce" in broken["kvorum-trouble"]
+    with pytest.raises(KvorumError, match="can't be read"):  # it would accept everything
+        await three_nodes.call("PUT", f"{DC}/rules/1", {"comment": "x"})
+    await three_nodes.call("PUT", f"{DC}/rules/1", {"enable": 0})
+    await three_nodes.call("PUT", f"{DC}/rules/0", {"moveto": 2})
+    await three_nodes.call("PUT", f"{DC}/options", {"policy_in": "ACCEPT"})
+    lines[3:4] = [f"|{lines[3]}", "IN SSH(ACCEPT)"]
+    lines += ["[OPTIONS]", "", "policy_in: ACCEPT", ""]
+    file = three_nodes.store.read(CLUSTER_FILE)
+    assert file and file.data == "\r\n".join(lines).encode("cp1252")
+
+
+async def test_a_wrong_field_is_refused_by_its_name(three_nodes: ThreeNodes) -> None:
+    cases = {
+        "comment": "a\nIN ACCEPT", "source": "192.0.2.1 -p tcp", "dest": "+nobody", "dport": "22#",
+        "macro": "SHH", "iface": "a b", "action": "ALLOW", "icmp-type": "8", "proto": "tcpp",
+    }  # fmt: skip
+    for field, value in cases.items():
+        with pytest.raises(ParameterError) as refusal:
+            await three_nodes.call("POST", f"{DC}/rules", {**DROP, "proto": "tcp", field: value})
+        assert [*refusal.value.errors] == [field]
+    with pytest.raises(ParameterError, match="not a rate"):
+        await three_nodes.call("PUT", f"{DC}/options", {"log_ratelimit": "rate=fast"})
+    assert not text(three_nodes)
+
+
+async def test_names_in_use_are_renamed_everywhere_and_not_removed(three_nodes: ThreeNodes) -> None:
+    await with_guests(three_nodes)
+    call, write = three_nodes.call, three_nodes.store.write
+    await write(CLUSTER_FILE, "[ALIASES]\nnas 10.0.0.1\n[IPSET nas]\n!NAS\n[group nas]\n")
+    await write(
+        "firewall/100.fw", "[RULES]\nGROUP nas\nIN DROP -source nas,10.1.0.0/16 -dest +dc/nas # nas\n"
+    )
+    await write("firewall/200.fw", own := "[ALIASES]\nnas 10.0.0.2\n[RULES]\nIN DROP -source nas\n")
+    await write("nodes/n2/host.fw", "[RULES]\nIN DROP -source nas -dest 10.0.0.9\n")
+    for verb, path, values in (
+        ("DELETE", "aliases/nas", {}), ("DELETE", "ipset/nas", {"force": 1}), ("DELETE", "groups/nas", {}),
+        ("PUT", "aliases/nas", {"cidr": "2001:db8::1"}),
+    ):  # fmt: skip
+        with pytest.raises(KvorumError, match="uses 'nas'"):
+            await call(verb, f"{DC}/{path}", values)
+    await call("PUT", f"{DC}/aliases/nas", {"cidr": "10.0.0.1", "rename": "aa"})
+    await call("POST", f"{DC}/ipset", {"name": "ss", "rename": "nas"})
+    await call("POST", f"{DC}/groups", {"group": "gg", "rename": "nas"})
+    assert [
+        text(three_nodes, p) for p in (CLUSTER_FILE, "firewall/100.fw", "firewall/200.fw", "nodes/n2/host.fw")
+    ] == [
+        "[ALIASES]\naa 10.0.0.1\n[IPSET ss]\n!aa\n[group gg]\n",
+        "[RULES]\nGROUP gg\nIN DROP -source dc/aa,10.1.0.0/16 -dest +dc/ss # nas\n",
+        own,
+        "[RULES]\nIN DROP -source aa -dest 10.0.0.9\n",
+    ]
+
+
+async def test_a_file_enabled_by_hand_works_but_an_older_one_waits(three_nodes: ThreeNodes) -> None:
+    store = three_nodes.store
+    await store.write(CLUSTER_FILE, ON)
+    await until(lambda: stored.is_armed(store))
+
+    for node in three_nodes.nodes.values():
+        await node.kill()
+    for name in three_nodes.nodes:
+        three_nodes.set_online(name, True)
+    await store.transact([Delete(stored.CONSENT_FILE)])  # as 0.3 has left the files
+    for node in three_nodes.nodes.values():
+        await node.boot()
+    await until(lambda: text(three_nodes, stored.CONSENT_FILE))
+    await three_nodes.call("POST", f"{DC}/rules", SSH)
+    assert not stored.is_armed(store) and "firewall-unconfirmed" in await problem_codes(three_nodes)
+    assert (await three_nodes.call("GET", f"{DC}/options"))["kvorum-unconfirmed"]
+    await three_nodes.call("PUT", f"{DC}/options", {"enable": 1})
+    assert stored.is_armed(store) and "firewall-unconfirmed" not in await problem_codes(three_nodes)
+
+
+async def test_the_firewall_stays_off_beside_an_older_node(three_nodes: ThreeNodes) -> None:
+    await three_nodes["n3"].kill()
+    old = features.Advertised("0.3.0", tuple(each.name for each in features.FEATURES if each.since < "0.4"))
+    await three_nodes.store.write(features.version_file_path("n3"), features.render_version_file(old))
+    with pytest.raises(KvorumError, match=r"The firewall needs Kvorum 0\.4"):
+        await three_nodes.call("PUT", f"{DC}/options", {"enable": 1})
+    await three_nodes.store.write(CLUSTER_FILE, ON)
+    await until(lambda: text(three_nodes, stored.CONSENT_FILE))
+    assert not stored.is_armed(three_nodes.store) and "firewall-old-nodes" in await problem_codes(three_nodes)
+
+
+async def test_another_node_undoes_an_unconfirmed_change_but_no_plain_one(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trial, "TRIAL_S", 2.0)
+    await three_nodes.call("PUT", f"{DC}/options", {"enable": 1, **UNDO}, on="n1")
+    await three_nodes.call("POST", f"{DC}/rules", SSH, on="n2")
+    assert stored.is_armed(three_nodes.store)
+    await three_nodes["n1"].kill()
+    await until(lambda: not text(three_nodes, trial.FILE))
+    assert "enable" not in text(three_nodes) and "IN SSH(ACCEPT)" in text(three_nodes)
+    with pytest.raises(KvorumError, match="may have been undone"):
+        await three_nodes.call("POST", TRIAL)
+
+
+async def test_an_expired_change_is_not_in_force_on_a_node_without_quorum(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await three_nodes.call("POST", f"{DC}/rules", {**DROP, **UNDO})
+    for name in ("n1", "n2"):
+        await three_nodes[name].kill()
+    assert "DROP" in stored.text_in_force(three_nodes["n3"].store, CLUSTER_FILE)
+    monkeypatch.setattr(stored, "time", SimpleNamespace(time=lambda: time.time() + trial.TRIAL_S))
+    assert "DROP" in text(three_nodes) and not stored.text_in_force(three_nodes["n3"].store, CLUSTER_FILE)
+    await three_nodes["n1"].boot()
+    await until(lambda: not text(three_nodes))
+
+
+async def test_only_its_author_or_an_administrator_ends_a_trial(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call, ann = three_nodes.call, "ann@pve"
+    await three_nodes.store.write("user.cfg", f"user:{ann}:1:0::::::\nacl:1:/nodes/n2:{ann}:Administrator:\n")
+    await call("POST", f"{DC}/rules", {**DROP, **UNDO})
+    assert await call("GET", TRIAL, user=ann) is None and (await call("GET", TRIAL))["seconds"] > 30
+    for verb in ("POST", "DELETE"):
+        with pytest.raises(PermissionDenied):
+            await call(verb, TRIAL, user=ann)
+    with pytest.raises(KvorumError, match="root@pam waits for its confirmation"):
+        await call("POST", f"{HOST}/rules", {**DROP, **UNDO}, user=ann)
+    await call("DELETE", TRIAL)
+    assert three_nodes.store.read(CLUSTER_FILE) is None
+
+    await call("POST", f"{HOST}/rules", {**DROP, **UNDO}, user=ann)
+    monkeypatch.setattr(trial_methods, "LOADED_S", 50.0)
+    with pytest.raises(KvorumError, match="older than the new rules"):
+        await call("POST", TRIAL, user=ann)
+    monkeypatch.setattr(trial_methods, "LOADED_S", -1.0)
+    await call("POST", TRIAL, user=ann)
+    assert await call("GET", TRIAL) is None and "IN DROP" in text(three_nodes, "nodes/n2/host.fw")
+
+
+async def test_rules_go_into_a_clone_and_away_with_their_guest(three_nodes: ThreeNodes) -> None:
+    for vmid in (100, 101):
+        await three_nodes.store.write(f"firewall/{vmid}.fw", "[RULES]\nIN ACCEPT # a former guest's\n")
+    await three_nodes.create(100)
+    assert await three_nodes.call("GET", f"{VM}/rules") == []
+    await asyncio.gather(*(three_nodes.call("POST", f"{VM}/rules", SSH, on=node) for node in ("n1", "n2")))
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/clone", {"newid": 101})
+    await three_nodes.run("DELETE", "/nodes/n1/qemu/100")
+    assert text(three_nodes, "firewall/101.fw") == "[RULES]\n\nIN SSH(ACCEPT)\nIN SSH(ACCEPT)\n"
+    assert three_nodes.store.read("firewall/100.fw") is None
