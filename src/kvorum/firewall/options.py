@@ -79,7 +79,10 @@ OPTIONS: Mapping[str, Option] = {
     "nf_conntrack_max": Option(_number(32768)),
     "nf_conntrack_tcp_timeout_established": Option(_number(7875)),
     "nf_conntrack_tcp_timeout_syn_recv": Option(_number(30, 60)),
-    "nf_conntrack_helpers": Option(lambda text: tuple(map(one_of(*HELPERS), words(text.lower())))),
+    "nf_conntrack_helpers": Option(
+        lambda text: tuple(map(one_of(*HELPERS), words(text.lower()))),
+        no_effect="Kvorum loads no helpers; write rules for the further ports",
+    ),
     "log_nf_conntrack": Option(_flag, no_effect="Kvorum logs packets, but not connections"),
     "ebtables": Option(_flag, no_effect="Kvorum uses no ebtables; write 'macfilter: 0' in a guest's file"),
     "nftables": Option(_flag),

@@ -77,6 +77,7 @@ def has_consent(text: str) -> bool:
     return text.strip() == GIVEN.strip()
 
 
+@functools.lru_cache(maxsize=2)
 def enables(cluster_text: str) -> bool:
     """Returns whether the text of cluster.fw asks for the firewall."""
     return bool(options.read(Document(cluster_text, Level.CLUSTER))[0].get("enable"))

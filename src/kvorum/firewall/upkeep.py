@@ -37,14 +37,16 @@ class Upkeep:
         self._read = stored.reader(store)
         self._changed = asyncio.Event()
         self._saw_it_off = False
-        """Whether this daemon has seen a cluster.fw that left the firewall off."""
+        """Whether this daemon has seen a cluster.fw that left the firewall off, and that was not outdated."""
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Do the work while the context is open."""
-        self._saw_it_off = not stored.enables(self._read(CLUSTER_FILE))
+        self._note_if_off(self._read(CLUSTER_FILE))
         async with cancelled_on_exit(
-            keep_running("firewall's files", self._watch), keep_running("firewall's upkeep", self._work)
+            keep_running("firewall's consent", self._watch),
+            keep_running("firewall's quorum", self._watch_quorum),
+            keep_running("firewall's upkeep", self._work),
         ):
             yield
 
@@ -76,6 +78,13 @@ class Upkeep:
                 self._changed.set()
                 self._on_change()
 
+    async def _watch_quorum(self) -> None:
+        async for _ in self._store.watch_membership():
+            self._changed.set()
+
+    def _note_if_off(self, text: str) -> None:
+        self._saw_it_off |= self._store.membership.quorate and not stored.enables(text)
+
     async def _work(self) -> None:
         while True:
             self._changed.clear()
@@ -99,8 +108,8 @@ class Upkeep:
 
     def _settle_consent(self, edit: Edit) -> None:
         """Whoever enables the firewall while all nodes have one means it. An older file proves nothing."""
-        if not stored.enables(edit.text(CLUSTER_FILE)):
-            self._saw_it_off = True
+        self._note_if_off(text := edit.text(CLUSTER_FILE))
+        if not stored.enables(text):
             if not stored.has_consent(edit.text(CONSENT_FILE)):
                 edit.delete(CONSENT_FILE)
         elif not edit.text(CONSENT_FILE):

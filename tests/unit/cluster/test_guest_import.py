@@ -1,5 +1,7 @@
 """Tests the import of a joining node's guests and storages, and the report of conflicts."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from kvorum.cluster.guest_import import (
@@ -10,6 +12,8 @@ from kvorum.cluster.guest_import import (
     read_import,
     with_storages,
 )
+from kvorum.cluster.methods.admitting import _import_operations
+from kvorum.guests import firewall
 from kvorum.store.memory import MemoryStore
 
 LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images\n"
@@ -18,7 +22,7 @@ GUEST = "memory: 64\nscsi0: fast:100/vm-100-disk-0.qcow2,size=1G\n"
 
 
 def test_the_imported_guests_survive_a_round_trip() -> None:
-    imported = GuestImport({"100": GUEST}, OWN)
+    imported = GuestImport({"100": GUEST}, OWN, rules={"100": "[RULES]\n"})
     assert read_import(imported.text()) == imported
     assert read_import(None) == GuestImport()
 
@@ -135,3 +139,11 @@ def test_a_containers_id_and_storages_are_checked_like_a_vms(line: str) -> None:
     assert with_storages(LOCAL, imported, "n2")[1] == []
     (refusal,) = with_storages(LOCAL + "\ndir: fast\n\tpath /mnt/other\n", imported, "n2")[1]
     assert "dir /mnt/other in the cluster" in refusal
+
+
+async def test_a_joining_guest_has_its_own_firewall_rules_and_no_former_guests() -> None:
+    store = MemoryStore("n1")
+    await store.write("firewall/101.fw", "[RULES]\nIN ACCEPT\n")
+    brought = GuestImport({"100": "", "101": ""}, rules={"100": "[RULES]\nIN DROP\n"})
+    await store.transact(*_import_operations(store, Mock(guest_import=brought.text(), node="n2")))
+    assert [firewall.read(store, vmid) for vmid in (100, 101)] == ["[RULES]\nIN DROP\n", ""]

@@ -12,6 +12,7 @@ import pytest
 from kvorum.cluster import create_join
 from kvorum.cluster.admission import HostFacts, join_refusals
 from kvorum.cluster.create_join import RENUMBER, Cluster, Joining, cluster_on, join, recover
+from kvorum.cluster.guest_import import brought_rules
 from kvorum.cluster.host import Host
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.cluster.vmid_remap import Renumbering, carry_out, draft, free_ids, own_guests
@@ -331,3 +332,13 @@ class Peer:
 @pytest.fixture
 def make_joining() -> Callable[[Node], Cluster]:
     return lambda node: cluster_on(node.store, node.paths, CLUSTER_FILES, lambda: None)
+
+
+async def test_firewall_rules_follow_a_renumbered_guest_and_back(node: Node) -> None:
+    await node.store.write("firewall/100.fw", "[RULES]\n")
+    plan = await draft(node.storages, OWN, ("100", "102"))
+    assert brought_rules(node.store, OWN, plan.vmids) == {"103": "[RULES]\n"}
+    await carry_out(plan, node.store, node.storages)
+    assert node.store.names("firewall") == ("103.fw",)
+    await carry_out(plan.inverse, node.store, node.storages)
+    assert node.store.names("firewall") == ("100.fw",)

@@ -74,7 +74,7 @@ class HostChanges(_Logging):
         None, ge=30, le=60, description="After how many seconds a half-open connection is forgotten."
     )
     nf_conntrack_helpers: str | None = Field(
-        None, max_length=100, description=f"Helpers for protocols: {', '.join(options.HELPERS)}."
+        None, max_length=100, description="Has no effect: Kvorum loads no helpers."
     )
     log_nf_conntrack: Boolean | None = Field(None, description="Has no effect: Kvorum logs no connections.")
     nftables: Boolean | None = Field(None, description="Has no effect: Kvorum always uses nftables.")
