@@ -529,6 +529,14 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/launch": "a create by import; cut in tests/unit/guests/test_launch.py",
     "DELETE /kvorum/nodes/{node}/vm-images/{image}": "it removes files and volumes one by one",
     "POST /nodes/{node}/aplinfo": "works like the upload",
+    **dict.fromkeys(
+        (
+            "POST /cluster/acme/account",
+            *(f"{verb} /cluster/acme/account/{{name}}" for verb in ("PUT", "DELETE")),
+            *(f"{verb} /nodes/{{node}}/certificates/acme/certificate" for verb in ("POST", "PUT", "DELETE")),
+        ),
+        "its only change is one transaction at its end; tests/unit/together/test_acme.py stops an order",
+    ),
     "POST /kvorum/nodes/{node}/extract-files": "it copies files, like cp; its mounts end with the daemon",
     "POST /nodes/{node}/lxc": "a crash in tests/unit/guests/container/test_configuration.py",
     "DELETE /nodes/{node}/lxc/{vmid}": "the same task as for a VM, which is killed",

@@ -310,6 +310,12 @@ KINDS = (
         required={"disable": 1},
     ),
     Kind(
+        "/cluster/acme/plugins/dns#",
+        "POST /cluster/acme/plugins",
+        {"id": "dns#", "type": "dns", "api": "acmeproxy", "data": _base64("ACMEPROXY_USERNAME=anna\n")},
+        {"validation-delay": (10, 20), "nodes": ("n1,n2", "n3"), "disable": (1, 0)},
+    ),
+    Kind(
         "/cluster/notifications/matchers/a#",
         "POST /cluster/notifications/matchers",
         {"name": "a#"},

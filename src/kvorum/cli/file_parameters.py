@@ -21,6 +21,7 @@ _FROM_FILE = {
     ("pvesm", "keyring"),
     ("pvesm", "master-pubkey"),
     ("pvenode", "certificates"),
+    ("pvenode", "data"),
     ("pvenode", "key"),
 }
 """Parameters for which the user names a file and the API expects the file's content."""
@@ -95,6 +96,10 @@ def _content(name: str, value: str) -> str:
     except (OSError, UnicodeDecodeError, RuntimeError) as error:
         if name == "encryption-key" and '"' in value:  # the message must not repeat a key
             raise UsageFailure(f"400 {name}: give the name of the key's file, or 'autogen'") from None
+        if name == "data" and ("=" in value or "." not in value):  # it may be a secret
+            raise UsageFailure(
+                f"400 {name}: give the name of a readable file with lines NAME=value"
+            ) from None
         reason = getattr(error, "strerror", None) or error
         raise UsageFailure(f"400 {name}: can't read the file '{value}': {reason}") from error
 

@@ -5,10 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 _INTERNAL_COMMAND = "The nodes call this themselves in Proxmox VE. Kvorum's nodes use their API instead."
-_CERTIFICATES = (
-    "Kvorum does not order certificates. Get one with certbot or acme.sh, and install it with "
-    "'pvenode cert set CERTIFICATE KEY'."
-)
 _SUBSCRIPTION = "Kvorum needs no subscription, so there is nothing to set."
 _TYPES = "It has the types btrfs, cifs, dir, esxi, iscsi, lvm, lvmthin, nfs, pbs, rbd, restic and zfspool."
 _STORAGES = f"Kvorum has no storages of this type. {_TYPES}"
@@ -21,7 +17,6 @@ MESSAGES: Mapping[str, str] = {
     "pvecm addnode": "Run 'pvecm add ADDRESS' on the new node, with the address of a node of the cluster.",
     "pvecm keygen": "'pvecm create' makes the key of the cluster, and 'pvecm keys renew-corosync' a new one.",
     "pvecm mtunnel": _INTERNAL_COMMAND,
-    "pvenode acme": _CERTIFICATES,
     "pvesm apiinfo": f"Kvorum has no plugins for storages. {_TYPES}",
     "pvesm export": _VOLUMES,
     "pvesm import": _VOLUMES,

@@ -10,7 +10,9 @@ import sys
 from collections.abc import Callable, Mapping
 
 from kvorum.cli.arguments import ParsedArguments
+from kvorum.cli.client import Client
 from kvorum.cli.table import Entry, Table
+from kvorum.core.paths import node_paths
 
 _FLAGS = frozenset(("mail", "use_ssh"))
 _KEEP = {
@@ -117,7 +119,21 @@ def _terminal(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
     return entry
 
 
+def _account(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
+    parsed.parameters.setdefault("name", "default")
+    return entry
+
+
+def _registration(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
+    from kvorum.cli.acme_account import complete_registration
+
+    complete_registration(Client(node_paths().daemon_socket), parsed.parameters)
+    return entry
+
+
 _CONVERTERS: Mapping[str, Callable[[Table, Entry, ParsedArguments], Entry]] = {
+    **{f"pvenode acme account {verb}": _account for verb in ("deactivate", "info", "update")},
+    "pvenode acme account register": _registration,
     "pvesm prune-backups": _prune,
     "pveum user tfa list": _factors,
     "qm guest exec": _execute,

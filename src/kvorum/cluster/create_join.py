@@ -33,7 +33,7 @@ from kvorum.core.errors import AuthenticationError, Conflict, KvorumError, Unrea
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration
 from kvorum.storage import Storages
-from kvorum.store import Delete, Expect, Store, Write
+from kvorum.store import Delete, Expect, Store, Write, edit_files
 from kvorum.store.cluster_files import ClusterFiles
 
 QUORUM_WAIT_S = 60.0
@@ -242,6 +242,7 @@ class Joining:
         self._forget_withdrawals()
         await keep_page_certificate(cluster.store, self.notes)
         await keep_storage_secrets(cluster.store, self.notes)
+        await edit_files(cluster.store, lambda edit: cluster.files.unpack(edit, self.notes), who="pvecm add")
         for vmid, new in (await keep_containers(cluster.store, self.notes)).items():
             self.log(f"container {vmid} becomes {new}, because the cluster already has a guest {vmid}")
         await ensure_node_files(cluster.store, cluster.paths)
@@ -320,6 +321,7 @@ async def join(
     """
     notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
     notes |= storage_secrets(cluster.store) | containers(cluster.store, renumbering or Renumbering())
+    notes |= cluster.files.pack(cluster.store)
     if renumbering is not None and renumbering.vmids:
         notes["renumbering"] = renumbering.text()
     async with changing(cluster):

@@ -469,7 +469,6 @@ def check_others(server: Server) -> Iterator[Finding]:
     features = (
         ("etc/network/interfaces", r"(?m)^\s*ovs_type", "Open vSwitch; use Linux bridges"),
         ("etc/pve/sdn/zones.cfg", r"\w", "SDN; use bridges and VLANs"),
-        (f"etc/pve/nodes/{server.node}/config", r"(?m)^acme", "ACME; use 'pvenode cert set'"),
         ("etc/pve/priv/tfa.cfg", r'"(webauthn|u2f|yubico|recovery)"\s*:\s*[\[{]\s*[{"]', _KEYS_ANEW),
     )
     for name, pattern, feature in features:

@@ -1,10 +1,11 @@
-"""Adopts mappings, notifications, metric servers, and the options of the cluster and the node."""
+"""Adopts mappings, notifications, metric servers, ACME, and the options of the cluster and the node."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection
 
+from kvorum.acme import transfer as acme
 from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import Section, SectionFile
@@ -12,7 +13,7 @@ from kvorum.guests.vm.config import cpu_models
 from kvorum.guests.vm.passthrough import mappings, removed
 from kvorum.metrics import configuration as metrics
 from kvorum.moving.plan import Move, Part
-from kvorum.node import datacenter, node_config
+from kvorum.node import acme_domains, datacenter, node_config
 from kvorum.notifications import configuration as notifications
 from kvorum.notifications import wording
 from kvorum.store.cluster_files import ClusterFiles
@@ -39,7 +40,20 @@ def adopt(move: Move, files: ClusterFiles) -> None:
     # The cluster's own guests and nodes must not behave differently afterwards.
     is_fresh = not move.has_other_guests
     _adopt_options(move, datacenter.FILE, datacenter.FILE, _CLUSTER_OPTIONS if is_fresh else ())
-    _adopt_options(move, node_config.path(move.old), node_config.path(move.node), _NODE_OPTIONS)
+    handled = acme_domains.KEYS if _adopt_acme(move) else ()
+    _adopt_options(move, node_config.path(move.old), node_config.path(move.node), _NODE_OPTIONS, handled)
+
+
+def _adopt_acme(move: Move) -> bool:
+    """Adopt the old node's domains with their account and plugins, unless this node has ACME settings."""
+    own = OptionsFile.parse(move.edit.text(node_config.path(move.node))).values
+    if own.keys() & acme_domains.KEYS or (settings := acme.bring(move.edit, move.old, move.text)) is None:
+        return False
+    move.plan.add(
+        Part.ADOPTED, "ACME domains, with their account and plugins", *(d.name for d in settings.domains)
+    )
+    move.plan.add(Part.NOTE, "'pvenode acme cert order' gets this node a certificate for these domains")
+    return True
 
 
 def _adopt_mappings(move: Move, kind: mappings.Kind) -> None:
@@ -100,13 +114,15 @@ def _new_entries(move: Move, path: str, label: str, text: str | None = None) -> 
     return new
 
 
-def _adopt_options(move: Move, path: str, target: str, keys: Collection[str]) -> None:
+def _adopt_options(
+    move: Move, path: str, target: str, keys: Collection[str], handled: Collection[str] = ()
+) -> None:
     old, file = OptionsFile.parse(move.text(path)), OptionsFile.parse(move.edit.text(target))
     for key, value in old.values.items():
         if key in keys and key not in file.values and value.isprintable():
             file = file.changed({key: value})
             move.plan.add(Part.ADOPTED, f"options in {target}", key)
-        elif file.values.get(key) != value:
+        elif file.values.get(key) != value and key not in handled:
             move.plan.add(Part.LEFT_OUT, f"options in {path}", key)
     if old.description and not file.description and keys:
         file = file.with_description(old.description)

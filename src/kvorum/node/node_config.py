@@ -13,11 +13,12 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
+from kvorum.node import acme_domains
 
 _MAC = re.compile(r"[0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}")
 _INTERFACE = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{1,19}")
 _NUMBERS = ("ballooning-target", "startall-onboot-delay")
-_KEYS = (*_NUMBERS, "wakeonlan", "description", "location", "acme", *(f"acmedomain{n}" for n in range(6)))
+_KEYS = (*_NUMBERS, "wakeonlan", "description", "location", *acme_domains.KEYS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,10 +50,8 @@ def check(settings: Mapping[str, object]) -> None:
         try:
             if key == "wakeonlan":
                 wake_request(str(value))
-            elif key == "acme":
-                property_string.parse(str(value))
-            elif key.startswith("acmedomain"):
-                property_string.parse(str(value), "domain")
+            elif key in acme_domains.KEYS:
+                acme_domains.parse({key: str(value)})
         except ValueError as error:
             raise ParameterError({key: str(error)}) from None
 

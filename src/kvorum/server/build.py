@@ -33,6 +33,8 @@ from kvorum.access import (
     Throttle,
     find_realm,
 )
+from kvorum.acme import service as acme_service
+from kvorum.acme.certificates import Certificates
 from kvorum.backup import service as backup_service
 from kvorum.backup.restore.containers import RemoteTars, StoredBlocks
 from kvorum.backup.restore.remote import Exports, RemoteArchives
@@ -406,6 +408,7 @@ def build(
         "verdicts": _verdicts(base),
         "problems": _problems(base, machine, services.checks, manager, device),
         "metrics": _metrics(base),
+        "acme": _acme(base),
     }
     return Daemon(services, router, caller, parts)
 
@@ -842,6 +845,17 @@ def _metrics(base: _Base) -> Part:
     exporter = metrics_exporter.Exporter(base.store, collector, partial(services.checks.run_soon, check))
     services.checks.add(check, services.add(metrics_exporter.Exporter, exporter).problems)
     return exporter.running()
+
+
+def _acme(base: _Base) -> Part:
+    services, paths, check = base.services, base.paths, acme_service.CHECK
+    changed = partial(services.checks.run_soon, check)
+    certificates = Certificates(base.store, paths.state / "acme-order.json", paths.run / "acme", changed)
+    renewals = acme_service.Renewals(
+        base.store, services.add(Certificates, certificates), base.tasks, changed
+    )
+    services.checks.add(check, renewals.problems, every_s=acme_service.CHECK_EVERY_S)
+    return services.add(acme_service.Renewals, renewals).running()
 
 
 def _problems(

@@ -3,6 +3,7 @@
 from functools import partial
 
 from kvorum.access import cluster_files as access
+from kvorum.acme import cluster_files as acme
 from kvorum.backup import cluster_files as backup
 from kvorum.cluster import cluster_files as cluster
 from kvorum.firewall import cluster_files as firewall
@@ -36,6 +37,7 @@ CLUSTER_FILES = ClusterFiles(
         *notifications.FILES,
         *problems.FILES,
         *metrics.FILES,
+        *acme.FILES,
         *moving.FILES,
     )
 )

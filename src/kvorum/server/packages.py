@@ -10,7 +10,7 @@ from kvorum.interface import Method, declared
 METHODS = (
     "access", "tasks", "storage", "guests", "guests.vm", "guests.container", "notifications", "replication",
     "backup", "cluster", "ha", "node", "rolling", "protection", "problems", "metrics", "moving", "server",
-    "firewall",
+    "firewall", "acme",
 )  # fmt: skip
 """The packages that declare methods."""
 

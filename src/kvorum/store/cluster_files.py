@@ -69,6 +69,16 @@ class Listed:
 
 
 @dataclass(frozen=True, slots=True)
+class Carried:
+    """Takes some of a node's settings into the cluster that it joins. The join drops all other files."""
+
+    pack: Callable[[Store], str]
+    """Returns a text for the join's journal, or "" if there is nothing to take along."""
+    unpack: Callable[[Edit, str], None]
+    """Adds that text's settings to the cluster's files. It may be repeated after a crash."""
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterFile:
     """Declares one file, or one family of files. Each function gets the text of an existing file.
 
@@ -101,6 +111,7 @@ class ClusterFile:
     """Returns the text without a user, whose id is the second argument."""
     refuses_join: str = ""
     """Says why a node that has this file must not join a cluster, which would drop the file."""
+    carried: Carried | None = None
 
     def matches(self, path: str) -> bool:
         """Returns whether this declaration covers ``path``."""
@@ -153,6 +164,17 @@ class ClusterFiles:
         return [
             file.refuses_join for file in self.declared if file.refuses_join and _existing(store, file.path)
         ]
+
+    def pack(self, store: Store) -> dict[str, str]:
+        """Returns the notes for a join's journal, from which ``unpack`` restores the ``carried`` settings."""
+        notes = {f"carried {file.path}": file.carried.pack(store) for file in self.declared if file.carried}
+        return {name: text for name, text in notes.items() if text}
+
+    def unpack(self, edit: Edit, notes: Mapping[str, str]) -> None:
+        """Add the settings that this node has carried into its new cluster."""
+        for file in self.declared:
+            if file.carried and (text := notes.get(f"carried {file.path}")):
+                file.carried.unpack(edit, text)
 
     def report(self, store: Store) -> Iterator[tuple[str, str]]:
         """Yields the path and the text of each file that belongs in the node's report."""

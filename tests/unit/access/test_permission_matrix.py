@@ -40,6 +40,8 @@ SCHEMA = {
         Path(__file__).with_name("schema_permissions.json").read_text()
     )
 }
+# The schema checks /nodes/{node} here, although the method has no such parameter.
+SCHEMA["GET", "/cluster/acme/meta"] = ({"check": ["perm", "/", ["Sys.Audit"]]}, 1)
 CALLER = "caller@pve"
 OTHER = "other@pve"
 GROUP = "staff"

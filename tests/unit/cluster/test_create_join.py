@@ -1,6 +1,7 @@
 """Tests on a fake host that creating or joining a cluster is completed or undone, whichever step fails."""
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.passwords import drop_passwords, password_of, put_password
-from kvorum.store import Delete, Member, Membership
+from kvorum.store import Delete, Edit, Member, Membership
 from kvorum.store.memory import MemoryStore
 
 TEXT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
@@ -189,6 +190,18 @@ async def test_a_storage_that_comes_with_a_joining_node_keeps_its_secrets(
     await join(cluster, FakePeer(), lambda _line: None)
     assert (password_of(store, "own"), password_of(store, "both")) == ("secret", "theirs")
     assert keyring.saved(store) == {key: "the key", lost_key: "the key for 'pvesm add'"}
+
+
+async def test_a_joining_node_keeps_what_renews_its_certificate(
+    node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, host, store = node
+    own = {"nodes/n1/config": "acme: domains=n1.example.com\n", "priv/acme/default": "the account"}
+    for path, text in own.items():
+        await store.write(path, text)
+    monkeypatch.setattr(host, "start_corosync", lambda: store.transact([Delete(path) for path in own]))
+    await join(replace(cluster, files=CLUSTER_FILES), FakePeer(), lambda _line: None)
+    assert {path: Edit(store).text(path) for path in own} == own
 
 
 @pytest.mark.parametrize("fail", ["stop_store", "start_corosync", "restart_store"])

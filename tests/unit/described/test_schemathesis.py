@@ -33,6 +33,7 @@ The paths of realms are included, because a realm's server can be any host.
 """
 REACHES_OTHERS = re.compile(
     r"/launch|/notifications/(endpoints|targets)|/metrics/server/|/scan/|url|/aplinfo|oci-"
+    r"|/acme/(account|meta|tos)"
 )
 """Methods that connect to a server that the request names."""
 

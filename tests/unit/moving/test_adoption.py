@@ -112,6 +112,7 @@ async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_key
     assert new.entries("storage.cfg")["ceph"]["monhost"] == "192.0.2.11 192.0.2.12"
     secrets = {path for path, text in new.files().items() if "secret-of" in text}
     assert secrets == {
+        "priv/acme/default",
         "priv/storage/nas.pw", "priv/ceph/ceph.keyring", "priv/realm/corp.pw", "priv/notifications.cfg",
     }  # fmt: skip
     assert new.text("mapping/usb.cfg") == "stick\n\tmap id=1a86:55d4,node=n1\n"
@@ -129,9 +130,10 @@ async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_key
         "files",
         "zones.cfg",
         "migration",
-        "acme",
     ):
         assert name in plan[Part.LEFT_OUT]
+    assert "pve1.example.com" in plan[Part.ADOPTED] and "acme" not in plan[Part.LEFT_OUT]
+    assert "domains=pve1.example.com" in new.text("nodes/n1/config") and new.text("priv/acme/default")
     assert "secret-of" not in "".join(plan.values()) and new.errors() == {}
 
 

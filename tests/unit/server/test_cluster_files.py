@@ -50,6 +50,7 @@ EXAMPLES = {
     "ha/manager_status": '{"master_node":"n2","node_status":{"n1":"online","n2":"online"}}',
     "priv/join-tokens.json": '[{"id":"a","hash":"b","expires":1,"by":"root@pam","node":"n1"}]',
     "link-change.json": PendingLinkChange(Readdress.of(CLUSTER, N1, "10.0.0.9"), "n1").text(),
+    "priv/acme/plugins.cfg": f"{NOTE}dns: a\n\tapi cf\n\tnodes n1\n\ndns: b\n\tapi cf\n\tnodes n2,n1\n",
     "priv/known_hosts": "n1,10.0.0.1 ssh-rsa AAA\n",
     "priv/authorized_keys": "ssh-rsa AAA root@n1\n",
     "nodes/{node}/qemu-server/{vmid}.conf": "memory: 64\n",
@@ -73,7 +74,7 @@ priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/
 priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{name}.enc
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
 notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
-mapping/removed vm-images.cfg
+mapping/removed vm-images.cfg priv/acme/{name} priv/acme/keys/{name}
 firewall/consent firewall/trial.json
 status.cfg priv/metricserver/{name}.pw priv/metricserver/{name}.headers virtual-guest/cpu-models.conf
 """

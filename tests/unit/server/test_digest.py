@@ -25,6 +25,7 @@ POST /nodes/{node}/hosts
 POST /nodes/{node}/qemu/{vmid}/config
 POST /nodes/{node}/qemu/{vmid}/move_disk
 PUT /access/domains/{realm}
+PUT /cluster/acme/plugins/{id}
 PUT /cluster/ha/groups/{group}
 PUT /cluster/ha/resources/{sid}
 PUT /cluster/ha/rules/{rule}

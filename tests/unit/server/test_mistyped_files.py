@@ -20,6 +20,7 @@ from built import daemon_in
 from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.user_cfg import UserConfig
+from kvorum.acme import plugins as acme_plugins
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.vzdump.defaults import ignored_lines
 from kvorum.core import comments, property_string
@@ -97,6 +98,8 @@ SAMPLES = {
     "\ttarget mail-to-root\n\tmatch-severity error,warning\n\tmode any\n\tinvert-match 0\n",
     "status.cfg": "influxdb: home\n\tserver 192.0.2.20\n\tport 8086\n\tinfluxdbproto https\n\tdisable 1\n"
     "\tverify-certificate 0\n\ngraphite: carbon\n\tserver 192.0.2.21\n\tport 2003\n\tproto tcp\n",
+    "priv/acme/plugins.cfg": "dns: home\n\tapi cf\n\tdata Q0ZfS2V5PTE=\n\tvalidation-delay 60\n"
+    "\tnodes alpha,bravo\n\tdisable 0\n",
     "priv/notifications.cfg": "smtp: relay\n\tpassword hunter2 #3\n",
 }
 ALWAYS_REPORTED = ("vzdump.cron",)
@@ -213,6 +216,9 @@ MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
         (metric_servers.is_disabled(each), metric_servers.server_of(each, ""))
         for each in metric_servers.entries(metric_servers.parse(text)).values()
     ],
+    "priv/acme/plugins.cfg": lambda store, text: [
+        acme_plugins.usable(acme_plugins.parse(text), "home", node) for node in ("alpha", "bravo")
+    ],
     "notifications.cfg": _notifications,
     "priv/notifications.cfg": _notifications,
 }
@@ -256,6 +262,7 @@ def mistyped(line: str, rng: random.Random) -> Iterator[str]:
     )
     is_name |= key in ("matcher", "node-affinity", "resource-affinity", "device") or line == "group: fast"
     is_name |= key in ("influxdb", "graphite", "cpu-model") or line == "image: shop"
+    is_name |= key in ("dns", "api")
     if is_name or key in comments.PROSE | comments.NAMES | OPEN_VALUES:
         return
     yield from (
@@ -268,6 +275,8 @@ def mistyped(line: str, rng: random.Random) -> Iterator[str]:
             continue  # another name for a new user, group, pool or role
         if key in ("scsi0", "rootfs", "net0") and re.match(r"vm|disk|qcow|raw|eth|BC|100", word[0]):
             continue  # another file, or another MAC address
+        if key == "data":
+            continue  # other base64, and so another secret
         for other in ("109",) if word[0].isdigit() else (word[0].upper(), misspelt(word[0], rng)):
             yield start + value[: word.start()] + other + value[word.end() :]
 

@@ -30,12 +30,15 @@ NO_SETTINGS = {
     "/nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config",
     # This method has no 'delete', so clients remove a name server by leaving it out.
     "/nodes/{node}/dns",
+    # These are tasks that need a CA. test_acme.py has one.
+    "/cluster/acme/account/{name}", "/nodes/{node}/certificates/acme/certificate",
     # This is PUT /pools/{poolid} under another path.
     "/pools",
 }  # fmt: skip
 READ_ONLY = {
     "/access/domains/{realm}": {"type", "username-claim"},
     "/access/tfa/{userid}/{id}": {"type", "created"},
+    "/cluster/acme/plugins/{id}": {"type", "plugin", "kvorum-settings"},
     "/cluster/backup/{id}": {"type", "next-run"},
     "/cluster/ha/groups/{group}": {"type"},
     "/cluster/ha/resources/{sid}": {"type"},

@@ -15,6 +15,7 @@ from sample_appliance import write_ova
 from sample_vmware import write_vm
 from three_nodes import ThreeNodes
 
+from kvorum.acme.accounts import Account
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Method, NodeOnly
 from kvorum.node.facts import Sampler
@@ -26,7 +27,7 @@ Examples = dict[str, list[str]]
 OUT_OF_REACH = re.compile(
     # These contact other servers.
     r".*/(query-url-metadata|scan/(nfs|cifs|iscsi|pbs)|cluster/fingerprint|qdevice/hostkey)"
-    r"|.*/(aplinfo|query-oci-repo-tags)"
+    r"|.*/(aplinfo|query-oci-repo-tags|acme/(meta|tos))"
     # These ask the programs of a real node, such as systemd, Corosync and apt. The lab's tests call them.
     r"|.*/(services|services/.*/state|journal|syslog|report|apt/(update|changelog)|cluster/links/.*)"
     # These need ZFS or LVM, and a node that has started without the others.
@@ -110,6 +111,8 @@ async def furnish(cluster: ThreeNodes) -> Examples:
         "domains": ["pam", "pve"], "content": [await client.back_up()],
         "history": [str((await cluster.store.history("user.cfg"))[0].number)],
     }  # fmt: skip
+    await cluster.store.write("priv/acme/default", Account("https://ca.invalid", "url", "key").text())
+    examples["account"] = ["default"]
     examples["tasks"] = [task.upid for task in await cluster.tasks("n1", "vzdump")]
     for kind in (*KINDS, *SINGLE):
         folder, name = client.filled(kind.path).removesuffix("/config").split("/")[-2:]

@@ -50,13 +50,14 @@ DELETIONS = {
     "can't be removed while a rule names them, or have no name": r"""
         .*/firewall/(aliases|ipset|groups|rules)/.* /kvorum/firewall/trial""",
     "have no ACL path, and take their secrets along": """
-        /cluster/metrics/server/{id} /kvorum/cluster/ha/fence-devices/{device} /kvorum/cluster/tokens/{id}""",
+        /cluster/metrics/server/{id} /kvorum/cluster/ha/fence-devices/{device} /kvorum/cluster/tokens/{id}
+        /cluster/acme/(account/{name}|plugins/{id})""",
     "have no rights of their own": r"""
         /access/tfa/.* /cluster/(backup|replication|jobs/realm-sync)/{id} /cluster/ha/(resources|rules)/.*
         /cluster/notifications/matchers/{name} /kvorum/cluster/(links/.*|qdevice|nodes/.*/page-certificate)
         /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail|templates)
         /kvorum/nodes/{node}/(backup-exports/{id}|vm-images/{image}|protect/task)
-        /nodes/{node}/(certificates/custom|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
+        /nodes/{node}/(certificates/.*|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
         /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}""",
 }
 """The patterns for the paths of all DELETE methods, by what becomes of their objects' names."""

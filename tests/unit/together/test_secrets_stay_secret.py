@@ -73,6 +73,8 @@ EXEMPT = {
     "/nodes/{node}/certificates": {"key"},
     "/nodes/{node}/lxc": {"password", "ssh-public-keys"},
     "/nodes/{node}/qemu/{vmid}/agent": {"password"},
+    # test_acme.py has a CA and a DNS provider for these.
+    "/cluster/acme/account": {"eab-hmac-key"},
     # These are used once and not stored. Their methods need Corosync.
     "/cluster/config/join": {"password", "token"},
     "/kvorum/cluster/qdevice": {"password", "key", "hostkey"},

@@ -132,7 +132,8 @@ export function staleKeys(
   const oldRows = new Map(rows.map((row) => [row.id, row]));
   for (const change of changes) {
     if (change.name === "cluster") add(...CLUSTER_KEYS);
-    else if (change.name === "task" && change.data.endtime !== undefined) add(...TASK_KEYS);
+    else if (change.name === "task" && change.data.endtime !== undefined)
+      add(...(change.data.type.startsWith("acme") ? [["certificate"]] : TASK_KEYS));
     else if (change.name === "store") add(...staleByFile(change.data.path));
     else if (change.name === "resource")
       add(...staleByRow(oldRows.get(change.data.id), change.data, reportedStatus));

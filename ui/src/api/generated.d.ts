@@ -179,6 +179,76 @@ export interface Answers {
   "POST /access/vncticket": { data: null };
   "GET /cluster": { data: Array<{ name: string; subdir: string }> };
   "GET /cluster/acme": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/acme/account": { data: Array<{ name: string }> };
+  "POST /cluster/acme/account": { data: string };
+  "DELETE /cluster/acme/account/{}": { data: string };
+  "GET /cluster/acme/account/{}": {
+    data: {
+      account: {
+        status?: string;
+        contact?: Array<string>;
+        createdAt?: string;
+        orders?: string;
+      };
+      directory: string;
+      location: string;
+      tos?: string;
+    };
+  };
+  "PUT /cluster/acme/account/{}": { data: string };
+  "GET /cluster/acme/challenge-schema": {
+    data: Array<{
+      id: string;
+      name: string;
+      type: string;
+      schema: {
+        name?: string;
+        description?: string;
+        fields?: { [key: string]: { description: string; type: string } };
+      };
+    }>;
+  };
+  "GET /cluster/acme/directories": { data: Array<{ name: string; url: string }> };
+  "GET /cluster/acme/meta": {
+    data: {
+      termsOfService?: string;
+      website?: string;
+      caaIdentities?: Array<string>;
+      externalAccountRequired?: 0 | 1;
+    };
+  };
+  "GET /cluster/acme/plugins": {
+    data: Array<{
+      api?: string;
+      data?: string;
+      "validation-delay"?: number | string;
+      nodes?: string;
+      disable?: 0 | 1;
+      plugin: string;
+      type: "dns" | "standalone";
+      digest?: string;
+      "kvorum-settings"?: Array<string>;
+      "kvorum-trouble"?: string;
+    }>;
+  };
+  "POST /cluster/acme/plugins": { data: null };
+  "DELETE /cluster/acme/plugins/{}": { data: null };
+  "GET /cluster/acme/plugins/{}": {
+    data: {
+      api?: string;
+      data?: string;
+      "validation-delay"?: number | string;
+      nodes?: string;
+      disable?: 0 | 1;
+      plugin: string;
+      type: "dns" | "standalone";
+      digest?: string;
+      "kvorum-settings"?: Array<string>;
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /cluster/acme/plugins/{}": { data: null };
+  "GET /cluster/acme/tos": { data: string | null };
   "GET /cluster/backup": {
     data: Array<{
       vmid?: string;
@@ -1830,6 +1900,15 @@ export interface Answers {
   "POST /kvorum/move-in/plan": { data: string };
   "GET /kvorum/nodes": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/acme": {
+    data: {
+      account: string;
+      domains: Array<{ domain: string; plugin: string; alias?: string }>;
+      renews_at?: number;
+      obstacle?: string;
+      error?: string;
+    };
+  };
   "GET /kvorum/nodes/{}/aplinfo": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/aplinfo/update": { data: string };
   "POST /kvorum/nodes/{}/certificates": { data: { renewed: 0 | 1; fingerprint: string; page: string } };
@@ -2175,6 +2254,10 @@ export interface Answers {
   "GET /nodes/{}/capabilities/qemu/machines": { data: Array<{ id: string; type: string; version: string }> };
   "GET /nodes/{}/ceph": { data: Array<{ name: string; subdir: string }> };
   "GET /nodes/{}/certificates": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/certificates/acme": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /nodes/{}/certificates/acme/certificate": { data: string };
+  "POST /nodes/{}/certificates/acme/certificate": { data: string };
+  "PUT /nodes/{}/certificates/acme/certificate": { data: string };
   "DELETE /nodes/{}/certificates/custom": { data: null };
   "POST /nodes/{}/certificates/custom": {
     data: {

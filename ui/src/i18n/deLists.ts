@@ -38,7 +38,7 @@ export const deLists: Shape<typeof enLists> = {
       users: "gruppen passwort",
       permissions: "rollen rechte acl",
       options: "rechenzentrum bandbreite proxy webauthn",
-      certificates: "tls ssl https",
+      certificates: "tls ssl https acme letsencrypt",
       journal: "syslog journal protokoll",
       create: "neue anlegen",
       account: "2fa mfa tfa totp otp passkey yubikey passwort",

@@ -218,6 +218,12 @@ export const deProblems: Shape<typeof enProblems> = {
       "HA kann das Replikat von {guest} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
     "notification-undelivered":
       "Benachrichtigungen an das Ziel {target} kommen nicht an: {reason}.|Korrigieren oder deaktivieren Sie das Ziel. Ein Test versucht es sofort.",
+    "certificate-renewal-failed":
+      "Das Zertifikat der Weboberfläche von {node} gilt bis {day}, und seine Erneuerung ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache, und klicken Sie dann auf „Jetzt erneuern“.",
+    "certificate-not-renewable":
+      "Das Zertifikat der Weboberfläche von {node} gilt bis {day} und lässt sich nicht erneuern: {reason}.|Korrigieren Sie das ACME-Konto, die Plugins oder die Domains des Knotens.",
+    "certificate-expires":
+      "Das Zertifikat der Weboberfläche von {node} gilt bis {day}, und Kvorum erneuert es nicht.|Installieren Sie ein neues, oder lassen Sie den Knoten seine Zertifikate per ACME beziehen.",
     "metric-server-failing":
       "Der Metrikserver {server} erhält keine Werte: {reason}.|Prüfen Sie, ob der Server läuft, oder korrigieren oder deaktivieren Sie seinen Eintrag.",
     "notification-target-paused":

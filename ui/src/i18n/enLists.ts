@@ -38,7 +38,7 @@ export const enLists = {
       users: "groups password",
       permissions: "roles rights acl",
       options: "datacenter bandwidth proxy webauthn",
-      certificates: "tls ssl https",
+      certificates: "tls ssl https acme letsencrypt",
       journal: "syslog journal",
       create: "new",
       account: "2fa mfa tfa totp otp passkey yubikey password",

@@ -165,6 +165,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^update-/, { node: "updates" }],
   [/^disk-/, { node: "disks" }],
   [/^mail-|^notification-/, { datacenter: "notifications" }],
+  [/^certificate-/, { datacenter: "certificates" }],
   [/^metric-server-/, { datacenter: "metrics" }],
   [/^storage-config-/, { datacenter: "storage" }],
   [

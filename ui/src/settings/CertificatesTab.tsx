@@ -1,8 +1,9 @@
-/** Settings → Certificates: the certificates of a node's page, and the cluster's CA. */
+/** Settings → Certificates: the certificates of a node's page, the cluster's CA, and ACME. */
 
 import { Button } from "@patternfly/react-core";
 import { useOwnId } from "../access/parts";
 import { ROOT } from "../api/access";
+import { useRights } from "../api/rights";
 import {
   installCertificate,
   removeCertificate,
@@ -10,6 +11,9 @@ import {
   useCertificates,
   type CertificateRow,
 } from "../api/settings";
+import { Accounts } from "../certificates/Accounts";
+import { Orders } from "../certificates/Orders";
+import { Plugins } from "../certificates/Plugins";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
@@ -32,10 +36,19 @@ const FILES = {
 const WARNING_S = 30 * 86_400;
 
 export function CertificatesTab({ cluster }: { cluster: Cluster }) {
+  const may = useRights();
   return (
-    <ForNode nodes={cluster.nodes}>
-      {(node) => <Certificates key={node} node={node} cluster={cluster} />}
-    </ForNode>
+    <div className="kv-stack">
+      <ForNode nodes={cluster.nodes}>
+        {(node) => <Certificates key={node} node={node} cluster={cluster} />}
+      </ForNode>
+      {may("/", "Sys.Modify") && (
+        <>
+          <Accounts cluster={cluster} />
+          <Plugins cluster={cluster} />
+        </>
+      )}
+    </div>
   );
 }
 
@@ -104,6 +117,7 @@ function Certificates({ node, cluster }: { node: string; cluster: Cluster }) {
     );
   return (
     <>
+      <Orders node={node} cluster={cluster} hasCustom={custom !== undefined} />
       <Panel
         title={c.custom}
         aside={

@@ -66,6 +66,7 @@ _PRINTERS = {
     "pvecm protection": "protection:listing",
     "pvecm delnode": "plain:nothing",
     "pvecm keys renew": "plain:without_warnings",
+    "acme plugins": "plain:acme_plugins",
     "pvenode cert info": "plain:certificates",
     "pvenode updates list": "updates:listing",
     "pvenode updates status": "updates:status",

@@ -39,6 +39,15 @@ def certificates(value: object, presentation: Presentation) -> str:
     return "\n".join(key_value({k: v for k, v in row.items() if k != "pem"}, presentation) for row in rows)
 
 
+def acme_plugins(value: object, presentation: Presentation) -> str:
+    """Lists ACME plugins without their secrets, which a list should not bring to the screen."""
+    rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
+    shown = ("plugin", "type", "api", "validation-delay", "nodes", "disable")
+    return table(
+        [{k: row[k] for k in shown if k in row} for row in rows], presentation._replace(columns=shown)
+    )
+
+
 def log_lines(value: object, presentation: Presentation) -> str:
     """Returns the lines of a task's log."""
     rows = value if isinstance(value, list) else []

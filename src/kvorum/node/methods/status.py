@@ -24,6 +24,7 @@ from kvorum.store.cluster_files import ClusterFiles
 
 _POWER = Privilege("/nodes/{node}", "Sys.PowerMgmt")
 _TAP = re.compile(r"tap(?P<vmid>\d+)i(?P<card>\d+)")
+_ACME_DOMAIN = "A domain of the certificate, and its ACME plugin: DOMAIN[,plugin=NAME][,alias=DOMAIN]."
 
 
 class Power(NodePath):
@@ -54,13 +55,17 @@ class ConfigQuery(NodePath):
 
 
 class Config(NodePath):
-    acme: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
-    acmedomain0: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
-    acmedomain1: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
-    acmedomain2: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
-    acmedomain3: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
-    acmedomain4: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
-    acmedomain5: str | None = Field(None, description="Is stored, but has no effect: ACME is not supported.")
+    acme: str | None = Field(
+        None,
+        description="The ACME account for the node's certificate, and the domains that the CA validates on "
+        "port 80: [account=NAME][,domains=DOMAIN;DOMAIN].",
+    )
+    acmedomain0: str | None = Field(None, description=_ACME_DOMAIN)
+    acmedomain1: str | None = Field(None, description=_ACME_DOMAIN)
+    acmedomain2: str | None = Field(None, description=_ACME_DOMAIN)
+    acmedomain3: str | None = Field(None, description=_ACME_DOMAIN)
+    acmedomain4: str | None = Field(None, description=_ACME_DOMAIN)
+    acmedomain5: str | None = Field(None, description=_ACME_DOMAIN)
     ballooning_target: int | None = Field(
         None,
         alias="ballooning-target",

@@ -24,7 +24,7 @@ from kvorum.interface import (
     Where,
     method,
 )
-from kvorum.node.methods.models import CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
+from kvorum.node.methods.models import CLUSTER_AUDIT, NodePath, Row
 
 _NO_EFFECT = "Has no effect: the answer is always empty."
 
@@ -191,20 +191,6 @@ _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], .
         Privilege("/vms/{vmid}", "VM.Console"),
         [],
         "Get an empty list of a VM's firewall log lines. Kvorum has no firewall.",
-    ),
-    (
-        "/cluster/acme/plugins",
-        TypeFilter,
-        CLUSTER_MODIFY,
-        [],
-        "Get an empty list of ACME plugins. Kvorum does not support ACME.",
-    ),
-    (
-        "/cluster/acme/account",
-        NoParameters,
-        _ANY,
-        [],
-        "Get an empty list of ACME accounts. Kvorum does not support ACME.",
     ),
 )
 

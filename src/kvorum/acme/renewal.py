@@ -1,0 +1,108 @@
+"""Decides when a node renews its page's certificate, and what it reports meanwhile. Does no I/O.
+
+All times are in Unix seconds.
+"""
+
+from __future__ import annotations
+
+import datetime
+from dataclasses import dataclass
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.node import certificates
+
+HOUR_S, DAY_S = 3600, 86_400
+BEFORE_EXPIRY_S = 30 * DAY_S
+FIRST_RETRY_S, LONGEST_RETRY_S = HOUR_S, 6 * HOUR_S
+"""Let's Encrypt allows five failed validations of a name in an hour."""
+URGENT_S = 7 * DAY_S
+
+
+@dataclass(frozen=True, slots=True)
+class Installed:
+    """The custom certificate of a node's page."""
+
+    fingerprint: str
+    begins: int
+    ends: int
+
+    @classmethod
+    def of(cls, pem: bytes) -> Installed | None:
+        """Returns the facts of a certificate, or ``None`` if it is invalid."""
+        row = certificates.row("", pem)
+        return cls(row["fingerprint"], row["notbefore"], row["notafter"]) if "notafter" in row else None
+
+    @property
+    def due(self) -> int:
+        """When the renewal begins: 30 days before the expiry, or halfway through a short lifetime."""
+        return self.ends - min(BEFORE_EXPIRY_S, (self.ends - self.begins) // 2)
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """A node's last order. It is saved when it begins, so that a crash does not lead to a flood of orders."""
+
+    time: int = 0
+    replaces: str = ""
+    """The fingerprint of the certificate that the node had, or "" if it had none."""
+    count: int = 0
+    """The number of attempts to replace that certificate."""
+    error: str = ""
+
+    def next(self, now: int, installed: Installed | None) -> Attempt:
+        """Returns the record for an order that begins now. The last error stays until that order ends."""
+        if self.concerns(installed):
+            return Attempt(now, self.replaces, self.count + 1, self.error)
+        return Attempt(now, installed.fingerprint if installed else "", 1)
+
+    def concerns(self, installed: Installed | None) -> bool:
+        """Returns whether the node still has the certificate that this attempt was to replace."""
+        return self.replaces == (installed.fingerprint if installed else "")
+
+
+def next_try(installed: Installed, last: Attempt, now: float) -> int:
+    """Returns when the node orders a certificate by itself."""
+    if last.time > now + FIRST_RETRY_S:
+        return installed.due  # the clock was wrong at that attempt
+    failures = last.count if last.concerns(installed) else 0
+    pause_s = min(FIRST_RETRY_S << min(max(failures - 1, 0), 8), LONGEST_RETRY_S)
+    return max(installed.due, last.time + pause_s)
+
+
+def problem(
+    node: str, installed: Installed, last: Attempt, now: float, *, has_domains: bool, obstacle: str
+) -> Problem | None:
+    """Returns the entry for the list of problems. ``obstacle`` says why the node could not order now."""
+    day = datetime.datetime.fromtimestamp(installed.ends, datetime.UTC).strftime("%Y-%m-%d")
+    is_urgent = installed.ends - now < min(URGENT_S, (installed.ends - installed.due) / 2)
+    severity, where = Severity.ERROR if is_urgent else Severity.WARNING, Object.node(node)
+    subject = f"The certificate of the web page of node {node} is valid until {day}"
+    if has_domains and obstacle:
+        return Problem(
+            code="certificate-not-renewable",
+            severity=severity,
+            object=where,
+            message=f"{subject}, and can't be renewed: {obstacle}.",
+            remedy="Correct the node's ACME account, plugins or domains.",
+            values={"node": node, "day": day, "reason": obstacle},
+        )
+    if has_domains and last.error and last.concerns(installed):
+        return Problem(
+            code="certificate-renewal-failed",
+            severity=severity,
+            object=where,
+            message=f"{subject}, and its renewal has failed: {last.error}.",
+            remedy="Remove the cause, then run 'pvenode acme cert renew --force' on that node.",
+            values={"node": node, "day": day, "reason": last.error},
+        )
+    # Another program may renew the certificate. It gets half of the usual time for that.
+    if not has_domains and now > (installed.due + installed.ends) / 2:
+        return Problem(
+            code="certificate-expires",
+            severity=severity,
+            object=where,
+            message=f"{subject}, and Kvorum does not renew it.",
+            remedy="Install a new one with 'pvenode cert set', or let the node get its certificates by ACME.",
+            values={"node": node, "day": day},
+        )
+    return None
