@@ -36,6 +36,7 @@ BOOT = """
 import asyncio, subprocess, sys
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.lxc import cards, compiler, files, host, log, staging, unit
 
@@ -44,7 +45,7 @@ async def boot():
     compiled = compiler.compile_config(config, host.read_node(), own, (), staging.device_numbers(config))
     assert not compiled.warnings, compiled.warnings
     host.reserve_ids(config.id_map)
-    await cards.create(100, "net0", config.cards["net0"], print)
+    await cards.create(AsyncMock(), 100, "net0", config.cards["net0"], print)
     texts = {own.config: compiled.config, own.seccomp: compiled.seccomp, own.hook: compiled.hook, own.log: ""}
     for path, text in texts.items():
         own.write(path, text)

@@ -61,7 +61,8 @@ async def run():
     facts = await find_facts(kvm_test)
     files, alone = RunFiles(Path("/run/guests")), lambda vmid, source: asyncio.sleep(0)
     starter = QemuStarter(
-        Resources(), None, files, facts, kvm_test.find, alone, dict, AsyncMock(), lambda vmid: False
+        Resources(), None, files, facts, kvm_test.find, alone, dict, AsyncMock(), lambda vmid: False,
+        AsyncMock(),
     )
     print(json.dumps(await main()))
 """

@@ -216,7 +216,7 @@ def test_the_first_installation_prints_the_pages_address(machine: Path, systemd_
     hostname.chmod(0o755)
     output = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     assert "open https://192.0.2.1:8006 or https://[2001:db8::1]:8006 or https://srv1:8006 and log" in output
-    assert started_units(systemd_calls) == [*SERVICES, "pve-guests.service"]
+    assert started_units(systemd_calls) == ["pve-firewall.service", *SERVICES, "pve-guests.service"]
     again = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "upgrade")
     assert "log in as root" not in again
     for printed in (output, again):  # no daemon runs here, and the installation succeeds all the same

@@ -58,6 +58,45 @@ LOCAL: tuple[LocalCommand, ...] = (
         },
     ),
     LocalCommand(
+        "pve-firewall localnet",
+        "Show the networks and addresses that this node's firewall lets through by itself.",
+        "kvorum.cli.firewall:localnet",
+    ),
+    LocalCommand(
+        "pve-firewall restart",
+        "Load this node's rules anew, without a moment in which they are missing. This also ends a stop.",
+        "kvorum.cli.firewall:start",
+    ),
+    LocalCommand(
+        "pve-firewall simulate",
+        "Find out whether a new connection would pass, and which rule decides. No packet is sent.",
+        "kvorum.cli.firewall:simulate",
+        parameters={
+            "from": {
+                "description": "outside, host, or a guest such as vm100 or ct101/net1. Default: outside."
+            },
+            "to": {"description": "outside, host, or a guest such as vm100 or ct101/net1. Default: host."},
+            "protocol": {"description": "The protocol's name or number. Default: tcp."},
+            "source": {"description": "The sender's IP address."},
+            "dest": {"description": "The receiver's IP address."},
+            "sport": {"description": "The sender's port."},
+            "dport": {"description": "The receiver's port."},
+            "icmp-type": {"description": "The type of an ICMP packet. Default: a ping."},
+            "verbose": {"type": "boolean", "description": "Has no effect."},
+        },
+    ),
+    LocalCommand(
+        "pve-firewall start",
+        "End a stop of this node's firewall, and load its rules.",
+        "kvorum.cli.firewall:start",
+        parameters={"debug": {"type": "boolean", "description": "Has no effect."}},
+    ),
+    LocalCommand(
+        "pve-firewall stop",
+        "Remove the rules of this node and its guests until 'pve-firewall start'. This needs no quorum.",
+        "kvorum.cli.firewall:stop",
+    ),
+    LocalCommand(
         "pvecm nodes",
         "List the nodes that this node's Corosync sees, with their ids and votes.",
         "kvorum.cluster:nodes_text",

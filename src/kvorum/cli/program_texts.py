@@ -49,6 +49,18 @@ PROGRAMS: Mapping[str, Program] = {
         },
         ("qm", "pvesm"),
     ),
+    "pve-firewall": Program(
+        "stop, start and question the firewall of this node",
+        "pvedaemon loads the rules whenever their files change. This command shows their state, says which "
+        "rule decides about a connection, and removes the rules from a node that has locked you out.",
+        "firewall.md",
+        {
+            "/etc/pve/firewall": "the rules of the cluster and of its guests",
+            "/etc/pve/nodes/NODE/host.fw": "the rules of a node",
+            "/var/log/pve-firewall.log": "the packets that rules have logged",
+        },
+        ("pvesh", "qm", "pct"),
+    ),
     "pveam": Program(
         "download and remove container templates",
         "A template is the archive of a system from which pct create makes a container. It comes from the "

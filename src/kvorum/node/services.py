@@ -20,6 +20,7 @@ UNITS = {
     "ksmtuned": "ksmtuned.service",
     "postfix": "postfix.service",
     "pve-cluster": "pve-cluster.service",
+    "pve-firewall": "pve-firewall.service",
     "pve-ha-crm": "pve-ha-crm.service",
     "pve-ha-lrm": "pve-ha-lrm.service",
     "pvedaemon": "pvedaemon.service",

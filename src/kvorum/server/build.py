@@ -68,7 +68,10 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.core.recovery import Finisher, Recovery, Urgency
+from kvorum.firewall import load_problems
+from kvorum.firewall import loader as firewall_loader
 from kvorum.firewall import upkeep as firewall_upkeep
+from kvorum.firewall.kernel import Kernel
 from kvorum.guests import service as guests_service
 from kvorum.guests import start_problems
 from kvorum.guests.claims import ConfigurationClaims
@@ -391,6 +394,7 @@ def build(
         "storage": storage_service.running(storages, store),
         "container volumes": services.get(ContainerVolumes).running(),
         "attach": guests.part,
+        "firewall": services.get(firewall_loader.Loader).running(),
         # A task can undo its work in a QEMU only while the daemon is attached to it.
         "end of tasks": tasks_service.ended_on_exit(base.tasks),
         "recovery": recovery.running(),
@@ -485,6 +489,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         cpu_models=lambda: cpu_models.parse(Edit(base.store).text(cpu_models.FILE)),
         host_devices=add(HostDevices, host_devices),
         is_synchronous=lambda vmid: sync_job(base.store, vmid) is not None,
+        card_filter=_firewall(base, machine, lambda: manager),
     )
     manager: GuestManager = GuestManager(
         base.store,
@@ -786,6 +791,20 @@ def _node(
     )
     add(Packages, Packages(Apt(machine.root), changes.tools, paths.run / "setup-apt.log"))
     return _Package([change.finisher, disks], part)
+
+
+def _firewall(base: _Base, machine: Machine, manager: Callable[[], GuestManager]) -> firewall_loader.Loader:
+    checks, name = base.services.checks, firewall_loader.CHECK
+    loader = firewall_loader.Loader(
+        base.store,
+        base.paths,
+        Kernel(base.paths) if machine.systemd else None,
+        base.peers,
+        lambda: [guest.config for guest in manager().all_running()],
+        partial(checks.run_soon, name),
+    )
+    checks.add(name, lambda: load_problems.find(loader, base.store.node))
+    return base.services.add(firewall_loader.Loader, loader)
 
 
 def _firewall_upkeep(base: _Base) -> Part:

@@ -1917,6 +1917,91 @@ export interface Answers {
   "GET /kvorum/nodes/{}/copies/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/copies/{}/recover": { data: string };
   "POST /kvorum/nodes/{}/extract-files": { data: string };
+  "GET /kvorum/nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/firewall/compiled": { data: string };
+  "GET /kvorum/nodes/{}/firewall/explain": {
+    data: {
+      action: "ACCEPT" | "DROP" | "REJECT";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      card?: string;
+      "depends-on": Array<"source" | "dest" | "sport" | "dport" | "icmp-type" | "iface">;
+      enforced: 0 | 1;
+    };
+  };
+  "GET /kvorum/nodes/{}/firewall/hits": {
+    data: Array<{
+      direction: "in" | "out" | "forward";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      packets: number;
+      bytes: number;
+    }>;
+  };
+  "GET /kvorum/nodes/{}/firewall/packets": {
+    data: Array<{
+      time: number;
+      direction: "in" | "out" | "forward";
+      card?: string;
+      action: "ACCEPT" | "DROP" | "REJECT";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      proto: string;
+      source?: string;
+      dest?: string;
+      sport?: number;
+      dport?: number;
+      "icmp-type"?: number;
+    }>;
+  };
+  "POST /kvorum/nodes/{}/firewall/reload": {
+    data: {
+      state: "off" | "running" | "stopped" | "failed" | "unavailable";
+      stopped: 0 | 1;
+      error?: string;
+      version: number;
+      cards: number;
+      "outdated-files": Array<string>;
+      "unfiltered-guests": Array<number>;
+      "local-network"?: string;
+      networks: Array<string>;
+      peers: Array<string>;
+      servers: Array<string>;
+    };
+  };
+  "GET /kvorum/nodes/{}/firewall/status": {
+    data: {
+      state: "off" | "running" | "stopped" | "failed" | "unavailable";
+      stopped: 0 | 1;
+      error?: string;
+      version: number;
+      cards: number;
+      "outdated-files": Array<string>;
+      "unfiltered-guests": Array<number>;
+      "local-network"?: string;
+      networks: Array<string>;
+      peers: Array<string>;
+      servers: Array<string>;
+    };
+  };
   "GET /kvorum/nodes/{}/ha": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/ha/enable": { data: null };
   "GET /kvorum/nodes/{}/ha/watchdogs": {
@@ -1997,6 +2082,60 @@ export interface Answers {
       avail: number;
     }>;
   };
+  "GET /kvorum/nodes/{}/lxc/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/lxc/{}/firewall/explain": {
+    data: {
+      action: "ACCEPT" | "DROP" | "REJECT";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      card?: string;
+      "depends-on": Array<"source" | "dest" | "sport" | "dport" | "icmp-type" | "iface">;
+      enforced: 0 | 1;
+    };
+  };
+  "GET /kvorum/nodes/{}/lxc/{}/firewall/hits": {
+    data: Array<{
+      direction: "in" | "out" | "forward";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      packets: number;
+      bytes: number;
+    }>;
+  };
+  "GET /kvorum/nodes/{}/lxc/{}/firewall/packets": {
+    data: Array<{
+      time: number;
+      direction: "in" | "out" | "forward";
+      card?: string;
+      action: "ACCEPT" | "DROP" | "REJECT";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      proto: string;
+      source?: string;
+      dest?: string;
+      sport?: number;
+      dport?: number;
+      "icmp-type"?: number;
+    }>;
+  };
   "POST /kvorum/nodes/{}/lxc/{}/fsck": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/fstrim": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/mount": { data: string };
@@ -2010,6 +2149,60 @@ export interface Answers {
   "GET /kvorum/nodes/{}/qemu": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/qemu/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/qemu/{}/enroll-efi-keys": { data: string };
+  "GET /kvorum/nodes/{}/qemu/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/qemu/{}/firewall/explain": {
+    data: {
+      action: "ACCEPT" | "DROP" | "REJECT";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      card?: string;
+      "depends-on": Array<"source" | "dest" | "sport" | "dport" | "icmp-type" | "iface">;
+      enforced: 0 | 1;
+    };
+  };
+  "GET /kvorum/nodes/{}/qemu/{}/firewall/hits": {
+    data: Array<{
+      direction: "in" | "out" | "forward";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      packets: number;
+      bytes: number;
+    }>;
+  };
+  "GET /kvorum/nodes/{}/qemu/{}/firewall/packets": {
+    data: Array<{
+      time: number;
+      direction: "in" | "out" | "forward";
+      card?: string;
+      action: "ACCEPT" | "DROP" | "REJECT";
+      by: {
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        file?: "cluster" | "host" | "guest";
+        pos?: number;
+        group?: string;
+        "group-pos"?: number;
+        text?: string;
+      };
+      proto: string;
+      source?: string;
+      dest?: string;
+      sport?: number;
+      dport?: number;
+      "icmp-type"?: number;
+    }>;
+  };
   "POST /kvorum/nodes/{}/qemu/{}/import": { data: string };
   "POST /kvorum/nodes/{}/qemu/{}/import-disk": { data: string };
   "POST /kvorum/nodes/{}/qemu/{}/import-ovf": { data: string };
@@ -2349,6 +2542,7 @@ export interface Answers {
   "DELETE /nodes/{}/disks/zfs/{}": { data: string };
   "PUT /nodes/{}/dns": { data: null };
   "GET /nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/firewall/log": { data: Array<{ n: number; t: string }>; total?: number };
   "GET /nodes/{}/firewall/options": {
     data: {
       digest: string;
@@ -2529,6 +2723,7 @@ export interface Answers {
     };
   };
   "PUT /nodes/{}/lxc/{}/firewall/ipset/{}/{}": { data: null };
+  "GET /nodes/{}/lxc/{}/firewall/log": { data: Array<{ n: number; t: string }>; total?: number };
   "GET /nodes/{}/lxc/{}/firewall/options": {
     data: {
       digest: string;
@@ -2879,6 +3074,7 @@ export interface Answers {
     };
   };
   "PUT /nodes/{}/qemu/{}/firewall/ipset/{}/{}": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall/log": { data: Array<{ n: number; t: string }>; total?: number };
   "GET /nodes/{}/qemu/{}/firewall/options": {
     data: {
       digest: string;

@@ -202,6 +202,12 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-immovable": "{guest} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|{reason}",
     "firewall-unconfirmed":
       "Die Firewall ist aus, obwohl cluster.fw sie einschaltet: Niemand hat diese Regeln bisher bestätigt.|Prüfen Sie die Regeln, und schalten Sie die Firewall dann ein oder aus.",
+    "firewall-stopped":
+      "Die Firewall ist auf Knoten {node} gestoppt. Der Knoten und seine Gäste werden nicht gefiltert.|Führen Sie auf {node} 'pve-firewall start' aus.",
+    "firewall-not-loaded":
+      "Knoten {node} kann die neuesten Firewall-Regeln nicht laden und behält die bisherigen: {cause}|'pve-firewall compile' auf {node} zeigt die Regeln. Der Knoten versucht es von selbst erneut.",
+    "firewall-kernel":
+      "Gast {vmid} läuft ungefiltert, weil der Kernel von Knoten {node} auf einer Bridge keine Verbindungen verfolgen kann.|Starten Sie {node} mit Debians Kernel, oder verschieben Sie den Gast auf einen anderen Knoten.",
     "firewall-old-nodes":
       "Die Firewall ist eingeschaltet, aber das ältere Kvorum auf {nodes} hat keine.|Aktualisieren Sie {nodes}. Bis dahin wird dort nichts gefiltert.",
     "ha-no-majority":

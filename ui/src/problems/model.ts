@@ -159,7 +159,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^device-/, { guest: "hardware", node: "devices" }],
   [/^guest-cannot-start$|^container-volume/, { guest: "hardware" }],
   [/^(move-unconfirmed|root-without-password|sandbox-unavailable)$/, { node: "shell" }],
-  [/^firewall-(unconfirmed|old-nodes)$/, { datacenter: "nodes" }],
+  [/^firewall-(unconfirmed|old-nodes|stopped|not-loaded|kernel)$/, { datacenter: "nodes" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],
   [/^update-/, { node: "updates" }],

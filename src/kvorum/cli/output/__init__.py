@@ -55,6 +55,7 @@ _PRINTERS = {
     "ha-manager add": "plain:nothing",
     "ha-manager crm-command migrate": "ha:move",
     "ha-manager crm-command relocate": "ha:move",
+    "firewall status": "firewall:status",
     "link status": "links:status",
     "permissions": "access:permissions",
     "problems": "problems:listing",

@@ -102,8 +102,9 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         files = Files(config.vmid)
         unit = Unit(self._systemd, files)
         check_own = partial(self._check_own, config.vmid)
+        card_filter = self._manager.starter.card_filter
         return RunningContainer(
-            config, files, unit, self._volumes, mounted, self._taken_processors, check_own
+            config, files, unit, self._volumes, mounted, self._taken_processors, check_own, card_filter
         )
 
     async def _check_own(self, vmid: int) -> None:

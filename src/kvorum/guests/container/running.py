@@ -22,6 +22,7 @@ from kvorum.guests.container.lxc.usage import Meter
 from kvorum.guests.container.volumes import ContainerVolumes, Mounted
 from kvorum.guests.errors import GuestError
 from kvorum.guests.network import veth
+from kvorum.guests.network.filter import CardFilter
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.running import LogLine, Running
 from kvorum.guests.status.crashes import Crash
@@ -63,12 +64,14 @@ class RunningContainer(Running):
         mounted: Mapping[str, Mounted],
         taken_processors: Callable[[], Iterable[int]],
         check_own: Callable[[], Awaitable[None]],
+        card_filter: CardFilter,
     ) -> None:
         """``taken_processors`` returns the processors of all running containers, including this one.
 
         ``check_own`` raises ``KvorumError`` unless this node may mount the container's volumes anew.
         """
         self._check_own = check_own
+        self._card_filter = card_filter
         self._config = config
         self._files = files
         self._unit = unit
@@ -152,7 +155,7 @@ class RunningContainer(Running):
             await asyncio.to_thread(host.reserve_ids, config.id_map)
             await self._set_up_inside(config, log_line)
             for key, card in config.cards.items():
-                await cards.create(self.vmid, key, card, log_line)
+                await cards.create(self._card_filter, self.vmid, key, card, log_line)
             files.write(files.config, compiled.config)
             files.write(files.seccomp, compiled.seccomp)
             files.write(files.hook, compiled.hook)
@@ -175,7 +178,7 @@ class RunningContainer(Running):
         """The network cards. Raises ``GuestError`` while the container has no processes."""
         if not self.pid:
             raise GuestError(f"{self._config.label} is starting or ending just now; try again")
-        return cards.Cards(self._unit, self._files, self._config, self.pid)
+        return cards.Cards(self._unit, self._files, self._config, self.pid, self._card_filter)
 
     async def change(self, key: str, value: str | None, log_line: LogLine) -> bool:
         """Apply one normalized setting; ``None`` deletes it. Returns false if it needs the next start.

@@ -309,6 +309,8 @@ class Migration:
             case Do.FINISH_MEMORY:
                 assert self._memory is not None
                 await self._target.while_online(self._memory.finish())
+                card_filter, options = self._manager.starter.card_filter, self._options
+                await card_filter.hand_over(options.vmid, options.target, self._log.warn)
             case Do.COMMIT | Do.SETTLE:
                 await (self._commit() if action is Do.COMMIT else self._settle())
             case Do.RESUME_TARGET:

@@ -20,6 +20,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.guests.config import Nic
 from kvorum.guests.errors import GuestError
 from kvorum.guests.network import netlink as wiring
+from kvorum.guests.network.filter import Port
 from kvorum.guests.network.vlan import Bridge, Cable, cable
 
 _TUNSETIFF = 0x400454CA  # linux/if_tun.h
@@ -40,6 +41,11 @@ def bridges() -> frozenset[str]:
 def tap_name(vmid: int, number: int) -> str:
     """Returns the name of the tap for a guest's card ``netNUMBER``."""
     return f"tap{vmid}i{number}"
+
+
+def tap_port(vmid: int, key: str, nic: Nic) -> Port:
+    """Returns a VM's card for the firewall."""
+    return Port(tap_name(vmid, int(key[3:])), vmid, key, nic)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""API methods for features that Kvorum does not have (Ceph, SDN, a firewall, …).
+"""API methods for features that Kvorum does not have (Ceph, SDN, …).
 
 Existing clients call these methods routinely and would fail on an error, so the methods return empty answers.
 Each row of ``_EMPTY`` declares one method with its path, permission and answer.
@@ -15,23 +15,16 @@ from kvorum.interface import (
     Boolean,
     Context,
     LoggedIn,
-    NodeName,
     NoParameters,
     Parameters,
     Privilege,
     Requirement,
-    Vmid,
     Where,
     method,
 )
 from kvorum.node.methods.models import CLUSTER_AUDIT, NodePath, Row
 
 _NO_EFFECT = "Has no effect: the answer is always empty."
-
-
-class GuestPath(Parameters):
-    node: NodeName
-    vmid: Vmid
 
 
 class VnetList(Parameters):
@@ -49,20 +42,6 @@ class TypeFilter(Parameters):
 
 class CephScope(Parameters):
     scope: Literal["all", "versions"] = Field("all", description=_NO_EFFECT)
-
-
-class LogQuery(NodePath):
-    start: int | None = Field(None, description=_NO_EFFECT)
-    limit: int | None = Field(None, description=_NO_EFFECT)
-    since: int | None = Field(None, description=_NO_EFFECT)
-    until: int | None = Field(None, description=_NO_EFFECT)
-
-
-class GuestLogQuery(GuestPath):
-    start: int | None = Field(None, description=_NO_EFFECT)
-    limit: int | None = Field(None, description=_NO_EFFECT)
-    since: int | None = Field(None, description=_NO_EFFECT)
-    until: int | None = Field(None, description=_NO_EFFECT)
 
 
 _ANY = LoggedIn()
@@ -178,20 +157,6 @@ _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], .
         [],
         "Get an empty list of a node's SDN zones. Kvorum has no SDN.",
     ),
-    (
-        "/nodes/{node}/firewall/log",
-        LogQuery,
-        Privilege("/nodes/{node}", "Sys.Syslog"),
-        [],
-        "Get an empty list of a node's firewall log lines. Kvorum has no firewall.",
-    ),
-    (
-        "/nodes/{node}/qemu/{vmid}/firewall/log",
-        GuestLogQuery,
-        Privilege("/vms/{vmid}", "VM.Console"),
-        [],
-        "Get an empty list of a VM's firewall log lines. Kvorum has no firewall.",
-    ),
 )
 
 
@@ -210,8 +175,6 @@ def _declare(
 
 for _row in _EMPTY:
     _declare(*_row)
-    if "/qemu/" in _row[0]:
-        _declare(_row[0].replace("/qemu/", "/lxc/"), *_row[1:4], _row[4].replace("a VM's", "a container's"))
 
 
 @method("GET", "/cluster/sdn", permission=_SDN)

@@ -15,6 +15,7 @@ from kvorum.guests.container.lxc.compiler import static_addresses
 from kvorum.guests.container.lxc.files import Files
 from kvorum.guests.container.lxc.unit import Unit, run
 from kvorum.guests.network import veth
+from kvorum.guests.network.filter import CardFilter, Port, changing
 from kvorum.guests.running import LogLine
 
 _DHCP_SCRIPT = """\
@@ -43,8 +44,15 @@ Interface = TypedDict(
 )
 
 
-async def create(vmid: int, key: str, card: Card, log_line: LogLine) -> None:
+def port(vmid: int, key: str, card: Card) -> Port:
+    """Returns a container's card for the firewall."""
+    addresses = tuple(address.partition("/")[0] for _, address, _ in static_addresses(card))
+    return Port(veth.host_end(vmid, key), vmid, key, card.nic, addresses)
+
+
+async def create(card_filter: CardFilter, vmid: int, key: str, card: Card, log_line: LogLine) -> None:
     """Create a card's veth pair on the node. Raises ``GuestError``."""
+    await card_filter.admit(port(vmid, key, card))
     _warn_if(await veth.create(vmid, key, card.nic), key, log_line)
 
 
@@ -56,7 +64,10 @@ def _warn_if(one_way: bool, key: str, log_line: LogLine) -> None:
 class Cards:
     """The cards of a container whose first process has this ``pid``. The methods raise ``KvorumError``."""
 
-    def __init__(self, unit: Unit, files: Files, config: ContainerConfig, pid: int) -> None:
+    def __init__(
+        self, unit: Unit, files: Files, config: ContainerConfig, pid: int, card_filter: CardFilter
+    ) -> None:
+        self._card_filter = card_filter
         self._unit = unit
         self._files = files
         self._config = config
@@ -76,7 +87,9 @@ class Cards:
     async def change(self, key: str, old: Card | None, new: Card | None, log_line: LogLine) -> bool:
         """Add, change or remove a card. Returns false if that needs the container's next boot."""
         if old and new and _inside(old) == _inside(new):
-            _warn_if(await veth.change(self._config.vmid, key, old.nic, new.nic), key, log_line)
+            vmid = self._config.vmid
+            async with changing(self._card_filter, port(vmid, key, old), port(vmid, key, new)):
+                _warn_if(await veth.change(vmid, key, old.nic, new.nic), key, log_line)
             return True
         if any(card and _needs_client_inside(card) for card in (old if new else None, new)):
             return False
@@ -93,7 +106,7 @@ class Cards:
         await veth.remove(vmid, key)
         if card is None:
             return
-        await create(vmid, key, card, log_line)
+        await create(self._card_filter, vmid, key, card, log_line)
         await run("ip", "link", "set", "dev", veth.guest_end(vmid, key), "netns", str(self._pid))
         await self._ip("link", "set", "dev", veth.guest_end(vmid, key), "name", card.name, "up")
         for version, address, gateway in static_addresses(card):

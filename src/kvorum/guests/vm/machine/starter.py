@@ -24,6 +24,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import content_type_error
 from kvorum.guests.errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
+from kvorum.guests.network.filter import CardFilter
 from kvorum.guests.obstacles import Obstacle, Unavailable
 from kvorum.guests.qemu import contents, descriptors, drives, locks
 from kvorum.guests.qemu.disks import Drive
@@ -101,6 +102,7 @@ class QemuStarter:
         cpu_models: Callable[[], Mapping[str, str]],
         host_devices: HostDevices,
         is_synchronous: Callable[[int], bool],
+        card_filter: CardFilter,
     ) -> None:
         """``check_not_elsewhere`` runs before each start, and raises ``KvorumError`` to prevent it.
 
@@ -109,6 +111,7 @@ class QemuStarter:
         replica.
         """
         self.resources = resources
+        self.card_filter = card_filter
         self.storages = storages
         self.files = files
         self.volumes = GuestVolumes(storages, files, GuestType.VM)

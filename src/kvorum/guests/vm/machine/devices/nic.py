@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+from typing import TYPE_CHECKING
 
 from kvorum.guests.config import Nic
 from kvorum.guests.errors import QmpError
+from kvorum.guests.network.filter import changing
+from kvorum.guests.network.tap import tap_port
 from kvorum.guests.obstacles import DeviceNeeds
-from kvorum.guests.qemu.host_resources import close_links
+from kvorum.guests.qemu.host_resources import Link, close_links
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.cards import nic_device
 from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, Launch
 from kvorum.guests.vm.machine.devices.plugging import Plugging, properties, restore_on_error
 from kvorum.guests.vm.machine.layout import board
 from kvorum.guests.vm.machine.plug import remove
+
+if TYPE_CHECKING:
+    from kvorum.guests.vm.machine.starter import QemuStarter
 
 _FREE_NIC = frozenset({"link_down", "firewall", "rate", "tag", "trunks"})
 
@@ -25,7 +31,7 @@ class NicDevice(Device):
         return DeviceNeeds(bridge=Nic.parse(self.value).bridge or "")
 
     async def acquire(self, launch: Launch) -> None:
-        link = await launch.starter.resources.open_link(launch.config.vmid, self.key, Nic.parse(self.value))
+        link = await _open_link(launch.starter, launch.config.vmid, self.key, Nic.parse(self.value))
         launch.links[self.key] = link
         for descriptor in (*link.fds, *link.vhost_fds):
             launch.inherit(descriptor)
@@ -59,11 +65,18 @@ def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:
     return nic.model, nic.mac, nic.bridge is None, fixed_bridge, options
 
 
+async def _open_link(starter: QemuStarter, vmid: int, key: str, nic: Nic) -> Link:
+    await starter.card_filter.admit(tap_port(vmid, key, nic))
+    return await starter.resources.open_link(vmid, key, nic)
+
+
 async def _change_nic(
     plugging: Plugging, after: VmConfig, key: str, old: Nic | None, new: Nic | None
 ) -> None:
     if old and new and fixed_nic_properties(old) == fixed_nic_properties(new):
-        await _reconnect_nic(plugging, key, old, new)
+        ports = (tap_port(after.vmid, key, nic) for nic in (old, new))
+        async with changing(plugging.starter.card_filter, *ports):
+            await _reconnect_nic(plugging, key, old, new)
         return
     if old:
         with plugging.awaiting_release(key):
@@ -90,7 +103,7 @@ async def _reconnect_nic(plugging: Plugging, key: str, old: Nic, new: Nic) -> No
 
 
 async def _plug_nic(plugging: Plugging, after: VmConfig, key: str, nic: Nic) -> None:
-    link = await plugging.starter.resources.open_link(plugging.guest.vmid, key, nic)
+    link = await _open_link(plugging.starter, plugging.guest.vmid, key, nic)
     try:
         netdev: dict[str, object] = {"type": "tap" if link.fds else "user", "id": key}
         for name, descriptors in (("fd", link.fds), ("vhostfd", link.vhost_fds)):

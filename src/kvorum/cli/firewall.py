@@ -1,0 +1,98 @@
+"""The commands of ``pve-firewall`` that are more than one API call. ``stop`` and ``start`` need no daemon."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from kvorum.cli.client import Client, quote
+from kvorum.cli.failures import CommandFailure, DaemonSilent, UsageFailure
+from kvorum.cli.main import local_node
+from kvorum.cli.output.firewall import decision
+from kvorum.core.errors import KvorumError
+from kvorum.core.paths import Paths, node_paths
+from kvorum.firewall.kernel import Kernel
+
+_RELOAD_S = 60.0
+
+
+def _kernel() -> Kernel:
+    if os.geteuid() != 0 or node_paths() != Paths.system():
+        raise CommandFailure("only root on an installed node can stop and start the firewall")
+    return Kernel(Paths.system())
+
+
+def _call(verb: str, path: str, parameters: Mapping[str, str] | None = None) -> Any:
+    return Client(node_paths().daemon_socket, _RELOAD_S).call(verb, path, parameters)
+
+
+def _own(name: str) -> str:
+    return f"/kvorum/nodes/{quote(local_node())}/firewall/{name}"
+
+
+def stop() -> str:
+    """Remove all rules from this node."""
+    _kernel().stop()
+    return "The firewall is stopped on this node, also after a reboot. 'pve-firewall start' ends that."
+
+
+def start(debug: str = "", *, is_unit: bool = False) -> str:
+    """End a stop, and have pvedaemon load the rules anew."""
+    _kernel().start(is_unit=is_unit)
+    try:
+        status = _call("POST", _own("reload"))
+    except DaemonSilent:
+        return "The node has its last saved rules. pvedaemon loads the others when it runs."
+    if status["state"] == "failed":
+        raise CommandFailure(f"the rules can't be loaded: {status['error']}")
+    return ""
+
+
+def localnet() -> str:
+    """Returns the networks and the addresses that may always reach this node."""
+    status = _call("GET", _own("status"))
+    lines = [
+        f"local hostname: {local_node()}",
+        f"network auto detect: {', '.join(status['networks']) or 'none'}",
+        f"using local_network: {status.get('local-network', 'none')}",
+        f"other nodes: {', '.join(status['peers']) or 'none'}",
+        f"storages, fence devices and QDevice: {', '.join(status['servers']) or 'none'}",
+    ]
+    return "\n".join(lines)
+
+
+def simulate(to: str = "host", protocol: str = "tcp", verbose: str = "", **options: str) -> str:
+    """Returns the decision of each firewall on a packet's way, and the result."""
+    ends = (("out", options.pop("from", "outside")), ("in", to))
+    sides = [(direction, zone, *_side(zone)) for direction, zone in ends if zone != "outside"]
+    lines, action = [], "ACCEPT"
+    for direction, zone, path, iface in sides:
+        question = {name.replace("_", "-"): value for name, value in options.items()}
+        question |= {"direction": direction, "proto": protocol} | ({"iface": iface} if iface else {})
+        answer = _call("GET", f"{path}/firewall/explain", question)
+        lines.append(f"{direction.upper()} of {zone}: {decision(answer)}")
+        if (action := answer["action"]) != "ACCEPT":
+            break
+    return "\n".join([*lines, f"ACTION: {action}"])
+
+
+def _side(zone: str) -> tuple[str, str]:
+    """Returns the API's path and the interface for a zone such as ``host`` or ``vm100/net1``."""
+    if (match := re.fullmatch(r"(?:host|(vm|ct)([0-9]+))(?:/(\S+))?", zone)) is None:
+        raise UsageFailure(f"400 '{zone}' is not a zone; write outside, host, vm100, ct101 or vm100/net1")
+    if not match[1]:
+        return f"/kvorum/nodes/{quote(local_node())}", match[3] or ""
+    for row in _call("GET", "/cluster/resources", {"type": "vm"}):
+        if row["vmid"] == int(match[2]):
+            return f"/kvorum/nodes/{quote(row['node'])}/{row['type']}/{row['vmid']}", match[3] or ""
+    raise CommandFailure(f"no node has a guest {match[2]}")
+
+
+if __name__ == "__main__":  # pve-firewall.service
+    try:
+        start(is_unit=True)
+    except (KvorumError, CommandFailure) as failure:
+        sys.exit(str(failure))

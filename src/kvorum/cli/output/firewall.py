@@ -1,0 +1,60 @@
+"""Prints the firewall's status and its decisions."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, cast
+
+from kvorum.cli.arguments import Presentation
+
+_REASONS = {
+    "policy": "no rule matches, so the policy decides",
+    "management": "the sender is in the IP set 'management' or in local_network",
+    "blacklist": "the sender is in the IP set 'blacklist'",
+    "macfilter": "the MAC address is not the card's",
+    "ipfilter": "the card's IP filter lacks the sender's address",
+    "dhcp": "DHCP passes",
+    "ndp": "neighbour discovery passes",
+    "radv": "the option 'radv' decides about router advertisements",
+    "cluster": "the cluster's own traffic always passes",
+    "joining": "a node must be able to join",
+    "server": "storages, fence devices and the QDevice are always reachable",
+    "acme": "port 80 is open while a certificate is being ordered",
+    "loopback": "a node always reaches itself",
+    "control": "IGMP and ICMP's errors always pass",
+    "off-cluster": "the cluster's firewall is off",
+    "off-node": "the node's firewall is off",
+    "off-guest": "the guest's firewall is off",
+    "off-card": "the card does not have firewall=1",
+    "no-rules": "nothing filters this direction",
+}
+
+
+def decision(answer: Mapping[str, Any]) -> str:
+    """Returns one sentence for an answer of the method ``explain``."""
+    by = answer["by"]
+    reason = _REASONS.get(by["why"], by["why"])
+    if "pos" in by:
+        owner = {"host": "node"}.get(by["file"], by["file"])
+        reason = f"rule {by['pos']} of the {owner}"
+        reason += f", rule {by['group-pos']} of its group '{by['group']}'" if "group" in by else ""
+        reason += f" ({by['text']})" if "text" in by else ""
+        reason += " can't be read, and blocks everything" if by["why"] == "broken-rule" else ""
+    text = f"{answer['action']}: {reason}"
+    if names := ["the interface" if name == "iface" else f"--{name}" for name in answer["depends-on"]]:
+        text += f"; an earlier rule depends on {' and '.join(names)}"
+    return text if answer["enforced"] else f"{text}; but the rules are not in force there"
+
+
+def status(answer: object, presentation: Presentation) -> str:
+    """Format ``pve-firewall status``. Scripts read its first line."""
+    row = cast("Mapping[str, Any]", answer)
+    service = "stopped" if row["stopped"] or row["state"] == "unavailable" else "running"
+    pending = " (pending changes)" if row["state"] == "failed" or row["outdated-files"] else ""
+    lines = [f"Status: {'disabled' if row['state'] == 'off' else 'enabled'}/{service}{pending}"]
+    lines += [f"The newest rules can't be loaded: {row['error']}"] if "error" in row else []
+    lines += [f"{path} has an error, so its last good version counts." for path in row["outdated-files"]]
+    lines += [
+        f"Guest {vmid} runs unfiltered: the kernel can't filter it." for vmid in row["unfiltered-guests"]
+    ]
+    return "\n".join(lines)

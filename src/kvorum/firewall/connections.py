@@ -1,0 +1,95 @@
+"""Copies a guest's tracked connections to another node. The calls block, and raise ``OSError``.
+
+Without its entry, a packet of an open connection would count as the first of a new one, in the wrong
+direction. The numbers come from linux/netfilter/nfnetlink_conntrack.h.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import struct
+from collections.abc import Iterable
+
+import msgspec
+
+from kvorum.firewall import netlink
+from kvorum.firewall.netlink import NESTED, attribute, attributes
+from kvorum.firewall.nft import connection_mark
+
+MAX_CONNECTIONS = 20_000
+"""The guest is paused during the copy, so further connections are left behind."""
+
+_NEW, _GET = 1 << 8 | 0, 1 << 8 | 1
+_ORIGINAL, _REPLY, _STATUS, _PROTOCOL, _TIMEOUT, _MARK, _MARK_MASK = 1, 2, 3, 4, 7, 8, 21
+_TCP, _TCP_STATE, _TCP_FLAGS = 1, 1, (4, 5)
+_TIME_WAIT = 7
+_ANSWERED_AND_CONFIRMED, _TRANSLATED = 0x0E, 0x30
+_LIBERAL = 0x08
+"""Accept any sequence number. The new node has not seen the handshake, which says how windows scale."""
+
+
+class Connection(msgspec.Struct, frozen=True, array_like=True):
+    """One entry. Nodes of different versions exchange it, so only append fields."""
+
+    family: int
+    original: bytes
+    reply: bytes
+    timeout_s: int
+    mark: int
+    tcp_state: int | None
+
+
+def of_guest(vmid: int) -> tuple[list[Connection], bool]:
+    """Returns the open connections of a guest's filtered cards, and whether those are all."""
+    found: dict[bytes, Connection] = {}
+    for shift in (0, 16):
+        mark = attribute(_MARK, _number(connection_mark(vmid) << shift))
+        request = netlink.message(
+            _GET, netlink.DUMP, 0, mark + attribute(_MARK_MASK, _number(0xFFFF << shift))
+        )
+        with netlink.connect() as link:
+            for family, entry in netlink.ask(link, request):
+                tcp = attributes(attributes(entry.get(_PROTOCOL, b"")).get(_TCP, b""))
+                state = tcp[_TCP_STATE][0] if _TCP_STATE in tcp else None
+                if (state or 0) >= _TIME_WAIT or int.from_bytes(entry[_STATUS]) & _TRANSLATED:
+                    continue
+                if len(found) == MAX_CONNECTIONS:
+                    return list(found.values()), False
+                timeout_s, marks = int.from_bytes(entry.get(_TIMEOUT, b"")), int.from_bytes(entry[_MARK])
+                found[entry[_ORIGINAL]] = Connection(
+                    family, entry[_ORIGINAL], entry[_REPLY], timeout_s, marks, state
+                )
+    return list(found.values()), True
+
+
+def insert(connections: Iterable[Connection]) -> int:
+    """Enter connections, also over the entries from an earlier stay. Returns how many the kernel took."""
+    count = 0
+    with netlink.connect() as link:
+        for connection in connections:
+            request = netlink.message(
+                _NEW, netlink.CREATE | netlink.ACK, connection.family, _body(connection)
+            )
+            with contextlib.suppress(OSError):
+                list(netlink.ask(link, request))
+                count += 1
+    return count
+
+
+def _body(connection: Connection) -> bytes:
+    body = (
+        attribute(_ORIGINAL | NESTED, connection.original)
+        + attribute(_REPLY | NESTED, connection.reply)
+        + attribute(_STATUS, _number(_ANSWERED_AND_CONFIRMED))
+        + attribute(_TIMEOUT, _number(connection.timeout_s))
+        + attribute(_MARK, _number(connection.mark))
+    )
+    if connection.tcp_state is None:
+        return body
+    tcp = attribute(_TCP_STATE, bytes([connection.tcp_state]))
+    tcp += b"".join(attribute(direction, bytes([_LIBERAL, _LIBERAL])) for direction in _TCP_FLAGS)
+    return body + attribute(_PROTOCOL | NESTED, attribute(_TCP | NESTED, tcp))
+
+
+def _number(value: int) -> bytes:
+    return struct.pack("!I", value)

@@ -1,0 +1,98 @@
+"""Chooses the version of each firewall file that is in force. No I/O.
+
+A file with a fatal problem gives way to its last version without one. That version only counts if it had the
+firewall on, because an error must not leave a guest unprotected. Otherwise the broken file itself counts, in
+the strict reading that ``model.py`` describes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from kvorum.core.memo import MemoEach
+from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, ClusterFirewall, GuestFirewall, HostFirewall, Span
+from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
+from kvorum.firewall.resolve import resolve_cluster, resolve_guest, resolve_host
+
+F = TypeVar("F", ClusterFirewall, HostFirewall, GuestFirewall)
+
+
+@dataclass(frozen=True, slots=True)
+class Texts:
+    """The texts of the files that concern one node. A missing file is ""."""
+
+    cluster: str = ""
+    host: str = ""
+    guests: Mapping[int, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Files:
+    """The resolved files that count."""
+
+    cluster: ClusterFirewall
+    host: HostFirewall
+    guests: Mapping[int, GuestFirewall]
+    good: Texts
+    """The last good versions, for the next call."""
+    outdated: tuple[str, ...]
+    """The files of which an earlier version counts. The node's own is called ``host.fw``."""
+
+
+class Chooser:
+    """Remembers the results for unchanged texts, so that a change of one file costs little."""
+
+    def __init__(self) -> None:
+        self._clusters: MemoEach[str, Span | None, ClusterFirewall] = MemoEach(
+            lambda text, network: resolve_cluster(parse_cluster(text), network)
+        )
+        self._hosts: MemoEach[str, ClusterFirewall, HostFirewall] = MemoEach(
+            lambda text, cluster: resolve_host(parse_host(text), cluster)
+        )
+        self._parsed: MemoEach[str, None, GuestFirewall] = MemoEach(lambda text, _: parse_guest(text))
+        self._guests: MemoEach[str, ClusterFirewall, GuestFirewall] = MemoEach(
+            lambda text, cluster: resolve_guest(self._parsed.of(text, None), cluster)
+        )
+
+    def choose(self, texts: Texts, good: Texts | None, local_network: Span | None) -> Files:
+        """Returns the files that count. ``good`` comes from the previous result, if there is one."""
+        outdated: list[str] = []
+
+        def pick(path: str, text: str, earlier: str | None, read: Callable[[str], F]) -> tuple[F, str]:
+            file = read(text)
+            if _is_good(file) or earlier is None:
+                return file, text
+            if (kept := read(earlier)).options.enable and _is_good(kept):
+                outdated.append(path)
+                return kept, earlier
+            return file, earlier
+
+        cluster, cluster_text = pick(
+            CLUSTER_FILE,
+            texts.cluster,
+            good.cluster if good else None,
+            lambda text: self._clusters.of(text, local_network),
+        )
+        host, host_text = pick(
+            "host.fw", texts.host, good.host if good else None, lambda text: self._hosts.of(text, cluster)
+        )
+        guests, guest_texts = {}, {}
+        for vmid, text in texts.guests.items():
+            guests[vmid], guest_texts[vmid] = pick(
+                GUEST_FILE.format(vmid=vmid),
+                text,
+                good.guests.get(vmid) if good else None,
+                lambda text: self._guests.of(text, cluster),
+            )
+        self._clusters.keep_only({texts.cluster, cluster_text})
+        self._hosts.keep_only({texts.host, host_text})
+        in_use = {*texts.guests.values(), *guest_texts.values()}
+        self._parsed.keep_only(in_use)
+        self._guests.keep_only(in_use)
+        return Files(cluster, host, guests, Texts(cluster_text, host_text, guest_texts), tuple(outdated))
+
+
+def _is_good(file: ClusterFirewall | HostFirewall | GuestFirewall) -> bool:
+    return not any(problem.fatal for problem in file.problems)

@@ -1,0 +1,451 @@
+"""Keeps this node's kernel in step with the firewall's files and with its guests' cards.
+
+    async with loader.running():        # follows the store
+        await loader.admit(port)        # before a card's interface exists
+
+Without a firewall the loader only waits for a change of its files. It starts no program and has no timer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import enum
+import logging
+import socket
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core.errors import KvorumError
+from kvorum.core.memo import Memo
+from kvorum.core.paths import Paths
+from kvorum.firewall import connections, needs, nft, stored
+from kvorum.firewall.chains import Needs
+from kvorum.firewall.kernel import Kernel
+from kvorum.firewall.last_good import Chooser, Files, Texts
+from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE, LOCAL_NETWORK, HostOptions, Span
+from kvorum.firewall.packet_log import PacketLog
+from kvorum.firewall.parse import parse_cluster
+from kvorum.firewall.plan import Compiler, Plan, ports_of
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.errors import GuestError
+from kvorum.guests.network.filter import Port
+from kvorum.interface import Peers
+from kvorum.store import Edit, Store
+
+log = logging.getLogger(__name__)
+
+CHECK = "firewall-rules"
+KEY = "firewall-addresses"
+CONNECTIONS = "/kvorum/nodes/{node}/firewall/connections"
+LOOK_S = 2.0
+"""How often a node with a firewall looks for new addresses, and for tables that somebody has removed."""
+PUBLISH_S, TTL_S = 10.0, 30.0
+KEEP_PORT_S = 60.0
+"""How long an admitted card keeps its rules without having an interface."""
+HAND_OVER_S = 3.0
+_CONNECTIONS_PER_CALL = 2000
+_SETTINGS = (
+    "nf_conntrack_max",
+    "nf_conntrack_tcp_timeout_established",
+    "nf_conntrack_tcp_timeout_syn_recv",
+)
+NO_BRIDGE_STATE = "this node's kernel can't track connections on a bridge (it lacks nf_conntrack_bridge)"
+
+
+class State(enum.StrEnum):
+    """Whether the rules are in force on a node."""
+
+    OFF = "off"
+    """The cluster's firewall is off."""
+    RUNNING = "running"
+    STOPPED = "stopped"
+    """An administrator has run ``pve-firewall stop``."""
+    FAILED = "failed"
+    """The kernel has refused the newest rules, and keeps the earlier ones."""
+    UNAVAILABLE = "unavailable"
+    """The daemon is not that of an installed node, as with ``kvorum serve``."""
+
+
+class _Memory(msgspec.Struct, frozen=True):
+    """What a node with a firewall keeps on its disk. Later versions must be able to read it."""
+
+    good: Texts
+    node_addresses: dict[str, tuple[str, ...]]
+    host_addresses: dict[str, tuple[str, ...]]
+
+
+class Loader:
+    """This node's firewall. Without a ``kernel`` it only compiles and explains."""
+
+    def __init__(
+        self,
+        store: Store,
+        paths: Paths,
+        kernel: Kernel | None,
+        peers: Peers,
+        running_guests: Callable[[], Iterable[GuestConfig]],
+        on_change: Callable[[], None],
+    ) -> None:
+        """``on_change`` is called when this node may have other problems than before."""
+        self._store, self._kernel, self._peers = store, kernel, peers
+        self._running_guests, self._on_change = running_guests, on_change
+        self._memory_path = paths.state / "firewall" / "last-good"
+        self._surveyor = needs.Surveyor(store, paths.corosync)
+        self._chooser, self._compiler = Chooser(), Compiler()
+        self._is_enabled: Memo[str, bool] = Memo(stored.enables)
+        self._lock, self._wake = asyncio.Lock(), asyncio.Event()
+        self._ports: dict[str, tuple[Port, float]] = {}
+        """The cards with ``firewall=1``, and when each was admitted."""
+        self._good: Texts | None = None
+        self._inputs: object = None
+        self._loaded: dict[str, nft.Table] | None = None
+        """What the kernel has, or None if that is unknown."""
+        self._loaded_plan = Plan()
+        self._handles: dict[str, int] = {}
+        self._filters_bridges: bool | None = None
+        self._saved: tuple[_Memory, Plan] | None = None
+        self._settings: dict[str, int] = {}
+        self._published: tuple[tuple[str, ...], float] = ((), 0.0)
+        self._addresses: tuple[str, ...] = ()
+        self._challenges = 0
+        self._logging: asyncio.Task[None] | None = None
+        self.packets = PacketLog(paths.log.with_name("pve-firewall.log"))
+        self.state = State.OFF
+        self.error = ""
+        self.version = 0
+        """The store's version when the loader last read the files."""
+        self.files: Files | None = None
+        """The files that count, or None while the firewall is off."""
+        self.needs = Needs()
+        self.plan = Plan()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Follow the files while the context is open. The rules stay in force afterwards.
+
+        The daemon must already know the running guests, or their rules would be removed.
+        """
+        await asyncio.to_thread(self._recall)
+        for config in self._running_guests():
+            try:
+                self._ports |= {port.name: (port, 0.0) for port in ports_of(config) if port.has_firewall}
+            except ValueError as error:
+                log.error(
+                    "%s: its network cards can't be read, and are not filtered: %s", config.label, error
+                )
+        tasks = (keep_running("firewall's files", self._watch), keep_running("firewall", self._follow))
+        try:
+            async with cancelled_on_exit(*tasks):
+                yield
+        finally:
+            await self._set_logging(False)
+
+    # For guests
+
+    async def admit(self, port: Port) -> None:
+        """See ``CardFilter.admit``."""
+        if not port.has_firewall:
+            if self._ports.pop(port.name, None):
+                await self.sync()
+            return
+        self._ports[port.name] = (port, time.monotonic())
+        await self.sync()
+        part = self.plan.cards.get(port.name)
+        if part is None or self.state in (State.STOPPED, State.UNAVAILABLE):
+            return
+        other_way = "remove 'firewall=1' from the card to use it unfiltered"
+        if port.nic.bridge is None and port.name.startswith("tap"):
+            raise GuestError(
+                f"{port.key} can't be filtered without a bridge; add bridge=BRIDGE, or {other_way}"
+            )
+        if not self._filters_bridges:
+            raise GuestError(
+                f"{port.key} can't be filtered, because {NO_BRIDGE_STATE}; "
+                f"boot Debian's kernel, or {other_way}"
+            )
+        if self._loaded_plan.cards.get(port.name) != part:
+            raise GuestError(f"{port.key}: its firewall rules can't be loaded: {self.error}; {other_way}")
+
+    async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
+        """See ``CardFilter.hand_over``."""
+        if not any(port.name in self._loaded_plan.cards for port in self.ports(vmid)):
+            return
+        try:
+            async with asyncio.timeout(HAND_OVER_S):
+                found, is_complete = await asyncio.to_thread(connections.of_guest, vmid)
+                for start in range(0, len(found), _CONNECTIONS_PER_CALL):
+                    packed = msgspec.msgpack.encode(found[start : start + _CONNECTIONS_PER_CALL])
+                    parameters = {"connections": base64.urlsafe_b64encode(packed).decode()}
+                    path = CONNECTIONS.format(node=target)
+                    await self._peers.call(target, "POST", path, parameters, timeout=HAND_OVER_S)
+        except (KvorumError, OSError) as error:
+            cause = str(error) or f"that took more than {HAND_OVER_S:g} s"
+            warn(f"the firewall may interrupt open connections, because they could not be copied: {cause}")
+        else:
+            if not is_complete:
+                warn(f"the firewall has only copied {len(found)} open connections, and may interrupt others")
+
+    async def take_over(self, packed: str) -> int:
+        """Enter the connections that another node hands over, and return their number."""
+        try:
+            found = msgspec.msgpack.decode(
+                base64.urlsafe_b64decode(packed), type=list[connections.Connection]
+            )
+            return await asyncio.to_thread(connections.insert, found) if self._loaded_plan.cards else 0
+        except (ValueError, OSError, msgspec.MsgspecError) as error:
+            raise KvorumError(f"node '{self._store.node}' can't take the connections: {error}") from error
+
+    @asynccontextmanager
+    async def challenged(self) -> AsyncIterator[None]:
+        """Open port 80 while the context is open, for ACME's challenge http-01."""
+        self._challenges += 1
+        try:
+            await self.sync()
+            yield
+        finally:
+            self._challenges -= 1
+            self._wake.set()
+
+    # For the API
+
+    def ports(self, vmid: int) -> list[Port]:
+        """Returns the cards with ``firewall=1`` that a guest has, or has just had, on this node."""
+        return [port for port, _ in self._ports.values() if port.vmid == vmid]
+
+    async def surroundings(self) -> needs.Surroundings:
+        """Returns what must always pass on this node, also while the firewall is off."""
+        return await self._surveyor.survey(self._announced())
+
+    def local_network(self, found: needs.Surroundings) -> Span | None:
+        """Returns the value of the alias ``local_network``."""
+        cluster = self.files.cluster if self.files else parse_cluster(Edit(self._store).text(CLUSTER_FILE))
+        alias = cluster.aliases.get(LOCAL_NETWORK)
+        return alias.span if alias and alias.line else found.local_network
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether ``pve-firewall stop`` holds. This call blocks."""
+        return self._kernel is not None and self._kernel.is_stopped
+
+    def unfiltered_guests(self) -> list[int]:
+        """Returns the running guests that lack their rules, because the kernel can't filter them."""
+        names = self.plan.cards.keys() & self._interfaces() if self._filters_bridges is False else set()
+        return sorted({port.vmid for name, (port, _) in self._ports.items() if name in names})
+
+    def enforces(self, port: Port | None) -> bool:
+        """Returns whether the newest rules for a card, or for the node, are or would be in force."""
+        return self.state is State.RUNNING and (port is None or self._filters_bridges is not False)
+
+    async def counters(self, port: Port | None) -> dict[str, dict[str, tuple[int, int]]]:
+        """Returns ``Kernel.counters`` for each chain of a card or of the node. Raises ``KvorumError``."""
+        async with self._lock:
+            table = nft.GUEST_TABLE if port else nft.NODE_TABLE
+            if self._kernel is None or not self._loaded or table not in self._loaded:
+                return {}
+            prefix = f"{port.name if port else 'host'}-"
+            names = [name for name in self._loaded[table].chains if name.startswith(prefix)]
+            return {name: await asyncio.to_thread(self._kernel.counters, table, name) for name in names}
+
+    # Following the store
+
+    async def _watch(self) -> None:
+        host_file = HOST_FILE.format(node=self._store.node)
+        async for change in self._store.watch():
+            is_needed = self.files is not None and change.path in needs.FILES
+            if is_needed or change.path.startswith("firewall") or change.path == host_file:
+                self._wake.set()
+
+    async def _follow(self) -> None:
+        while True:
+            self._wake.clear()
+            await self.sync()
+            await self._save()
+            await self._publish()
+            pauses = (None if self.state is State.OFF else LOOK_S, stored.trial_left_s(self._store))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(filter(None, pauses), default=None)):
+                    await self._wake.wait()
+
+    async def sync(self, *, anew: bool = False) -> None:
+        """Bring the kernel up to date. ``state`` tells the result. ``anew`` replaces the whole tables."""
+        await asyncio.shield(self._sync(anew))  # a cancelled start must not leave the kernel's state unknown
+
+    async def _sync(self, anew: bool) -> None:
+        async with self._lock:
+            before, version = (self.state, self.error, self._loaded_plan), self._store.version
+            was_off = self.files is None
+            await self._compile()
+            if anew:
+                self._loaded = self._filters_bridges = None
+            await self._load()
+            await self._set_logging(self._loaded_plan.logs)
+            self.version = version
+            if was_off and self.files is not None:
+                self._wake.set()
+            if before != (self.state, self.error, self._loaded_plan):
+                self._on_change()
+
+    async def _compile(self) -> None:
+        store, texts, is_confirmed = self._store, self._read(), stored.is_armed(self._store)
+        if self._good is not None and not texts.cluster and not store.membership.quorate:
+            texts, is_confirmed = self._good, True  # the store is empty until it has the others' copy
+        if not is_confirmed or (self._good is None and not self._is_enabled.of(texts.cluster)):
+            self.files, self.plan, self._good, self._inputs = None, Plan(), None, None
+            return
+        found = await self.surroundings()
+        self.needs = replace(found.needs, is_challenged=self._challenges > 0)
+        self._addresses = found.addresses
+        oldest, interfaces = time.monotonic() - KEEP_PORT_S, self._interfaces()
+        self._ports = {n: each for n, each in self._ports.items() if n in interfaces or each[1] > oldest}
+        ports = [port for port, _ in self._ports.values()]
+        if (inputs := (texts, self.needs, found.local_network, ports)) == self._inputs:
+            return
+        files = await asyncio.to_thread(self._chooser.choose, texts, self._good, found.local_network)
+        if files.cluster.options.enable:
+            self.plan = await asyncio.to_thread(self._compiler.plan, files, self.needs, ports)
+            self.files, self._good, self._inputs = files, files.good, inputs
+        else:
+            self.files, self.plan, self._good, self._inputs = None, Plan(), None, None
+
+    def _read(self) -> Texts:
+        store = self._store
+        text = Edit(store).text
+        if not (cluster := stored.text_in_force(store, CLUSTER_FILE)):
+            return Texts()
+        ids = (name.removesuffix(".fw") for name in store.names("firewall") if name.endswith(".fw"))
+        guests = {int(id): text(GUEST_FILE.format(vmid=int(id))) for id in ids if id.isdecimal()}
+        return Texts(cluster, stored.text_in_force(store, HOST_FILE.format(node=store.node)), guests)
+
+    def _interfaces(self) -> set[str]:
+        return {name for _, name in socket.if_nameindex()} if self._ports else set()
+
+    async def _load(self) -> None:
+        is_off, kernel = self.files is None, self._kernel
+        if kernel is None:
+            self.state = State.OFF if is_off else State.UNAVAILABLE
+            return
+        was_used = self._saved or self._handles or self._store.read(CLUSTER_FILE)
+        if is_off and self.state is State.OFF and (self._loaded == {} or not was_used):
+            return
+        try:
+            is_running = await asyncio.to_thread(self._load_blocking, kernel)
+        except KvorumError as error:
+            if str(error) != self.error:
+                log.error("the firewall's rules can't be loaded: %s", error)
+            self.state, self.error = State.FAILED, str(error)
+        else:
+            self.state = State.OFF if is_off else State.RUNNING if is_running else State.STOPPED
+            self.error = ""
+
+    def _load_blocking(self, kernel: Kernel) -> bool:
+        """Returns false if the firewall is stopped."""
+        plan, present = self.plan, kernel.handles()
+        if self._loaded is None or present != self._handles:
+            self._loaded, self._loaded_plan = None, Plan()
+        if kernel.is_stopped:
+            self._loaded, self._loaded_plan, self._handles = {}, Plan(), present
+            return False
+        if plan.cards and self._filters_bridges is None:
+            self._filters_bridges = kernel.filters_bridges()
+        if self._loaded is None or plan is not self._loaded_plan:
+            tables = plan.tables(with_cards=bool(self._filters_bridges))
+            stale = present.keys() - tables.keys() if self._loaded is None else ()
+            script = "".join(f"{line}\n" for name in stale for line in nft.removal(name))
+            if script := script + nft.script(self._loaded, tables):
+                if (handles := self._transact(kernel, script)) is None:
+                    return False
+                self._handles = handles
+            self._loaded = tables
+            self._loaded_plan = plan if self._filters_bridges or not plan.cards else replace(plan, cards={})
+        self._apply_settings(kernel, self.files.host.options if self.files else HostOptions())
+        return True
+
+    def _transact(self, kernel: Kernel, script: str) -> dict[str, int] | None:
+        try:
+            return kernel.load(script)
+        except KvorumError:
+            self._loaded = None  # somebody may have changed a table, so the next try replaces them
+            raise
+
+    def _apply_settings(self, kernel: Kernel, options: HostOptions) -> None:
+        for name in _SETTINGS:
+            if self._loaded and (value := getattr(options, name)) not in (None, self._settings.get(name)):
+                kernel.set(name, value)
+                self._settings[name] = value
+
+    async def _set_logging(self, is_wanted: bool) -> None:
+        if is_wanted and self._logging is None:
+            self._logging = keep_running("firewall's log", self.packets.receive)
+        elif not is_wanted and (task := self._logging) is not None:
+            self._logging = None
+            async with cancelled_on_exit(task):
+                pass
+
+    # The other nodes' addresses
+
+    def _announced(self) -> dict[str, tuple[str, ...]]:
+        found = {}
+        for node, value in self._store.published(KEY).items():
+            with contextlib.suppress(msgspec.MsgspecError):
+                found[node] = msgspec.msgpack.decode(value, type=tuple[str, ...])
+        return found
+
+    async def _publish(self) -> None:
+        addresses, at = self._published
+        if self.files is not None and (addresses != self._addresses or time.monotonic() > at + PUBLISH_S):
+            with contextlib.suppress(KvorumError, TimeoutError):
+                async with asyncio.timeout(LOOK_S):
+                    await self._store.publish(KEY, msgspec.msgpack.encode(self._addresses[:500]), TTL_S)
+                self._published = (self._addresses, time.monotonic())
+
+    # The node's disk
+
+    def _recall(self) -> None:
+        try:
+            memory = msgspec.msgpack.decode(self._memory_path.read_bytes(), type=_Memory)
+        except (OSError, msgspec.MsgspecError):
+            return
+        self._good, self._saved = memory.good, (memory, Plan())
+        self._surveyor.node_addresses = dict(memory.node_addresses)
+        self._surveyor.host_addresses = dict(memory.host_addresses)
+
+    async def _save(self) -> None:
+        """Keep the last good files, and the node's rules for its next boot."""
+        surveyor, good = self._surveyor, self._good
+        memory = _Memory(good, dict(surveyor.node_addresses), dict(surveyor.host_addresses)) if good else None
+        wanted = (memory, Plan(self.plan.node)) if memory else None
+        if wanted == self._saved or self.state is State.FAILED:
+            return
+
+        def write() -> None:
+            if memory is not None:
+                durable.write(self._memory_path, msgspec.msgpack.encode(_encodable(memory)))
+            if self._kernel is not None:
+                self._kernel.save(nft.script(None, wanted[1].node) if wanted else "")
+            if memory is None:
+                durable.remove(self._memory_path)
+
+        try:
+            await durable.in_thread(write)
+            self._saved = wanted
+        except (KvorumError, OSError) as error:
+            log.debug("the firewall's rules can't be saved for the next boot: %s", error)
+
+
+def _encodable(memory: _Memory) -> _Memory:
+    """Replaces the bytes in comments that are not UTF-8."""
+
+    def clean(text: str) -> str:
+        return text.encode(errors="replace").decode()
+
+    good = memory.good
+    guests = {vmid: clean(text) for vmid, text in good.guests.items()}
+    return msgspec.structs.replace(memory, good=Texts(clean(good.cluster), clean(good.host), guests))

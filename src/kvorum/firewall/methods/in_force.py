@@ -1,0 +1,429 @@
+"""The API methods about the rules that are in force on a node: status, explanations, hits and the log."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NotRequired, TypedDict, cast
+
+from pydantic import AfterValidator, Field
+
+from kvorum.core.errors import ParameterError
+from kvorum.core.guest_types import GuestType
+from kvorum.firewall import nft, packet_log, values
+from kvorum.firewall.chains import card_chains, node_chains
+from kvorum.firewall.model import ICMP, ICMPV6, PORT_PROTOCOLS, Direction
+from kvorum.firewall.steps import Chain, Origin, Packet
+from kvorum.guests.parameters import GuestPath
+from kvorum.guests.registry import Registry
+from kvorum.interface import (
+    Command,
+    Context,
+    NodeName,
+    NodeOnly,
+    Page,
+    Parameters,
+    Privilege,
+    Requirement,
+    Where,
+    method,
+)
+
+if TYPE_CHECKING:
+    from kvorum.firewall.loader import Loader
+    from kvorum.guests.network.filter import Port
+
+_NODE = "/kvorum/nodes/{node}/firewall"
+_AUDIT, _MODIFY = Privilege("/nodes/{node}", "Sys.Audit"), Privilege("/nodes/{node}", "Sys.Modify")
+_SYSLOG = Privilege("/nodes/{node}", "Sys.Syslog")
+MAX_ROWS = 5000
+
+Reason = Literal[
+    "rule", "broken-rule", "policy", "management", "blacklist", "macfilter", "ipfilter", "dhcp", "ndp",
+    "radv", "cluster", "joining", "server", "acme", "loopback", "control", "established", "malformed",
+    "synflood", "off-cluster", "off-node", "off-guest", "off-card", "no-rules",
+]  # fmt: skip
+Way = Literal["in", "out", "forward"]
+Verdict = Literal["ACCEPT", "DROP", "REJECT"]
+
+FirewallOrigin = TypedDict(
+    "FirewallOrigin",
+    {
+        "why": Reason,
+        "file": NotRequired[Literal["cluster", "host", "guest"]],
+        "pos": NotRequired[int],
+        "group": NotRequired[str],
+        "group-pos": NotRequired[int],
+        "text": NotRequired[str],
+    },
+)
+FirewallAnswer = TypedDict(
+    "FirewallAnswer",
+    {
+        "action": Verdict,
+        "by": FirewallOrigin,
+        "card": NotRequired[str],
+        "depends-on": list[Literal["source", "dest", "sport", "dport", "icmp-type", "iface"]],
+        "enforced": bool,
+    },
+)
+FirewallStatus = TypedDict(
+    "FirewallStatus",
+    {
+        "state": Literal["off", "running", "stopped", "failed", "unavailable"],
+        "stopped": bool,
+        "error": NotRequired[str],
+        "version": int,
+        "cards": int,
+        "outdated-files": list[str],
+        "unfiltered-guests": list[int],
+        "local-network": NotRequired[str],
+        "networks": list[str],
+        "peers": list[str],
+        "servers": list[str],
+    },
+)
+
+
+class FirewallHits(TypedDict):
+    direction: Way
+    by: FirewallOrigin
+    packets: int
+    bytes: int
+
+
+FirewallPacket = TypedDict(
+    "FirewallPacket",
+    {
+        "time": int,
+        "direction": Way,
+        "card": NotRequired[str],
+        "action": Verdict,
+        "by": FirewallOrigin,
+        "proto": str,
+        "source": NotRequired[str],
+        "dest": NotRequired[str],
+        "sport": NotRequired[int],
+        "dport": NotRequired[int],
+        "icmp-type": NotRequired[int],
+    },
+)
+
+
+class FirewallLine(TypedDict):
+    n: int
+    t: str
+
+
+def _address(text: str) -> str:
+    try:
+        return str(ipaddress.ip_address(text.partition("%")[0]))
+    except ValueError:
+        raise ValueError(f"'{text}' is not an IP address") from None
+
+
+_Address = Annotated[str, AfterValidator(_address)]
+
+
+class NodePath(Parameters):
+    node: NodeName = Field(description="The node's name.")
+
+
+class Question(NodePath):
+    direction: Way = Field("in", description="The packet's way, seen from the node or the guest.")
+    source: _Address | None = Field(None, description="The sender's IP address.")
+    dest: _Address | None = Field(None, description="The receiver's IP address.")
+    proto: str = Field("tcp", max_length=32, description="The protocol's name or number.")
+    dport: str | None = Field(None, max_length=32, description="The receiver's port, as a number or a name.")
+    sport: str | None = Field(None, max_length=32, description="The sender's port, as a number or a name.")
+    icmp_type: str | None = Field(
+        None, alias="icmp-type", max_length=64, description="The type of an ICMP packet. Default: a ping."
+    )
+    iface: str | None = Field(
+        None, max_length=15, description="The node's interface, or the guest's card. Default: its first card."
+    )
+
+
+class GuestQuestion(Question, GuestPath):
+    pass
+
+
+class LogQuery(NodePath):
+    start: int = Field(0, ge=0, description="The number of lines to skip, beginning with the oldest.")
+    limit: int = Field(50, ge=0, description="The maximum number of lines to return. 0 means 5000.")
+    since: int | None = Field(None, ge=0, description="Leave out lines before this Unix time.")
+    until: int | None = Field(None, ge=0, description="Leave out lines after this Unix time.")
+
+
+class GuestLogQuery(LogQuery, GuestPath):
+    pass
+
+
+class PacketQuery(NodePath):
+    limit: int = Field(100, ge=1, le=MAX_ROWS, description="The maximum number of packets to return.")
+
+
+class GuestPacketQuery(PacketQuery, GuestPath):
+    pass
+
+
+class Connections(NodePath):
+    connections: str = Field(description="The entries of the connection tracking, packed and in base64.")
+
+
+def _loader(ctx: Context) -> Loader:
+    from kvorum.firewall.loader import Loader  # lazy: pveproxy does not need it
+
+    return ctx.service(Loader)
+
+
+def _on_node(verb: str, path: str, permission: Requirement, *commands: Command) -> Callable[..., Any]:
+    return method(verb, path, permission=permission, where=Where.NODE, protected=True, commands=commands)
+
+
+@_on_node("GET", f"{_NODE}/status", _AUDIT, Command("pve-firewall status", output="firewall status"))
+async def status(ctx: Context, p: NodePath) -> FirewallStatus:
+    """Get whether the firewall's rules are in force on a node, and which addresses always pass."""
+    loader = _loader(ctx)
+    row: FirewallStatus = {
+        "state": loader.state.value,
+        "stopped": await asyncio.to_thread(lambda: loader.is_stopped),
+        "version": loader.version,
+        "cards": len(loader.plan.cards),
+        "outdated-files": list(loader.files.outdated) if loader.files else [],
+        "unfiltered-guests": [
+            vmid for vmid in loader.unfiltered_guests() if ctx.allowed(f"/vms/{vmid}", "VM.Audit")
+        ],
+        "networks": [],
+        "peers": [],
+        "servers": [],
+    }
+    found = await loader.surroundings()
+    row["networks"], row["peers"] = list(map(str, found.needs.networks)), list(map(str, found.needs.peers))
+    if ctx.allowed("/", "Sys.Audit"):
+        row["servers"] = list(map(str, found.needs.servers))
+    if network := loader.local_network(found):
+        row["local-network"] = str(network)
+    if loader.error:
+        row["error"] = loader.error
+    return row
+
+
+@_on_node("POST", f"{_NODE}/reload", _MODIFY)
+async def reload(ctx: Context, p: NodePath) -> FirewallStatus:
+    """Load the firewall's rules anew, in one step. This resets their counters, and does not end a stop."""
+    await _loader(ctx).sync(anew=True)
+    return cast("FirewallStatus", await status(ctx, p))
+
+
+@_on_node(
+    "GET", f"{_NODE}/compiled", Privilege("/", "Sys.Modify"), Command("pve-firewall compile", output="text")
+)
+async def compiled(ctx: Context, p: NodePath) -> str:
+    """Get the rules of a node and its running guests, in the language of nft(8)."""
+    loader = _loader(ctx)
+    ctx.require("/vms", "VM.Audit")
+    await loader.sync()
+    return await asyncio.to_thread(lambda: nft.script({}, loader.plan.tables())) or "# The firewall is off.\n"
+
+
+@_on_node("POST", f"{_NODE}/connections", NodeOnly())
+async def connections(ctx: Context, p: Connections) -> int:
+    """Enter the open connections of a guest that is migrating to this node. Returns their number."""
+    return await _loader(ctx).take_over(p.connections)
+
+
+@_on_node("GET", f"{_NODE}/explain", _AUDIT)
+async def explain_node(ctx: Context, p: Question) -> FirewallAnswer:
+    """Find out whether a new connection may reach or leave a node, and which rule decides."""
+    loader, packet = _loader(ctx), _packet(p)
+    await loader.sync()
+    if (files := loader.files) is None:
+        return _unfiltered("off-cluster")
+    chains = node_chains(files.cluster, files.host, loader.needs)
+    if (chain := chains.get(Direction(p.direction))) is None:
+        return _unfiltered("no-rules" if chains else "off-node")
+    return _answer(ctx, chain, packet, loader.enforces(None))
+
+
+async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
+    """Find out whether a new connection may reach or leave a GUEST, and which rule decides."""
+    from kvorum.firewall.plan import card_of
+
+    if p.direction == "forward":
+        raise ParameterError({"direction": "a guest has only the directions in and out"})
+    loader, port = _loader(ctx), _port(ctx, p.vmid, p.iface)
+    packet = _packet(p, port)
+    await loader.sync()
+    files = loader.files
+    if files is None or (guest := files.guests.get(p.vmid)) is None or not guest.options.enable:
+        answer = _unfiltered("off-guest" if files else "off-cluster")
+    elif not port.has_firewall:
+        answer = _unfiltered("off-card")
+    else:
+        chain = card_chains(files.cluster, files.host, guest, card_of(port))[Direction(p.direction)]
+        answer = _answer(ctx, chain, packet, loader.enforces(port))
+    answer["card"] = port.key
+    return answer
+
+
+def _port(ctx: Context, vmid: int, key: str | None) -> Port:
+    from kvorum.firewall.plan import ports_of
+    from kvorum.guests.lifecycle.manager import GuestManager
+
+    manager = ctx.service(GuestManager)
+    config = running.config if (running := manager.running(vmid)) else manager.registry.config(vmid)
+    port = next((port for port in ports_of(config) if key in (None, port.key)), None)
+    if port is None:
+        raise ParameterError({"iface": f"{config.label} has no network card{f' {key!r}' if key else ''}"})
+    return port
+
+
+def _packet(p: Question, port: Port | None = None) -> Packet:
+    source, dest = (ipaddress.ip_address(text) if text else None for text in (p.source, p.dest))
+    if source and dest and source.version != dest.version:
+        raise ParameterError({"dest": f"'{dest}' and '{source}' have different IP versions"})
+    protocol = _checked("proto", values.protocol, p.proto)
+    version = given.version if (given := source or dest) else 6 if protocol == ICMPV6 else 4
+    protocol = ICMPV6 if protocol == ICMP and version == 6 else protocol
+    statics = (ipaddress.ip_address(text) for text in (port.addresses if port else ()))
+    own = next((address for address in statics if address.version == version), None)
+    source, dest = (source, dest or own) if p.direction == "in" else (source or own, dest)
+    sport, dport = (
+        _checked(name, _one_port, text) if text and protocol in PORT_PROTOCOLS else None
+        for name, text in (("sport", p.sport), ("dport", p.dport))
+    )
+    type = code = None
+    if protocol in (ICMP, ICMPV6):
+        type, code = _checked(
+            "icmp-type", lambda text: values.icmp_type(protocol, text), p.icmp_type or "ping"
+        )
+    return Packet(version, protocol, source, dest, sport, dport, type, code or 0, None if port else p.iface)
+
+
+def _one_port(text: str) -> int:
+    (first, last), *others = values.ports(text)
+    if others or first != last:
+        raise ValueError(f"'{text}' is more than one port")
+    return first
+
+
+def _checked(name: str, read: Callable[[str], Any], text: str) -> Any:
+    try:
+        return read(text)
+    except ValueError as error:
+        raise ParameterError({name: str(error)}) from None
+
+
+def _unfiltered(why: Reason) -> FirewallAnswer:
+    return {"action": "ACCEPT", "by": {"why": why}, "depends-on": [], "enforced": True}
+
+
+def _answer(ctx: Context, chain: Chain, packet: Packet, is_enforced: bool) -> FirewallAnswer:
+    answer = chain.explain(packet)
+    by, origin = _origin(answer.step.origin), answer.step.origin
+    is_clusters = origin.file == "cluster" or origin.group
+    if origin.text and (not is_clusters or ctx.allowed("/", "Sys.Audit")):
+        by["text"] = origin.text
+    depends_on: Any = sorted(answer.depends_on)
+    return {"action": answer.step.action.value, "by": by, "depends-on": depends_on, "enforced": is_enforced}
+
+
+def _origin(origin: Origin) -> FirewallOrigin:
+    row = {"why": origin.why.value, "file": origin.file, "pos": origin.pos}
+    row |= {"group": origin.group, "group-pos": origin.group_pos}
+    return cast("FirewallOrigin", {key: value for key, value in row.items() if value not in ("", None)})
+
+
+@_on_node("GET", f"{_NODE}/hits", _AUDIT)
+async def node_hits(ctx: Context, p: NodePath) -> list[FirewallHits]:
+    """Count the packets that each of a node's rules has decided since the rules last changed."""
+    return _hits([await _loader(ctx).counters(None)])
+
+
+async def guest_hits(ctx: Context, p: GuestPath) -> list[FirewallHits]:
+    """Count the packets that each rule of a GUEST has decided on this node since its rules last changed."""
+    loader = _loader(ctx)
+    return _hits([await loader.counters(port) for port in loader.ports(p.vmid)])
+
+
+def _hits(counted: list[dict[str, dict[str, tuple[int, int]]]]) -> list[FirewallHits]:
+    rows: dict[tuple[Way, str], FirewallHits] = {}
+    for chain, counters in (item for chains in counted for item in chains.items()):
+        for word, (packets, octets) in counters.items():
+            way, by = _way(chain), _origin(nft.read_origin(word))
+            row = rows.setdefault((way, word), {"direction": way, "by": by, "packets": 0, "bytes": 0})
+            row["packets"] += packets
+            row["bytes"] += octets
+    return list(rows.values())
+
+
+def _way(chain: str) -> Way:
+    return cast("Way", chain.rpartition("-")[2].lower())
+
+
+@_on_node("GET", "/nodes/{node}/firewall/log", _SYSLOG)
+async def node_log(ctx: Context, p: LogQuery) -> Page[FirewallLine]:
+    """Get a page of the lines that the firewall has logged for a node and its guests, oldest first."""
+    return await asyncio.to_thread(_lines, _loader(ctx).packets, None, p)
+
+
+async def guest_log(ctx: Context, p: GuestLogQuery) -> Page[FirewallLine]:
+    """Get a page of the lines that this node's firewall has logged for a GUEST, oldest first."""
+    return await asyncio.to_thread(_lines, _loader(ctx).packets, p.vmid, p)
+
+
+def _lines(log: packet_log.PacketLog, vmid: int | None, p: LogQuery) -> Page[FirewallLine]:
+    lines = log.lines(vmid)
+    if p.since or p.until:
+        entries = filter(None, map(packet_log.read_line, lines))
+        lines = [each.line for each in entries if (p.since or 0) <= each.time <= (p.until or each.time)]
+    page = lines[p.start : p.start + min(p.limit or MAX_ROWS, MAX_ROWS)]
+    return Page([{"n": number, "t": text} for number, text in enumerate(page, p.start + 1)], len(lines))
+
+
+@_on_node("GET", f"{_NODE}/packets", _SYSLOG)
+async def node_packets(ctx: Context, p: PacketQuery) -> list[FirewallPacket]:
+    """List the packets that a node's own rules have logged, newest first."""
+    return await asyncio.to_thread(_packets, _loader(ctx).packets, 0, p.limit)
+
+
+async def guest_packets(ctx: Context, p: GuestPacketQuery) -> list[FirewallPacket]:
+    """List the packets that the rules of a GUEST have logged on this node, newest first."""
+    return await asyncio.to_thread(_packets, _loader(ctx).packets, p.vmid, p.limit)
+
+
+def _packets(log: packet_log.PacketLog, vmid: int, limit: int) -> list[FirewallPacket]:
+    rows = []
+    for entry in filter(None, map(packet_log.read_line, reversed(log.lines(vmid)[-limit:]))):
+        details = entry.details
+        row: dict[str, object] = {"time": entry.time, "direction": _way(entry.chain), "action": entry.action}
+        row |= {"by": _origin(entry.origin), "proto": details.get("PROTO", "").lower()}
+        row |= {name: details[key] for key, name in (("SRC", "source"), ("DST", "dest")) if key in details}
+        for key, name in (("SPT", "sport"), ("DPT", "dport"), ("TYPE", "icmp-type")):
+            if details.get(key, "").isdecimal():
+                row[name] = int(details[key])
+        if vmid:
+            row["card"] = f"net{entry.chain.partition('-')[0].rpartition('i')[2]}"
+        rows.append(cast("FirewallPacket", row))
+    return rows
+
+
+def _declare(
+    type: GuestType, path: str, privilege: str, work: Callable[[Context, Any], Awaitable[Any]]
+) -> None:
+    async def handler(ctx: Context, p: GuestPath) -> object:
+        Registry(ctx.store).check_type(p.vmid, type)
+        return await work(ctx, p)
+
+    handler.__name__, handler.__annotations__ = work.__name__, work.__annotations__
+    handler.__doc__ = (work.__doc__ or "").replace("GUEST", type.noun)
+    _on_node("GET", path.replace("TYPE", type.api), Privilege("/vms/{vmid}", privilege))(handler)
+
+
+for _type in GuestType:
+    _declare(_type, "/kvorum/nodes/{node}/TYPE/{vmid}/firewall/explain", "VM.Audit", explain_guest)
+    _declare(_type, "/kvorum/nodes/{node}/TYPE/{vmid}/firewall/hits", "VM.Audit", guest_hits)
+    _declare(_type, "/kvorum/nodes/{node}/TYPE/{vmid}/firewall/packets", "VM.Console", guest_packets)
+    _declare(_type, "/nodes/{node}/TYPE/{vmid}/firewall/log", "VM.Console", guest_log)

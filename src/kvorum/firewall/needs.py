@@ -1,0 +1,256 @@
+"""Finds the traffic that must always pass on this node: to its peers, storages, fence devices and QDevice."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import re
+import socket
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import psutil
+
+from kvorum.cluster import join_token
+from kvorum.core.background import start_task
+from kvorum.core.errors import KvorumError
+from kvorum.core.memo import Memo
+from kvorum.core.resolver import Resolver
+from kvorum.corosync import Configuration, DocumentError
+from kvorum.firewall.chains import Needs, ports
+from kvorum.firewall.model import TCP, Service, Span
+from kvorum.firewall.steps import single
+from kvorum.firewall.values import merged, network
+from kvorum.guests.migration.transport import cluster_transport
+from kvorum.ha import config as ha_config
+from kvorum.storage import config as storage_config
+from kvorum.storage.kinds.rbd.settings import monitors
+from kvorum.store import Edit, Store
+
+RESOLVE_EVERY_S = 60.0
+RESOLVE_WAIT_S = 0.5
+"""How long new rules wait for the addresses of a new host name."""
+FILES = ("corosync.conf", storage_config.FILE, ha_config.FENCING, join_token.FILE)
+
+_CEPH = ports(TCP, 3300, 6789, (6800, 7568))
+_ISCSI = ports(TCP, 3260)
+_HTTPS = ports(TCP, 443)
+_HOST = re.compile(r"(?:[^@/]*@)?(?:\[(?P<six>[^]]+)\]|(?P<other>[^:/]+))(?::(?P<port>\d{1,5})(?!\w))?")
+_FENCE_HOSTS = ("ip", "ipaddr", "auth_url", "auth-url")
+_RESOLVERS = (Path("/etc/resolv.conf"), Path("/run/systemd/resolve/resolv.conf"))
+_PORT_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
+
+Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
+
+
+@dataclass(slots=True)
+class Named:
+    """What the cluster's files name. A host is an address or a name."""
+
+    peers: set[str] = field(default_factory=set)
+    own: list[str] = field(default_factory=list)
+    """This node's addresses on Corosync's links, in their order."""
+    servers: set[str] = field(default_factory=set)
+    services: list[Service] = field(default_factory=list)
+    udp_ports: set[int] = field(default_factory=set)
+
+
+def named(node: str, corosync_texts: Iterable[str], storage_text: str, fence_text: str) -> Named:
+    """Returns the hosts and ports in corosync.conf, storage.cfg and ha/fence.cfg. No I/O."""
+    found = Named()
+    for text in filter(None, corosync_texts):
+        with contextlib.suppress(DocumentError):
+            _add_cluster(found, node, Configuration.read(text))
+    with contextlib.suppress(KvorumError):
+        for entry in storage_config.StorageConfig.parse(storage_text).entries:
+            _add_storage(found, entry.type, entry.options)
+    for device in ha_config.fence_devices(
+        ha_config.HaFile.parse(ha_config.FENCING, fence_text)
+    ).entries.values():
+        hosts = [_host(device.options[key])[0] for key in _FENCE_HOSTS if key in device.options]
+        found.servers.update(hosts)
+        found.services += [] if hosts else [_HTTPS]  # the agent of a cloud knows the addresses itself
+    return found
+
+
+def _add_cluster(found: Named, node: str, configuration: Configuration) -> None:
+    for each in configuration.nodes:
+        addresses = [address for _, address in sorted(each.addresses.items())]
+        if each.name == node:
+            found.own += addresses
+        else:
+            found.peers.update(addresses)
+    if configuration.device is not None:
+        found.servers.add(configuration.device.host)
+    for section in configuration.totem.sections("interface"):
+        if (port := section.get("mcastport") or "").isdecimal() and 0 < int(port) < 1 << 16:
+            found.udp_ports.add(int(port))
+
+
+def _add_storage(found: Named, type: str, options: Mapping[str, str]) -> None:
+    texts = [options.get("server", ""), options.get("portal", "")]
+    with contextlib.suppress(ValueError):
+        texts += monitors(options.get("monhost", ""))
+    found.servers.update(_host(text)[0] for text in texts if text)
+    found.services += {"rbd": [_CEPH], "iscsi": [_ISCSI]}.get(type, [])  # their servers name further ones
+    kind, _, address = options.get("repository", "").partition(":")
+    if kind in ("sftp", "rest", "s3"):
+        host, port = _host(address)
+        found.servers.add(host)
+        if kind == "s3" and _span(host) is None:  # such a name has other addresses every minute
+            found.services.append(ports(TCP, port or (80 if address.startswith("http:") else 443)))
+
+
+def _host(text: str) -> tuple[str, int]:
+    """Returns the host and the port (0 for none) in an address or a URL."""
+    match = None if _span(text) else _HOST.match(text.split("//", 1)[-1])
+    if match is None:
+        return text, 0
+    return match["six"] or match["other"], min(int(match["port"] or 0), 0xFFFF)
+
+
+def _span(host: str) -> Span | None:
+    try:
+        return single(ipaddress.ip_address(host.partition("%")[0]))
+    except ValueError:
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """What this node's own system says."""
+
+    interfaces: tuple[Interface, ...]
+    routed: tuple[str, ...]
+    """The addresses from which this node reaches its gateways."""
+    corosync_text: str
+    name_servers: tuple[str, ...]
+    port_range: tuple[int, int]
+
+    @classmethod
+    def read(cls, corosync_folder: Path) -> Host:
+        """Ask the system. This call blocks."""
+        servers = [server for path in _RESOLVERS for server in Resolver.parse(_text(path)).servers]
+        first, last = map(int, _text(_PORT_RANGE).split() or Needs().transfer_ports)
+        corosync_text = _text(corosync_folder / "corosync.conf")
+        return cls(tuple(_interfaces()), tuple(_routed()), corosync_text, tuple(servers), (first, last))
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except OSError:
+        return ""
+
+
+def _interfaces() -> Iterator[Interface]:
+    for entries in psutil.net_if_addrs().values():
+        for entry in entries:
+            if (
+                entry.family in (socket.AF_INET, socket.AF_INET6)
+                and entry.netmask
+                and "%" not in entry.address
+            ):
+                length = int(ipaddress.ip_address(entry.netmask)).bit_count()
+                if not (interface := ipaddress.ip_interface(f"{entry.address}/{length}")).is_loopback:
+                    yield interface
+
+
+def _routed() -> Iterator[str]:
+    for family, far_away in ((socket.AF_INET, "203.0.113.1"), (socket.AF_INET6, "2001:db8:ffff::1")):
+        with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.connect((far_away, 9))  # this only looks the route up, and sends nothing
+            yield probe.getsockname()[0]
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """The result of ``Surveyor.survey``."""
+
+    needs: Needs
+    local_network: Span | None
+    """The value of the alias ``local_network``, unless cluster.fw defines it."""
+    addresses: tuple[str, ...]
+    """This node's addresses."""
+
+
+class Surveyor:
+    """Finds this node's ``Needs``. It remembers addresses, for when a node or a name server is down."""
+
+    def __init__(self, store: Store, corosync_folder: Path) -> None:
+        self._store, self._corosync_folder = store, corosync_folder
+        self._named: Memo[tuple[str, tuple[str, str], str, str], Named] = Memo(lambda texts: named(*texts))
+        self._resolved_at: dict[str, float] = {}
+        self._lookups: set[asyncio.Task[None]] = set()
+        self.node_addresses: dict[str, tuple[str, ...]] = {}
+        self.host_addresses: dict[str, tuple[str, ...]] = {}
+
+    async def survey(self, published: Mapping[str, tuple[str, ...]]) -> Surroundings:
+        """``published`` has the addresses that the nodes announce now."""
+        store, host = self._store, await asyncio.to_thread(Host.read, self._corosync_folder)
+        text = Edit(store).text
+        corosync_texts = (text("corosync.conf"), host.corosync_text)
+        found = self._named.of(
+            (store.node, corosync_texts, text(storage_config.FILE), text(ha_config.FENCING))
+        )
+        names = {name for name in (*found.peers, *found.own, *found.servers) if name and _span(name) is None}
+        await self._resolve(names)
+        own = (
+            self._spans(found.own) or self._spans(host.routed) or [single(i.ip) for i in host.interfaces[:1]]
+        )
+        networks = [network(str(i.network)) for span in own for i in host.interfaces if i.ip in span]
+        tokens = join_token.Tokens.read(text(join_token.FILE)).rows
+        first, last = Needs().cluster_ports[0]
+        other_ports = [(port, port) for port in found.udp_ports if not first <= port <= last]
+        needs = Needs(
+            peers=merged([*self._spans(found.peers), *self._further_peers(published)]),
+            cluster_ports=tuple(sorted([(first, last), *other_ports])),
+            transfer_ports=host.port_range,
+            networks=merged(networks),
+            servers=merged(self._spans(found.servers)),
+            name_servers=merged(self._spans(host.name_servers) if names else ()),
+            services=tuple(dict.fromkeys(found.services)),
+            is_joining=any(not token.used and token.expires > time.time() for token in tokens),
+        )
+        return Surroundings(needs, next(iter(networks), None), tuple(str(i.ip) for i in host.interfaces))
+
+    def _further_peers(self, published: Mapping[str, tuple[str, ...]]) -> list[Span]:
+        """Returns the other nodes' addresses outside of Corosync's links, such as those for migrations."""
+        store, known = self._store, {**self.node_addresses, **published}
+        nodes = set(store.membership.nodes or known) - {store.node}  # a stopped Corosync lists no member
+        self.node_addresses = {node: addresses for node, addresses in known.items() if node in nodes}
+        if store.membership.cluster is None and store.read("corosync.conf") is None:
+            self.node_addresses = {}
+        spans = self._spans(address for addresses in self.node_addresses.values() for address in addresses)
+        if (
+            set(store.membership.online) - {store.node} - known.keys()
+        ):  # for the seconds until it has answered
+            for option in ("migration", "replication"):
+                with contextlib.suppress(KvorumError, KeyError, ValueError):
+                    spans.append(network(cluster_transport(store, option)["network"]))
+        return spans
+
+    def _spans(self, hosts: Iterable[str]) -> list[Span]:
+        addresses = (address for host in hosts for address in self.host_addresses.get(host, (host,)))
+        return [span for span in map(_span, addresses) if span]
+
+    async def _resolve(self, names: set[str]) -> None:
+        self.host_addresses = {name: found for name, found in self.host_addresses.items() if name in names}
+        self._resolved_at = {name: at for name, at in self._resolved_at.items() if name in names}
+        now, new = time.monotonic(), []
+        for name in names:
+            period_s = RESOLVE_EVERY_S if name in self.host_addresses else RESOLVE_EVERY_S / 10
+            if name not in self._resolved_at or now > self._resolved_at[name] + period_s:
+                task = start_task(self._look_up(name), keep_in=self._lookups)
+                new += [] if name in self._resolved_at or name in self.host_addresses else [task]
+                self._resolved_at[name] = now
+        if new:
+            await asyncio.wait(new, timeout=RESOLVE_WAIT_S)
+
+    async def _look_up(self, name: str) -> None:
+        with contextlib.suppress(OSError, ValueError):
+            answers = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
+            self.host_addresses[name] = tuple(sorted({str(answer[4][0]) for answer in answers}))

@@ -1,0 +1,329 @@
+"""Writes chains in the language of nft(8). No I/O.
+
+    tables = {NODE_TABLE: node_table(chains, limit), GUEST_TABLE: guest_table(cards)}
+    script(loaded, tables)      # the changes, for one transaction
+
+No text from a file reaches a script, except interfaces' and groups' names, which ``_quoted`` checks.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+
+from kvorum.firewall.model import Action, Direction, LogLevel, RateLimit, Service, Span
+from kvorum.firewall.steps import Among, Chain, Origin, Step, Trait, Why
+
+NODE_TABLE, GUEST_TABLE = "inet kvorum", "bridge kvorum"
+LOG_GROUP = 8006
+"""The NFLOG group of logged packets."""
+PROBE = f"table {GUEST_TABLE}_probe {{ chain c {{ ct state established accept; }}; }}\n"
+"""A script that only a kernel accepts which can filter a bridge with state."""
+
+_SAFE = re.compile(r"[A-Za-z0-9_.:@/ -]{1,127}")
+_RATE = re.compile(r"[1-9][0-9]{0,8}/(second|minute|hour|day)")
+_FAMILIES = {4: "ip", 6: "ip6"}
+_MAX_SPELLED_OUT = 4
+"""A list up to this length becomes one rule per entry. Thousands of small sets would load slowly."""
+_VERDICTS = {Action.ACCEPT: "accept", Action.DROP: "drop", Action.REJECT: "goto refuse"}
+_TRAITS = {
+    Trait.ESTABLISHED: ("ct state established,related",),
+    Trait.INVALID: ("ct state invalid",),
+    Trait.ARP: ("meta protocol arp",),
+    Trait.RARP: ("meta protocol 0x8035",),
+    Trait.NESTED_VLAN: ("meta protocol 0x8100", "meta protocol 0x88a8"),
+    Trait.SMURF: ("ip saddr != 0.0.0.0 fib saddr type broadcast", "ip saddr 224.0.0.0/4"),
+    Trait.BAD_TCP_FLAGS: (
+        "tcp flags & (fin|syn|rst|psh|ack|urg) == 0",
+        "tcp flags & (fin|ack) == fin",
+        "tcp flags & (syn|rst) == syn|rst",
+        "tcp flags & (syn|fin) == syn|fin",
+    ),
+}
+_ANSWERS = ("tcp flags & rst == rst", "meta l4proto 1 @th,0,8 3", "meta l4proto 58 @th,0,8 1")
+_ARP = "meta protocol arp"
+"""Without this condition, nft would add one that a packet with a VLAN tag does not meet."""
+_REFUSE = ("meta l4proto tcp reject with tcp reset", "reject")
+
+
+@dataclass(slots=True)
+class Table:
+    """The objects of a table, or of a part of it, by name."""
+
+    chains: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    hooks: dict[str, str] = field(default_factory=dict)
+    """The hook and the priority of each base chain."""
+    sets: dict[str, tuple[str, tuple[Span, ...]]] = field(default_factory=dict)
+    """Each set's declaration and elements."""
+    ports: set[str] = field(default_factory=set)
+    """The interfaces that have chains."""
+
+
+def chain_name(port: str, direction: Direction) -> str:
+    """Returns the name of a chain of a guest's interface, or with "" of the node."""
+    return f"{port or 'host'}-{direction.upper()}"
+
+
+def connection_mark(vmid: int) -> int:
+    """Returns the 16 bits that mark a guest's connections: the low ones as sender, the high as receiver."""
+    return vmid % 0xFFFF + 1
+
+
+def node_table(chains: Mapping[Direction, Chain], limit: RateLimit) -> Table:
+    """Returns the table with a node's own rules."""
+    table = Table({"refuse": _REFUSE})
+    for direction, chain in chains.items():
+        name = chain_name("", direction)
+        table.chains[name] = tuple(_Writer(table, chain.direction, limit, name, 0).chain(chain))
+        hook = {Direction.IN: "input", Direction.OUT: "output", Direction.FORWARD: "forward"}[direction]
+        table.hooks[name] = f"{hook} priority 0"
+    return table
+
+
+def card_part(port: str, vmid: int, chains: Mapping[Direction, Chain], limit: RateLimit) -> Table:
+    """Returns what one card adds to the guests' table. ``port`` is the card's interface on the node."""
+    table, mark = Table(ports={port}), connection_mark(vmid)
+    for direction, chain in chains.items():
+        name = chain_name(port, direction)
+        keep, own = (0xFFFF0000, mark) if direction is Direction.OUT else (0xFFFF, mark << 16)
+        rules = _Writer(table, direction, limit, name, vmid).chain(chain)
+        table.chains[name] = (f"ct mark set ct mark and {keep:#x} or {own:#x}", *rules)
+    return table
+
+
+def guest_table(parts: Sequence[Table]) -> Table:
+    """Returns the table with the rules of all cards. A packet finds its chain by one lookup."""
+    table = Table(
+        hooks={
+            "from-guests": "prerouting priority 0",
+            "refusals": "prerouting priority 1",
+            "to-guests": "forward priority 0",
+            "node-to-guests": "output priority 0",
+        }
+    )
+    # A bridge can only answer a packet before it knows the packet's way out. So REJECT of an incoming
+    # packet drops it and remembers it, and the sender's next try is answered.
+    remember, refuse = [], []
+    for version, ip in _FAMILIES.items():
+        types = (
+            f"iface_index . ipv{version}_addr . ipv{version}_addr . inet_proto . inet_service . inet_service"
+        )
+        table.sets[f"refused{version}"] = (
+            f"type {types}; flags dynamic, timeout; timeout 5s; size 65535;",
+            (),
+        )
+        flow = f"meta iif . {ip} saddr . {ip} daddr . meta l4proto . th sport . th dport"
+        remember.append(f"meta l4proto {{ tcp, udp }} add @refused{version} {{ {flow} }}")
+        refuse.append(f"ct state new {flow} @refused{version} goto refuse")
+    table.chains = {
+        "refuse": _REFUSE,
+        "refuse-later": (*remember, "drop"),
+        "from-guests": ("iifname vmap @cards-OUT",),
+        "refusals": tuple(refuse),
+        "to-guests": ("oifname vmap @cards-IN",),
+        # The bridge's own answers for REJECT belong to no connection.
+        "node-to-guests": (
+            *(f"ct state invalid {each} accept" for each in _ANSWERS),
+            "oifname vmap @cards-IN",
+        ),
+    }
+    for part in parts:
+        table.chains |= part.chains
+        table.sets |= part.sets
+        table.ports |= part.ports
+    return table
+
+
+def script(old: Mapping[str, Table] | None, new: Mapping[str, Table]) -> str:
+    """Returns the commands that turn ``old`` into ``new``. None stands for unknown contents.
+
+    An unchanged chain keeps its counters.
+    """
+    lines: list[str] = []
+    for name in new if old is None else old.keys() - new.keys():
+        lines += removal(name)
+    for name, table in new.items():
+        lines += _changes(name, old.get(name) if old else None, table)
+    return "".join(f"{line}\n" for line in lines)
+
+
+def removal(table: str) -> list[str]:
+    """Returns the commands that remove a table if it exists."""
+    return [f"add table {table}", f"delete table {table}"]
+
+
+def _changes(table: str, old: Table | None, new: Table) -> Iterator[str]:
+    maps = {f"cards-{way.upper()}": way for way in (Direction.IN, Direction.OUT) if table == GUEST_TABLE}
+    if old is None:
+        old = Table()
+        yield f"add table {table}"
+        yield from (f"add map {table} {name} {{ type ifname : verdict; }}" for name in maps)
+    for name in new.chains:
+        if name not in old.chains:
+            hook = f" {{ type filter hook {new.hooks[name]}; }}" if name in new.hooks else ""
+            yield f"add chain {table} {name}{hook}"
+    yield from _set_changes(table, old, new)
+    for name, rules in old.chains.items():
+        if new.chains.get(name) != rules:
+            yield f"flush chain {table} {name}"
+    for name, rules in new.chains.items():
+        if old.chains.get(name) != rules:
+            yield from (f"add rule {table} {name} {rule}" for rule in rules)
+    for name, way in maps.items():
+        if gone := sorted(old.ports - new.ports):
+            yield f"delete element {table} {name} {{ {', '.join(map(_quoted, gone))} }}"
+        if added := sorted(new.ports - old.ports):
+            jumps = (f"{_quoted(port)} : goto {chain_name(port, way)}" for port in added)
+            yield f"add element {table} {name} {{ {', '.join(jumps)} }}"
+    yield from (f"delete chain {table} {name}" for name in old.chains if name not in new.chains)
+    yield from (f"delete set {table} {name}" for name in old.sets if name not in new.sets)
+
+
+def _set_changes(table: str, old: Table, new: Table) -> Iterator[str]:
+    for name, (declaration, spans) in new.sets.items():
+        if name not in old.sets:
+            yield f"add set {table} {name} {{ {declaration} }}"
+        elif old.sets[name][1] != spans:
+            yield f"flush set {table} {name}"
+        else:
+            continue
+        if spans:
+            yield f"add element {table} {name} {{ {', '.join(map(str, spans))} }}"
+
+
+def origin_word(origin: Origin) -> str:
+    """Returns a step's origin as one word, such as ``rule:guest:2:web:0``. ``read_origin`` reads it."""
+    parts = (origin.why, origin.file, origin.pos, origin.group, origin.group_pos)
+    return ":".join(str(part) for part in parts if part not in ("", None))
+
+
+def read_origin(word: str) -> Origin:
+    """Returns the origin in a counter's comment or in a line of the log. Raises ``ValueError``."""
+    why, file, pos, group, group_pos = [*word.split(":"), "", "", "", ""][:5]
+    return Origin(Why(why), file, int(pos) if pos else None, group, int(group_pos) if group_pos else None)
+
+
+@dataclass(frozen=True, slots=True)
+class _Writer:
+    """Writes the rules of one chain, and adds their sets and their shared chain to ``table``."""
+
+    table: Table
+    direction: Direction
+    limit: RateLimit
+    name: str
+    vmid: int
+
+    def chain(self, chain: Chain) -> Iterator[str]:
+        for step in chain.guards:
+            yield from self.rules(step, counts=step.action is not Action.ACCEPT)
+        if chain.common:
+            name, self.table.chains[name] = _common(chain.common, chain.direction)
+            yield f"jump {name}"
+        for step in chain.rules:
+            yield from self.rules(step, counts=True)
+
+    def rules(self, step: Step, *, counts: bool) -> Iterator[str]:
+        verdict, word = _VERDICTS[step.action], origin_word(step.origin)
+        if self.vmid and self.direction is Direction.IN and step.action is Action.REJECT:
+            verdict = "goto refuse-later"
+        end = f"counter {verdict} comment {_quoted(word)}" if counts else verdict
+        ends = [end] if step.log is LogLevel.NOLOG else [self._log(step, word), end]
+        for conditions in itertools.product(self._addresses(step), *self._others(step)):
+            for text in ends:
+                yield " ".join(filter(None, (*conditions, text)))
+
+    def _log(self, step: Step, word: str) -> str:
+        level, limit = list(LogLevel).index(step.log), self.limit
+        prefix = _quoted(f"{self.vmid} {level} {self.name} {step.action} {word}")
+        log = f"log prefix {prefix} group {LOG_GROUP} snaplen 160"
+        if not limit.enable:
+            return log
+        rate = limit.rate if _RATE.fullmatch(limit.rate) else RateLimit().rate
+        return f"limit rate {rate} burst {max(1, limit.burst):d} packets {log}"
+
+    def _addresses(self, step: Step) -> Iterator[str]:
+        """Yields the alternatives for a step's addresses. A step that can't match has none."""
+        if step.syn_rate_over:
+            yield from (self._syn_rate(version, *step.syn_rate_over) for version in _FAMILIES)
+        elif step.trait is Trait.ARP and step.source:
+            yield from self._among(f"{_ARP} arp saddr ip", step.source, 4)
+        elif step.source or step.dest:
+            for version, ip in _FAMILIES.items():
+                sources = self._among(f"{ip} saddr", step.source, version)
+                for pair in itertools.product(sources, self._among(f"{ip} daddr", step.dest, version)):
+                    yield " ".join(filter(None, pair))
+        else:
+            yield ""
+
+    def _among(self, selector: str, among: Among | None, version: int) -> list[str]:
+        if among is None:
+            return [""]
+        spans = tuple(span for span in among.spans if span.version == version)
+        if not among.name:
+            assert not among.negated
+            return _one_of(selector, [str(span) for span in spans])
+        name = f"set{version}-{_digest(among.name)}"
+        self.table.sets[name] = (f"type ipv{version}_addr; flags interval;", spans)
+        return [f"{selector} {'!= ' if among.negated else ''}@{name}"]
+
+    def _syn_rate(self, version: int, rate: int, burst: int) -> str:
+        # An element keeps the limit with which it was added, so other figures need another set.
+        name = f"syn{version}-{rate:d}-{burst:d}"
+        self.table.sets[name] = (
+            f"type ipv{version}_addr; flags dynamic, timeout; timeout 1m; size 65535;",
+            (),
+        )
+        limit = f"limit rate over {max(1, rate):d}/second burst {max(1, burst):d} packets"
+        return f"tcp flags & (syn|ack) == syn update @{name} {{ {_FAMILIES[version]} saddr {limit} }}"
+
+    def _others(self, step: Step) -> Iterator[Sequence[str]]:
+        if step.iface:
+            yield [f"{'oifname' if self.direction is Direction.OUT else 'iifname'} {_quoted(step.iface)}"]
+        if step.other_mac_than:
+            selector = f"{_ARP} arp saddr ether" if step.trait is Trait.ARP else "ether saddr"
+            yield [f"{selector} != {bytes.fromhex(step.other_mac_than.replace(':', '')).hex(':')}"]
+        elif step.trait and not (step.trait is Trait.ARP and step.source):
+            yield _TRAITS[step.trait]
+        if step.service:
+            yield from _service(step.service)
+
+
+@lru_cache(maxsize=64)
+def _common(steps: tuple[Step, ...], direction: Direction) -> tuple[str, tuple[str, ...]]:
+    writer = _Writer(Table(), direction, RateLimit(), "", 0)
+    rules = tuple(rule for step in steps for rule in writer.rules(step, counts=False))
+    return f"common-{_digest(';'.join(rules))}", rules
+
+
+def _service(service: Service) -> Iterator[list[str]]:
+    yield [f"meta l4proto {service.protocol:d}"]
+    for selector, ranges in (("th sport", service.source_ports), ("th dport", service.dest_ports)):
+        if ranges:
+            yield _one_of(
+                selector, [f"{low:d}-{high:d}" if low < high else f"{low:d}" for low, high in ranges]
+            )
+    # nft's words 'icmp' and 'icmpv6' would add a condition on the IP version, which a step does not have.
+    if service.icmp_type is not None:
+        yield [f"@th,0,8 {service.icmp_type:d}"]
+        if service.icmp_code is not None:
+            yield [f"@th,8,8 {service.icmp_code:d}"]
+
+
+def _one_of(selector: str, values: Sequence[str]) -> list[str]:
+    if len(values) > _MAX_SPELLED_OUT:
+        return [f"{selector} {{ {', '.join(values)} }}"]
+    return [f"{selector} {value}" for value in values]
+
+
+def _quoted(text: str) -> str:
+    if not _SAFE.fullmatch(text):
+        raise ValueError(f"{text!r} can't be part of a rule")
+    return f'"{text}"'
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:16]

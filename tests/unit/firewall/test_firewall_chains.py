@@ -1,0 +1,150 @@
+"""Tests which step decides about a packet, and what the compiler makes of a change."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from ipaddress import ip_address
+
+import pytest
+
+from kvorum.firewall import needs, nft, packet_log
+from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
+from kvorum.firewall.last_good import Chooser, Files, Texts
+from kvorum.firewall.model import TCP, UDP, Direction, RateLimit
+from kvorum.firewall.steps import Origin, Packet, Why
+from kvorum.firewall.values import network
+
+IN, OUT = Direction.IN, Direction.OUT
+ON = "[OPTIONS]\nenable: 1\n"
+DROP_ALL = f"{ON}policy_out: DROP\n[IPSET blacklist]\n0.0.0.0/0\n[RULES]\nIN DROP\nOUT DROP\n"
+NEEDS = Needs(
+    peers=(network("192.0.2.2"),), networks=(network("192.0.2.0/24"),), servers=(network("198.51.100.5"),)
+)
+CARD = Card(100, "net0", "BC:24:11:00:00:01")
+
+
+def files(cluster: str = ON, guest: str = ON, good: Texts | None = None) -> Files:
+    return Chooser().choose(Texts(cluster, "", {100: guest}), good, None)
+
+
+def packet(way: Direction, other: str, port: int, protocol: int = TCP) -> Packet:
+    address = ip_address(other)
+    return Packet(address.version, protocol, *((address, None) if way is IN else (None, address)), 999, port)
+
+
+def at_node(cluster: str, way: Direction, *question: object, needs: Needs = NEEDS) -> str:
+    chosen = files(cluster)
+    step = node_chains(chosen.cluster, chosen.host, needs)[way].explain(packet(way, *question)).step
+    return f"{step.action} {step.origin.why}"
+
+
+def guest_chains(chosen: Files, card: Card = CARD):
+    return card_chains(chosen.cluster, chosen.host, chosen.guests[100], card)
+
+
+@pytest.mark.parametrize("way", [IN, OUT])
+def test_the_cluster_passes_a_firewall_that_drops_everything(way: Direction) -> None:
+    for port, protocol in ((5405, UDP), (5412, UDP), (5413, UDP), (5414, UDP), (8006, TCP), (45000, TCP)):
+        assert at_node(DROP_ALL, way, "192.0.2.2", port, protocol) == "ACCEPT cluster"
+    assert at_node(DROP_ALL, way, "192.0.2.3", 5405, UDP).startswith("DROP")
+    assert at_node(DROP_ALL, OUT, "198.51.100.5", 2049) == "ACCEPT server"
+    assert at_node(DROP_ALL, IN, "198.51.100.5", 22) == "DROP blacklist"
+
+
+def test_a_join_token_and_a_challenge_open_only_their_port() -> None:
+    opened = replace(NEEDS, is_joining=True, is_challenged=True)
+    assert at_node(DROP_ALL, IN, "192.0.2.3", 8006, needs=opened) == "ACCEPT joining"
+    assert at_node(DROP_ALL, IN, "203.0.113.3", 80, needs=opened) == "ACCEPT acme"
+    for question in (("192.0.2.3", 22), ("203.0.113.3", 8006)):
+        assert at_node(DROP_ALL, IN, *question, needs=opened) == "DROP blacklist"
+
+
+def test_the_nodes_network_may_manage_unless_the_file_names_another() -> None:
+    own = f"{ON}[ALIASES]\nlocal_network 192.0.2.64/26\n[IPSET management]\n2001:db8::/64\n"
+    assert at_node(ON, IN, "192.0.2.3", 8006) == at_node(own, IN, "2001:db8::3", 22) == "ACCEPT management"
+    assert at_node(ON, IN, "192.0.2.3", 25) == at_node(own, IN, "192.0.2.3", 8006) == "DROP policy"
+
+
+def test_the_answer_names_the_rule_in_its_group_and_what_the_question_left_open() -> None:
+    cluster = f"{ON}[group web]\n|IN DROP\nIN DROP -dest 192.0.2.9\nIN Web(ACCEPT) # all\n"
+    chosen = files(cluster, f"{ON}[RULES]\nIN DROP -i net1\nGROUP web\n")
+    answer = guest_chains(chosen)[IN].explain(packet(IN, "203.0.113.3", 443))
+    assert answer.step.origin == Origin(Why.RULE, "guest", 1, "web", 2, "IN Web(ACCEPT)")
+    assert answer.depends_on == {"dest"}
+    assert nft.read_origin(nft.origin_word(answer.step.origin)) == replace(answer.step.origin, text="")
+
+
+def test_a_broken_file_keeps_its_last_good_rules_and_never_opens_anything() -> None:
+    def action(chosen: Files, port: int) -> str:
+        return guest_chains(chosen)[IN].explain(packet(IN, "203.0.113.3", port)).step.action
+
+    good, broken = f"{ON}[RULES]\nIN SSH(ACCEPT)\n", f"{ON}[RULES]\nIN DROP -source +typo\nIN ACCEPT\n"
+    kept = files(guest=broken, good=files(guest=good).good)
+    kept = files(guest=broken, good=kept.good)
+    assert (action(kept, 22), action(kept, 23), kept.outdated) == ("ACCEPT", "DROP", ("firewall/100.fw",))
+    for earlier in (None, files(guest="[OPTIONS]\nenable: 0\n").good):
+        assert action(files(guest=broken, good=earlier), 22) == "DROP"
+
+
+def test_a_change_touches_only_the_chains_and_sets_that_differ() -> None:
+    def tables(friends: str, rule: str) -> dict[str, nft.Table]:
+        cluster = f"{ON}[IPSET friends]\n{friends}\n"
+        parts = [
+            nft.card_part(port, 100, guest_chains(files(cluster, f"{ON}[RULES]\n{text}\n")), RateLimit())
+            for port, text in (("tap100i0", "IN ACCEPT -source +friends"), ("tap100i1", rule))
+        ]
+        return {nft.GUEST_TABLE: nft.guest_table(parts)}
+
+    old = tables("192.0.2.1", "IN SSH(ACCEPT)")
+    assert nft.script(old, tables("192.0.2.1", 'IN SSH(ACCEPT) # "; flush ruleset')) == ""
+    assert [
+        line.split()[:2] for line in nft.script(old, tables("192.0.2.2", "IN SSH(ACCEPT)")).splitlines()
+    ] == [
+        ["flush", "set"],
+        ["add", "element"],
+    ]
+    changed = nft.script(old, tables("192.0.2.1", "IN DNS(ACCEPT)"))
+    assert {line.split()[4] for line in changed.splitlines()} == {"tap100i1-IN"}
+
+
+def test_the_files_name_the_servers_that_a_node_must_reach() -> None:
+    storages = (
+        "nfs: a\n\tserver nas.example\n\texport /x\n\n"
+        "iscsi: b\n\tportal [2001:db8::5]:3261\n\ttarget iqn.x\n\n"
+        "rbd: c\n\tmonhost 192.0.2.20:3300 2001:db8::20\n\nrestic: d\n\trepository sftp:me@box.example:/r\n\n"
+        "restic: e\n\trepository s3:https://s3.example:9000/bucket\n"
+    )
+    fence = "device: bmc\n\tnode n2\n\tagent fence_ipmilan\n\toptions ip=192.0.2.77\n"
+    corosync = (
+        "totem {\nversion: 2\ninterface {\nlinknumber: 1\nmcastport: 6000\n}\n}\nnodelist {\n"
+        "node {\nname: n1\nnodeid: 1\nring0_addr: 192.0.2.1\n}\n"
+        "node {\nname: n2\nnodeid: 2\nring0_addr: 192.0.2.2\nring1_addr: n2.example\n}\n}\n"
+        "quorum {\ndevice {\nmodel: net\nnet {\nhost: 192.0.2.50\n}\n}\n}\n"
+    )
+    found = needs.named("n1", [corosync, "broken {"], storages, fence)
+    assert (found.own, found.peers, found.udp_ports) == (["192.0.2.1"], {"192.0.2.2", "n2.example"}, {6000})
+    assert found.servers == {
+        *("nas.example", "2001:db8::5", "192.0.2.20", "2001:db8::20", "box.example", "s3.example"),
+        *("192.0.2.77", "192.0.2.50"),
+    }
+    assert [service.dest_ports[0][0] for service in found.services] == [3260, 3300, 9000]
+
+
+def test_a_logged_packet_becomes_a_line_and_any_bytes_are_harmless(tmp_path, monkeypatch) -> None:
+    header = bytes(6) + b"\x00\x40" + ip_address("2001:db8::1").packed + ip_address("2001:db8::2").packed
+    data = header + bytes([UDP, 0]) + bytes(6) + b"\x03\xe8\x00\x35"
+    logged = {10: b"100 6 tap100i0-IN DROP rule:guest:3\0", 1: b"\x86\xdd\0\0"}
+    lines = [
+        packet_log.line_of({**logged, 9: data[:end]}, time.localtime(1e9)) for end in range(len(data) + 1)
+    ]
+    entry = packet_log.read_line(lines[-1])
+    assert (entry.time, entry.action, entry.origin.pos) == (10**9, "DROP", 3)
+    assert "SRC=2001:db8::1 DST=2001:db8::2 PROTO=UDP SPT=1000 DPT=53" in entry.line
+    assert packet_log.read_line(lines[-1][:-20]) is None
+
+    monkeypatch.setattr(packet_log, "MAX_BYTES", 1000)
+    log = packet_log.PacketLog(tmp_path / "log")
+    for line in lines:
+        log.append([line])
+    assert 5 < len(kept := log.lines(100)) < 30 and kept == lines[-len(kept) :] and log.lines(10) == []

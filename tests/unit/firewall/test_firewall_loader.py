@@ -1,0 +1,150 @@
+"""Tests when the loader calls the kernel, and what it does if the kernel or the store lets it down."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from msgspec.structs import replace
+
+from kvorum.core.errors import KvorumError, Unreachable
+from kvorum.core.paths import Paths
+from kvorum.firewall import connections, load_problems, stored
+from kvorum.firewall.kernel import Kernel
+from kvorum.firewall.loader import Loader, State
+from kvorum.guests.config import Nic
+from kvorum.guests.errors import GuestError
+from kvorum.guests.network.filter import changing
+from kvorum.guests.network.tap import tap_port
+from kvorum.store.memory import MemoryStore
+
+ON = "[OPTIONS]\nenable: 1\n"
+FILTERED, PLAIN = (
+    tap_port(100, "net0", Nic.parse(f"virtio=BC:24:11:00:00:01,bridge=vmbr0,firewall={on}")) for on in (1, 0)
+)
+
+
+class Node:
+    def __init__(self, root: Path) -> None:
+        self.store, self.paths, self.peers = MemoryStore(), Paths.under(root), AsyncMock()
+        self.kernel = Mock(Kernel, is_stopped=False)
+        self.kernel.handles.return_value = self.kernel.load.return_value = {}
+        self.loader = self.restarted()
+
+    def restarted(self) -> Loader:
+        return Loader(self.store, self.paths, self.kernel, self.peers, list, lambda: None)
+
+    async def switch_on(self) -> None:
+        await self.store.write("firewall/100.fw", f"{ON}[RULES]\nIN SSH(ACCEPT)\n")
+        await self.store.write("firewall/cluster.fw", ON)
+        await self.store.write(stored.CONSENT_FILE, stored.GIVEN)
+
+    @property
+    def script(self) -> str:
+        return self.kernel.load.call_args.args[0]
+
+    async def problems(self) -> list[str]:
+        return [problem.code for problem in await load_problems.find(self.loader, "n1")]
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Node:
+    return Node(tmp_path)
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(20):
+        while not condition():
+            await asyncio.sleep(0.005)
+
+
+async def test_a_node_without_a_firewall_never_asks_the_kernel(node: Node, tmp_path: Path) -> None:
+    async with node.loader.running():
+        await node.store.write("firewall/100.fw", ON)
+        await node.loader.admit(FILTERED)
+        await node.loader.hand_over(100, "n2", print)
+    assert node.kernel.mock_calls == node.peers.mock_calls == list(tmp_path.iterdir()) == []
+
+
+async def test_unconfirmed_files_load_nothing(node: Node) -> None:
+    await node.switch_on()
+    await node.store.write(stored.CONSENT_FILE, stored.AWAITED)
+    await node.loader.admit(FILTERED)
+    assert node.loader.state is State.OFF and not node.kernel.load.called
+
+
+async def test_a_card_is_only_admitted_with_its_rules(node: Node) -> None:
+    await node.switch_on()
+    node.kernel.load.side_effect = KvorumError("nft: No space left")
+    with pytest.raises(GuestError, match="net0: its firewall rules can't be loaded: nft: No space left"):
+        await node.loader.admit(FILTERED)
+    assert await node.problems() == ["firewall-not-loaded"]
+    node.kernel.load.side_effect = None
+    await node.loader.admit(FILTERED)
+    assert '"tap100i0" : goto tap100i0-IN' in node.script and await node.problems() == []
+    with pytest.raises(GuestError, match="net1 can't be filtered without a bridge"):
+        await node.loader.admit(tap_port(100, "net1", Nic.parse("virtio,firewall=1")))
+
+
+async def test_a_kernel_that_cannot_filter_guests_still_filters_the_node(node: Node, monkeypatch) -> None:
+    await node.switch_on()
+    node.kernel.filters_bridges.return_value = False
+    with pytest.raises(GuestError, match="kernel can't track connections on a bridge"):
+        await node.loader.admit(FILTERED)
+    assert "host-IN" in node.script and "bridge" not in node.script and await node.problems() == []
+    monkeypatch.setattr("socket.if_nameindex", lambda: [(7, "tap100i0")])
+    assert await node.problems() == ["firewall-kernel"]
+
+
+async def test_a_card_stays_filtered_during_its_change_and_after_a_failed_one(node: Node) -> None:
+    await node.switch_on()
+    with pytest.raises(GuestError):
+        async with changing(node.loader, PLAIN, FILTERED):
+            assert node.loader.plan.cards
+            raise GuestError("the kernel refuses")
+    assert not node.loader.plan.cards
+    await node.loader.admit(FILTERED)
+    async with changing(node.loader, FILTERED, PLAIN):
+        assert node.loader.plan.cards
+    assert "delete table bridge kvorum" in node.script
+
+
+async def test_the_last_good_rules_outlive_the_daemon_and_an_empty_store(node: Node) -> None:
+    await node.switch_on()
+    async with node.loader.running():
+        await until(lambda: node.kernel.save.called)
+    assert "host-IN" in node.kernel.save.call_args.args[0]
+    await node.store.write("firewall/100.fw", f"{ON}[RULES]\nIN ACCEPT -p tcp -dport 2two\n")
+    for _ in ("broken file", "empty store"):
+        async with (loader := node.restarted()).running():
+            await loader.admit(FILTERED)
+            assert "th dport 22 counter accept" in node.script and loader.state is State.RUNNING
+        node.store = MemoryStore(membership=replace(node.store.membership, quorate=False))
+
+
+async def test_connections_that_cannot_be_copied_only_cause_a_warning(node: Node, monkeypatch) -> None:
+    await node.switch_on()
+    await node.loader.admit(FILTERED)
+    found, insert, warnings = [connections.Connection(2, b"a", b"b", 9, 101, 3)] * 2001, Mock(), []
+    monkeypatch.setattr(connections, "of_guest", lambda vmid: (found, True))
+    monkeypatch.setattr(connections, "insert", insert)
+    await node.loader.hand_over(100, "n2", warnings.append)
+    for call in node.peers.call.call_args_list:
+        await node.loader.take_over(call.args[3]["connections"])
+    assert [each for call in insert.call_args_list for each in call.args[0]] == found and warnings == []
+    node.peers.call.side_effect = Unreachable("n2 is silent")
+    await node.loader.hand_over(100, "n2", warnings.append)
+    assert len(warnings) == 1 and "n2 is silent" in warnings[0]
+
+
+def test_a_stop_outlives_a_boot_but_not_a_start(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("kvorum.firewall.kernel._nft", nft := Mock())
+    (kernel := Kernel(Paths.under(tmp_path))).stop()
+    (tmp_path / "kvorum-firewall" / "stopped").unlink()  # a boot empties /run
+    kernel.start(is_unit=True)
+    assert kernel.is_stopped and kernel.load("add table inet kvorum\n") is None and nft.call_count == 1
+    kernel.start(is_unit=True)
+    assert not kernel.is_stopped
