@@ -15,7 +15,7 @@ from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.firewall import edits, stored, trial
 from kvorum.firewall.document import Level, Part
-from kvorum.firewall.lockout import refuse_lockout
+from kvorum.firewall.lockout import Judge
 from kvorum.firewall.model import Name, Scope
 from kvorum.firewall.stored import Reader, Target
 from kvorum.interface import Context
@@ -32,6 +32,7 @@ class Guard(enum.StrEnum):
 
 async def change(ctx: Context, target: Target, make: Callable[[Edit], None], guard: Guard | None) -> None:
     """Commit what ``make`` does to a file and its dependents. Adds a warning if the file has errors."""
+    judge = await Judge.of(ctx, target) if guard is Guard.CHECK else None
 
     def guarded(edit: Edit) -> None:
         if target.level is Level.GUEST:  # the rules of a guest that is being destroyed must not return
@@ -39,8 +40,8 @@ async def change(ctx: Context, target: Target, make: Callable[[Edit], None], gua
             if path is None or not edit.exists(path):
                 raise Conflict(f"guest {target.owner} was removed or has moved; try again")
         make(edit)
-        if guard is Guard.CHECK:
-            refuse_lockout(ctx, target, stored.reader(ctx.store), edit.text)
+        if judge is not None:
+            judge.check(stored.reader(ctx.store), edit.text)
         elif guard is Guard.UNDO:
             _put_on_trial(edit, ctx.identity.name)
 

@@ -295,6 +295,7 @@ class Loader:
 
     async def _compile(self) -> None:
         store, texts, is_confirmed = self._store, self._read(), stored.is_armed(self._store)
+        is_on_trial = self._good is not None and stored.trial_left_s(store) is not None
         if self._good is not None and not texts.cluster and not store.membership.quorate:
             texts, is_confirmed = self._good, True  # the store is empty until it has the others' copy
         if not is_confirmed or (self._good is None and not self._is_enabled.of(texts.cluster)):
@@ -306,12 +307,14 @@ class Loader:
         oldest, interfaces = time.monotonic() - KEEP_PORT_S, self._interfaces()
         self._ports = {n: each for n, each in self._ports.items() if n in interfaces or each[1] > oldest}
         ports = [port for port, _ in self._ports.values()]
-        if (inputs := (texts, self.needs, found.local_network, ports)) == self._inputs:
+        if (inputs := (texts, self.needs, found.local_network, ports, is_on_trial)) == self._inputs:
             return
         files = await asyncio.to_thread(self._chooser.choose, texts, self._good, found.local_network)
         if files.cluster.options.enable:
             self.plan = await asyncio.to_thread(self._compiler.plan, files, self.needs, ports)
-            self.files, self._good, self._inputs = files, files.good, inputs
+            self.files, self._inputs = files, inputs
+            if not is_on_trial:  # an undo that restores a broken file must not fall back on the undone rules
+                self._good = files.good
         else:
             self.files, self.plan, self._good, self._inputs = None, Plan(), None, None
 

@@ -100,7 +100,7 @@ def rules(document: Document, group: str, names: Names) -> list[RuleRow]:
     rows = []
     for pos, (entry, common) in enumerate(_common(document.rules(group))):
         fields = {key: readable(text) for key, text in rule_lines.split(entry.content)[0].items()}
-        row = cast(RuleRow, {**fields, **common, "pos": pos, "enable": int(fields["enable"])})
+        row = cast(RuleRow, {"pos": pos, **fields, "enable": int(fields["enable"]), **common})
         try:
             rule = names.rule(rule_lines.read(entry, document.level, in_group=bool(group)))
         except FieldError as error:
@@ -115,7 +115,7 @@ def rules(document: Document, group: str, names: Names) -> list[RuleRow]:
 def aliases(document: Document, problems: Iterable[Problem]) -> list[AliasRow]:
     """Returns the aliases."""
     return [
-        {**row, "name": name, "cidr": cidr, "ipversion": 6 if ":" in cidr else 4}
+        {"name": name, "cidr": cidr, "ipversion": 6 if ":" in cidr else 4, **row}
         for entry, row in _common(document.entries(Part.ALIASES), problems)
         for name, cidr in [key_and_value(readable(entry.content))]
     ]
@@ -123,21 +123,21 @@ def aliases(document: Document, problems: Iterable[Problem]) -> list[AliasRow]:
 
 def ipsets(document: Document) -> list[SetRow]:
     """Returns the IP sets."""
-    return [{**row, "name": entry.content} for entry, row in _common([*document.named(Part.IPSET).values()])]
+    return [{"name": entry.content, **row} for entry, row in _common([*document.named(Part.IPSET).values()])]
 
 
 def groups(document: Document) -> list[GroupRow]:
     """Returns the security groups."""
-    return [{**row, "group": entry.content} for entry, row in _common([*document.named(Part.GROUP).values()])]
+    return [{"group": entry.content, **row} for entry, row in _common([*document.named(Part.GROUP).values()])]
 
 
 def members(document: Document, name: str, problems: Iterable[Problem]) -> list[MemberRow]:
     """Returns the members of an IP set."""
-    rows: list[MemberRow] = []
-    for entry, row in _common(document.section(Part.IPSET, name), problems):
-        cidr, nomatch = member_fields(entry)
-        rows.append({**row, "cidr": readable(cidr), "nomatch": nomatch or None})
-    return rows
+    return [
+        {"cidr": readable(cidr), "nomatch": nomatch or None, **row}
+        for entry, row in _common(document.section(Part.IPSET, name), problems)
+        for cidr, nomatch in [member_fields(entry)]
+    ]
 
 
 def references(document: Document) -> list[ReferenceRow]:

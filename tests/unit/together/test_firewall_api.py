@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from ipaddress import ip_address
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,7 +15,8 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core import features
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.firewall import stored, trial
+from kvorum.firewall import lockout, stored, trial
+from kvorum.firewall.loader import Loader
 from kvorum.firewall.methods import trial as trial_methods
 from kvorum.firewall.model import CLUSTER_FILE
 from kvorum.interface import Identity
@@ -194,6 +196,55 @@ async def test_the_firewall_stays_off_beside_an_older_node(three_nodes: ThreeNod
     assert not stored.is_armed(three_nodes.store) and "firewall-old-nodes" in await problem_codes(three_nodes)
 
 
+async def test_a_checked_change_is_refused_only_if_it_cuts_the_callers_access(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lockout, "way_to", lambda caller: (ip_address("192.0.2.1"), "vmbr0"))
+
+    async def cuts(verb: str, path: str, address: str = "::ffff:198.51.100.7", **values: object) -> object:
+        caller, before = Identity("root@pam", address=address), text(three_nodes)
+        try:
+            await three_nodes.answer(caller, verb, path, {**values, "kvorum-guard": "check"}, "n1")
+        except KvorumError as error:
+            assert (
+                error.cause and error.cause["code"] == "firewall-cuts-access" and text(three_nodes) == before
+            )
+            return error.cause["values"]["node"], error.cause["values"]["port"]
+        return None
+
+    assert await cuts("PUT", f"{DC}/options", enable=1) == ("n1", 8006)
+    assert not await cuts("POST", f"{DC}/ipset", name="management")
+    assert not await cuts("POST", f"{DC}/ipset/management", cidr="198.51.100.0/24")
+    assert not await cuts("PUT", f"{DC}/options", enable=1)
+    assert await cuts("DELETE", f"{DC}/ipset/management/198.51.100.0/24") == ("n1", 8006)
+    assert await cuts("POST", f"{DC}/rules", **DROP, macro="SSH", iface="vmbr0") == ("n1", 22)
+    assert not await cuts("POST", f"{DC}/rules", **DROP, iface="vmbr1")
+    assert not await cuts("POST", f"{DC}/rules", **DROP, source="203.0.113.0/24")
+    assert await cuts("POST", f"{HOST}/rules", **DROP) == ("n2", 8006)
+    assert not await cuts("POST", f"{DC}/rules", "local", **DROP)
+
+
+def test_a_caller_on_the_node_arrives_by_loopback() -> None:
+    assert lockout.way_to(ip_address("127.0.0.1")) == (ip_address("127.0.0.1"), "lo")
+
+
+async def test_undone_rules_are_not_the_last_good_ones(three_nodes: ThreeNodes) -> None:
+    loader = three_nodes["n1"].service(Loader)
+
+    async def in_force() -> list[str]:
+        await loader.sync()
+        assert loader.files is not None
+        return [rule.text for rule in loader.files.cluster.rules]
+
+    await three_nodes.call("PUT", f"{DC}/options", {"enable": 1})
+    assert await in_force() == []
+    await three_nodes.store.write(CLUSTER_FILE, f"{ON}[RULES]\nIN DORP\n")
+    await three_nodes.call("PUT", f"{DC}/rules/0", {**DROP, **UNDO})
+    assert await in_force() == ["IN DROP"]
+    await three_nodes.call("DELETE", TRIAL)
+    assert await in_force() == []
+
+
 async def test_another_node_undoes_an_unconfirmed_change_but_no_plain_one(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -241,6 +292,7 @@ async def test_only_its_author_or_an_administrator_ends_a_trial(
     with pytest.raises(KvorumError, match="older than the new rules"):
         await call("POST", TRIAL, user=ann)
     monkeypatch.setattr(trial_methods, "LOADED_S", -1.0)
+    await three_nodes["n1"].service(Loader).sync()
     await call("POST", TRIAL, user=ann)
     assert await call("GET", TRIAL) is None and "IN DROP" in text(three_nodes, "nodes/n2/host.fw")
 

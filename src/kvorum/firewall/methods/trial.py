@@ -10,6 +10,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.firewall import stored, trial
 from kvorum.firewall.changes import end_trial
+from kvorum.firewall.loader import Loader
 from kvorum.interface import Context, LoggedIn, NoParameters, method
 from kvorum.interface.declare import NEW_CONNECTION_S
 
@@ -56,7 +57,9 @@ async def confirm_trial(ctx: Context, p: NoParameters) -> None:
     The request must come over a connection that has passed the new rules.
     """
     pending = _current(ctx)
-    if time.time() < pending.changed + LOADED_S + NEW_CONNECTION_S:
+    file = ctx.store.read(trial.FILE)
+    is_loaded = file is not None and ctx.service(Loader).version >= file.version
+    if not is_loaded or time.time() < pending.changed + LOADED_S + NEW_CONNECTION_S:
         message = "this connection may be older than the new rules; try again in a second"
         raise Conflict(message).because(ErrorCode.OLD_CONNECTION)
     if not await end_trial(ctx.store, pending, keep=True, who=ctx.identity.name):

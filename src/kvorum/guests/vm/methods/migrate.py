@@ -78,7 +78,7 @@ class MigrateParameters(VmPath):
     with_conntrack_state: Boolean = Field(
         default=False,
         alias="with-conntrack-state",
-        description="Has no effect: no firewall tracks the VM's connections.",
+        description="Has no effect: the firewall's connections always move with the VM.",
     )
 
 
