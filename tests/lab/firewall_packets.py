@@ -1,4 +1,4 @@
-"""Sends real packets through the firewall's rules: ``python firewall_packets.py SCENARIO [ARGUMENT...]``.
+"""Sends real packets through the firewall's rules: ``python firewall_packets.py SCENARIO[:ARGUMENT...]...``.
 
 The script runs as root, in network namespaces of its own. A failed check ends it with a traceback.
 """
@@ -488,7 +488,7 @@ async def daemon() -> None:
     card = ContainerCard.parse(f"name=eth0,bridge=vmbr0,hwaddr={MACS[1]},firewall=1")
     async with loader.running():
         await store.write("firewall/100.fw", "[OPTIONS]\nenable: 1\n")
-        await store.write("nodes/n1/host.fw", "[OPTIONS]\nlog_level_in: info\nnf_conntrack_helpers: ftp\n")
+        await store.write("nodes/n1/host.fw", "[OPTIONS]\nlog_level_in: info\n")
         await store.write("firewall/cluster.fw", "[OPTIONS]\nenable: 1\npolicy_forward: DROP\n")
         await store.write(stored.CONSENT_FILE, stored.GIVEN)
         await soon(lambda: loader.state is State.RUNNING, "the rules are loaded")
@@ -524,7 +524,8 @@ async def daemon() -> None:
 
 
 if __name__ == "__main__":
-    new_namespace()
-    with tempfile.TemporaryDirectory() as FOLDER:
-        if coroutine := globals()[sys.argv[1]](*sys.argv[2:]):
-            asyncio.run(coroutine)
+    for scenario, *arguments in (word.split(":") for word in sys.argv[1:]):
+        new_namespace()
+        with tempfile.TemporaryDirectory() as FOLDER:
+            if coroutine := globals()[scenario](*arguments):
+                asyncio.run(coroutine)

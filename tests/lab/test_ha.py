@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -10,11 +11,14 @@ from contextlib import contextmanager, suppress
 import pytest
 from depth import soak_only
 from lab_cluster import NODES, SHARED, Cluster
+from lab_firewall import dropping_everything
 
 from kvorum.lab import LabError
 
 pytestmark = pytest.mark.timeout(600)
 VMID = 880
+JSON = ("--output-format", "json")
+LONGER_THAN_WATCHDOG_S = 15
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
 SIMILAR = soak_only("a similar fault runs in CI")
 EXPIRE_REPORTS = """
@@ -104,6 +108,21 @@ def test_a_move_by_qm_goes_through_ha(ha: Cluster) -> None:
     ha.until(target, f"qm status {VMID} | grep -q running", timeout_s=60)
     ha.until_gone(node, f"/run/qemu-server/{VMID}.pid")
     assert runs_on(ha) == [target]
+
+
+def test_a_firewall_that_drops_everything_resets_no_node_and_guests_still_migrate(ha: Cluster) -> None:
+    before = [resets(ha, node) for node in NODES]
+    with dropping_everything(ha):
+        started = time.monotonic()
+        for target in sorted(NODES, key=assigned_node(ha).__eq__):
+            move_guest_to(ha, target)
+        links = "corosync-cfgtool -n | grep -c 'enabled connected'"
+        while time.monotonic() < started + LONGER_THAN_WATCHDOG_S:  # a reset would come by itself
+            assert [ha.run_ok(node, "sh", "-c", links) for node in NODES] == ["4\n"] * 3
+            time.sleep(1)
+        codes = {row["code"] for row in json.loads(ha.run_ok("n1", "pvenode", "problems", *JSON))}
+        assert not {code for code in codes if re.search("port|heartbeat|link|firewall|datagram", code)}
+        assert [resets(ha, node) for node in NODES] == before
 
 
 def move_guest_to(cluster: Cluster, node: str) -> None:

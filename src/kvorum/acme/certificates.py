@@ -37,15 +37,20 @@ logger = logging.getLogger(__name__)
 _LONGEST_COMMON_NAME = 64
 """RFC 5280, appendix A."""
 
+OpenPort = Callable[[], contextlib.AbstractAsyncContextManager[None]]
+
 
 class Certificates:
     """Changes this node's certificate, one operation at a time.
 
     ``state`` is the file for the last attempt. ``scratch`` is a folder in memory for the DNS scripts.
-    ``on_change`` is called after each operation.
+    ``on_change`` is called after each operation. ``open_port`` lets the CA through the firewall.
     """
 
-    def __init__(self, store: Store, state: Path, scratch: Path, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, store: Store, state: Path, scratch: Path, on_change: Callable[[], None], open_port: OpenPort
+    ) -> None:
+        self._open_port = open_port
         self._store, self._state, self._scratch, self._on_change = store, state, scratch, on_change
         self._busy = asyncio.Lock()
         self.last = Attempt()
@@ -86,7 +91,8 @@ class Certificates:
             before = self.file
             await self._note(self.last.next(int(time.time()), self.installed))
             try:
-                chain, key = await _issue(self._store, await request.collect(self._store), self._scratch, log)
+                wanted = await request.collect(self._store)
+                chain, key = await _issue(self._store, wanted, self._scratch, self._open_port, log)
                 await self._replace(before, {"pem": chain, "key": key}, who)
             except (Exception, asyncio.CancelledError) as error:
                 is_stop = isinstance(error, asyncio.CancelledError)
@@ -136,7 +142,9 @@ class Certificates:
             logger.warning("can't save the state of the certificate's renewal: %s", error)
 
 
-async def _issue(store: Store, wanted: request.Request, scratch: Path, log: TaskLog) -> tuple[str, str]:
+async def _issue(
+    store: Store, wanted: request.Request, scratch: Path, open_port: OpenPort, log: TaskLog
+) -> tuple[str, str]:
     """Returns a new certificate with its chain, and its key, both in PEM form."""
     for warning in wanted.warnings:
         log.warn(warning)
@@ -158,7 +166,7 @@ async def _issue(store: Store, wanted: request.Request, scratch: Path, log: Task
                     await asyncio.sleep(script.plugin.delay_s)
                     await _validate(authority, domain.name, log)
             else:
-                async with http_challenge.serving({path: value}):
+                async with http_challenge.serving({path: value}), open_port():
                     log.line(f"Waiting for the CA to reach {domain.name} on port {http_challenge.PORT}")
                     await _validate(authority, domain.name, log)
         chain = await authority.call("get the certificate", "finalize")

@@ -45,6 +45,7 @@ class Chooser:
     """Remembers the results for unchanged texts, so that a change of one file costs little."""
 
     def __init__(self) -> None:
+        self._cluster: ClusterFirewall | None = None
         self._clusters: MemoEach[str, Span | None, ClusterFirewall] = MemoEach(
             lambda text, network: resolve_cluster(parse_cluster(text), network)
         )
@@ -75,6 +76,9 @@ class Chooser:
             good.cluster if good else None,
             lambda text: self._clusters.of(text, local_network),
         )
+        if cluster is not self._cluster:  # comparing large IP sets for each guest would take longer
+            self._cluster = cluster
+            self._guests.keep_only(())
         host, host_text = pick(
             "host.fw", texts.host, good.host if good else None, lambda text: self._hosts.of(text, cluster)
         )

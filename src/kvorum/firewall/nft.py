@@ -58,7 +58,7 @@ class Table:
     hooks: dict[str, str] = field(default_factory=dict)
     """The hook and the priority of each base chain."""
     sets: dict[str, tuple[str, tuple[Span, ...]]] = field(default_factory=dict)
-    """Each set's declaration and elements."""
+    """Each set's declaration and spans. Spans of the other IP version don't count."""
     ports: set[str] = field(default_factory=set)
     """The interfaces that have chains."""
 
@@ -191,8 +191,9 @@ def _set_changes(table: str, old: Table, new: Table) -> Iterator[str]:
             yield f"flush set {table} {name}"
         else:
             continue
-        if spans:
-            yield f"add element {table} {name} {{ {', '.join(map(str, spans))} }}"
+        version = 4 if "ipv4" in declaration else 6
+        if elements := [str(span) for span in spans if span.version == version]:
+            yield f"add element {table} {name} {{ {', '.join(elements)} }}"
 
 
 def origin_word(origin: Origin) -> str:
@@ -262,12 +263,11 @@ class _Writer:
     def _among(self, selector: str, among: Among | None, version: int) -> list[str]:
         if among is None:
             return [""]
-        spans = tuple(span for span in among.spans if span.version == version)
         if not among.name:
             assert not among.negated
-            return _one_of(selector, [str(span) for span in spans])
+            return _one_of(selector, [_text(span) for span in among.spans if span.version == version])
         name = f"set{version}-{_digest(among.name)}"
-        self.table.sets[name] = (f"type ipv{version}_addr; flags interval;", spans)
+        self.table.sets[name] = (f"type ipv{version}_addr; flags interval;", among.spans)
         return [f"{selector} {'!= ' if among.negated else ''}@{name}"]
 
     def _syn_rate(self, version: int, rate: int, burst: int) -> str:
@@ -325,5 +325,11 @@ def _quoted(text: str) -> str:
     return f'"{text}"'
 
 
+@lru_cache(maxsize=8192)
+def _text(span: Span) -> str:
+    return str(span)
+
+
+@lru_cache(maxsize=1024)
 def _digest(text: str) -> str:
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:16]

@@ -42,6 +42,7 @@ class Compiler:
     """Remembers each card's result, so that a change of one guest costs little."""
 
     def __init__(self) -> None:
+        self._cluster: ClusterFirewall | None = None
         self._cards: MemoEach[str, _Inputs, tuple[nft.Table, bool]] = MemoEach(_compile_card)
         self._node: MemoEach[None, tuple[ClusterFirewall, HostFirewall, Needs], Plan] = MemoEach(
             lambda _, inputs: _compile_node(*inputs)
@@ -49,6 +50,9 @@ class Compiler:
 
     def plan(self, files: Files, needs: Needs, ports: Iterable[Port]) -> Plan:
         """Returns the plan for the cards with ``firewall=1``. The cluster's firewall must be in force."""
+        if files.cluster is not self._cluster:  # comparing large IP sets for each card would take longer
+            self._cluster = files.cluster
+            self._cards.keep_only(())
         own = self._node.of(None, (files.cluster, files.host, needs))
         cards = {
             port.name: self._cards.of(port.name, (files.cluster, files.host, guest, card_of(port)))

@@ -869,7 +869,8 @@ def _metrics(base: _Base) -> Part:
 def _acme(base: _Base) -> Part:
     services, paths, check = base.services, base.paths, acme_service.CHECK
     changed = partial(services.checks.run_soon, check)
-    certificates = Certificates(base.store, paths.state / "acme-order.json", paths.run / "acme", changed)
+    state, open_port = paths.state / "acme-order.json", services.get(firewall_loader.Loader).challenged
+    certificates = Certificates(base.store, state, paths.run / "acme", changed, open_port)
     renewals = acme_service.Renewals(
         base.store, services.add(Certificates, certificates), base.tasks, changed
     )

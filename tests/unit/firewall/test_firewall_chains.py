@@ -103,9 +103,18 @@ def test_a_change_touches_only_the_chains_and_sets_that_differ() -> None:
     ] == [
         ["flush", "set"],
         ["add", "element"],
+        ["flush", "set"],
     ]
     changed = nft.script(old, tables("192.0.2.1", "IN DNS(ACCEPT)"))
     assert {line.split()[4] for line in changed.splitlines()} == {"tap100i1-IN"}
+
+
+def test_a_large_blacklist_is_written_once_for_all_cards() -> None:
+    members = "".join(f"10.0.{n // 100}.{n % 100 * 2}\n" for n in range(1000))
+    chosen = files(f"{ON}[IPSET blacklist]\n{members}")
+    parts = [nft.card_part(f"tap100i{n}", 100, guest_chains(chosen), RateLimit()) for n in range(3)]
+    assert len({id(spans) for part in parts for _, spans in part.sets.values()}) == 1
+    assert nft.script(None, {nft.GUEST_TABLE: nft.guest_table(parts)}).count("10.0.9.198") == 1
 
 
 def test_the_files_name_the_servers_that_a_node_must_reach() -> None:

@@ -259,24 +259,25 @@ async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
     files = loader.files
     if files is None or (guest := files.guests.get(p.vmid)) is None or not guest.options.enable:
         answer = _unfiltered("off-guest" if files else "off-cluster")
-    elif not port.has_firewall:
+    elif port is None or not port.has_firewall:
         answer = _unfiltered("off-card")
     else:
         chain = card_chains(files.cluster, files.host, guest, card_of(port))[Direction(p.direction)]
         answer = _answer(ctx, chain, packet, loader.enforces(port))
-    answer["card"] = port.key
+    if port is not None:
+        answer["card"] = port.key
     return answer
 
 
-def _port(ctx: Context, vmid: int, key: str | None) -> Port:
+def _port(ctx: Context, vmid: int, key: str | None) -> Port | None:
     from kvorum.firewall.plan import ports_of
     from kvorum.guests.lifecycle.manager import GuestManager
 
     manager = ctx.service(GuestManager)
     config = running.config if (running := manager.running(vmid)) else manager.registry.config(vmid)
     port = next((port for port in ports_of(config) if key in (None, port.key)), None)
-    if port is None:
-        raise ParameterError({"iface": f"{config.label} has no network card{f' {key!r}' if key else ''}"})
+    if port is None and key:
+        raise ParameterError({"iface": f"{config.label} has no network card '{key}'"})
     return port
 
 

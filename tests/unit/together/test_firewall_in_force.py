@@ -1,0 +1,93 @@
+"""Tests the firewall's explanations and logs through the API, and that guests ask it before they connect."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+from three_nodes import ThreeNodes
+
+from kvorum.cli.output.firewall import decision
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.firewall.loader import Loader
+from kvorum.guests.errors import GuestError
+
+ON = "[OPTIONS]\nenable: 1\n"
+VM, CT = "/kvorum/nodes/n1/qemu/100/firewall", "/kvorum/nodes/n1/lxc/200/firewall"
+CARD = "virtio=BC:24:11:00:00:01,bridge=vmbr0,firewall=1"
+LINE = (
+    "{} 6 {} 31/Dec/2026:05:00:0{} +0100 policy DROP: SRC=192.0.2.7 DST=192.0.2.9 PROTO=TCP DPT=23 BY=policy"
+)
+
+
+async def test_the_api_explains_and_shows_a_tenant_only_its_own(three_nodes: ThreeNodes) -> None:
+    store, call = three_nodes.store, three_nodes.call
+
+    async def ask(base: str, user: str = "root@pam", **question: Any) -> str:
+        return decision(await call("GET", f"{base}/explain", question, on="n2", user=user)).split("; but")[0]
+
+    await store.write("nodes/n1/qemu-server/100.conf", f"net0: {CARD}\nnet1: virtio,bridge=vmbr0\n")
+    await store.write("nodes/n1/lxc/200.conf", "net0: name=eth0,bridge=vmbr0,firewall=1,ip=192.0.2.9/24\n")
+    await store.write("firewall/cluster.fw", "[group web]\nIN Web(ACCEPT)\n[RULES]\nIN REJECT -p icmp\n")
+    await store.write("firewall/100.fw", f"{ON}[RULES]\nIN DROP -dest 192.0.2.9\nGROUP web\n")
+    await store.write("firewall/200.fw", f"{ON}[RULES]\nIN DROP -dest 192.0.2.9\nGROUP web\n")
+    assert await ask(VM, dport="22") == "ACCEPT: the cluster's firewall is off"
+    await call("PUT", "/cluster/firewall/options", {"enable": 1})
+    await call("POST", "/access/users", {"userid": "anna@pve"})
+    await call("PUT", "/access/acl", {"path": "/vms/100", "users": "anna@pve", "roles": "PVEVMUser"})
+
+    by_group = "ACCEPT: rule 1 of the guest, rule 0 of its group 'web'{}; an earlier rule depends on --dest"
+    assert await ask(VM, dport="https") == by_group.format(" (IN Web(ACCEPT))")
+    assert await ask(VM, "anna@pve", dport="443") == by_group.format("")
+    assert await ask(CT, dport="443") == "DROP: rule 0 of the guest (IN DROP -dest 192.0.2.9)"
+    assert await ask(VM, source="2001:db8::1", dport="22") == "DROP: no rule matches, so the policy decides"
+    assert await ask(VM, iface="net1") == "ACCEPT: the card does not have firewall=1"
+    assert (await ask("/kvorum/nodes/n3/firewall", source="203.0.113.9", proto="icmp")).startswith(
+        "REJECT: rule 0"
+    )
+    for wrong in (
+        {"source": "x"},
+        {"dport": "1:9"},
+        {"iface": "net7"},
+        {"source": "::1", "dest": "10.0.0.1"},
+    ):
+        with pytest.raises(ParameterError):
+            await ask(VM, **wrong)
+    with pytest.raises(PermissionDenied):
+        await ask(CT, "anna@pve")
+    with pytest.raises(KvorumError, match="is a VM"):
+        await ask(VM.replace("qemu", "lxc"))
+
+    status = await call("GET", "/kvorum/nodes/n1/firewall/status")
+    assert status["state"] == "unavailable" and await call("GET", f"{VM}/hits") == []
+    assert "host-IN" in await call("GET", "/kvorum/nodes/n1/firewall/compiled")
+    lines = [
+        LINE.format(*each) for each in ((100, "tap100i0-IN", 1), (0, "host-IN", 2), (100, "tap100i3-OUT", 3))
+    ]
+    three_nodes["n1"].service(Loader).packets.append(lines)
+    own = await call("GET", "/nodes/n1/qemu/100/firewall/log", user="anna@pve")
+    assert [row["t"] for row in own] == [lines[0], lines[2]]
+    newest = (await call("GET", f"{VM}/packets"))[0]
+    assert (newest["card"], newest["direction"], newest["dport"]) == ("net3", "out", 23)
+    later = await call("GET", "/nodes/n1/firewall/log", {"since": newest["time"] - 1})
+    assert [row["t"] for row in later] == lines[1:]
+
+
+async def test_a_card_gets_its_rules_at_a_start_a_hot_plug_and_a_migration(three_nodes: ThreeNodes) -> None:
+    source, target = (three_nodes[name].service(Loader) for name in ("n1", "n2"))
+    source.hand_over = AsyncMock()
+    await three_nodes.store.write("nodes/n1/qemu-server/100.conf", f"memory: 32\nvga: none\nnet0: {CARD}\n")
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
+    await three_nodes.call("PUT", "/nodes/n1/qemu/100/config", {"net1": CARD.replace("01", "02")})
+    await three_nodes.call("PUT", "/nodes/n1/qemu/100/config", {"net0": CARD.replace("=1", "=0")})
+    assert [port.name for port in source.ports(100)] == ["tap100i1"]
+
+    migrate = ("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
+    target.admit = AsyncMock(side_effect=GuestError("no rules"))
+    with pytest.raises(Exception, match="no rules"):
+        await three_nodes.run(*migrate)
+    del target.admit
+    await three_nodes.run(*migrate)
+    assert [port.name for port in target.ports(100)] == ["tap100i1"]
+    assert source.hand_over.await_args.args[:2] == (100, "n2")
