@@ -309,8 +309,6 @@ class Migration:
             case Do.FINISH_MEMORY:
                 assert self._memory is not None
                 await self._target.while_online(self._memory.finish())
-                card_filter, options = self._manager.starter.card_filter, self._options
-                await card_filter.hand_over(options.vmid, options.target, self._log.warn)
             case Do.COMMIT | Do.SETTLE:
                 await (self._commit() if action is Do.COMMIT else self._settle())
             case Do.RESUME_TARGET:
@@ -535,6 +533,8 @@ class Migration:
 
     async def _commit(self) -> None:
         store, options, copies = self._manager.store, self._options, self._services.copies
+        if self._request.online:  # the target resumes the guest as soon as it sees the commit
+            await self._manager.starter.card_filter.hand_over(options.vmid, options.target, self._log.warn)
         before, after = (self._parsed(text) for text in (self._config_text, self._moved_text()))
         moved = new_names(self._request, self._answer.volumes if self._answer else {})
 
