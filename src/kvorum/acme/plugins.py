@@ -75,6 +75,8 @@ def settings_of(data: str) -> dict[str, str]:
                 raise ValueError(f"its line {number} does not have the form NAME=value")
             name, value = match.groups()
             is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "'\""
+            if not is_quoted and " #" in value:
+                raise ValueError(f"its line {number} may end in a comment; remove that, or quote the value")
             settings[name] = value[1:-1] if is_quoted else value
     return settings
 

@@ -69,6 +69,9 @@ def test_a_plugins_data_is_read_as_people_write_it_and_stays_text() -> None:
     expected = {"A_Key": "x y", "A_Token": "$(id)", "A_Url": "http://a/#b=c", "A_Odd": '"a', "A_No": ""}
     assert plugins.settings_of(text) == plugins.settings_of(b64(text)) == expected
     assert plugins.settings_of(base64.encodebytes(text.encode()).decode()) == expected
+    assert plugins.settings_of("A_Key='a #b'") == {"A_Key": "a #b"}
+    with pytest.raises(ValueError, match="line 1 may end in a comment"):
+        plugins.settings_of("A_Key=a #b")
 
 
 @pytest.mark.parametrize("line", ["data hunter2!", f"data {b64('hunter2')}", "hunter2", "CF_Key=hunter2"])

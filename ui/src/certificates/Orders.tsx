@@ -49,7 +49,10 @@ export function Orders({ node, cluster, hasCustom }: Props) {
   const order = (names: string[]) =>
     open(<OrderDialog node={node} status={status} accounts={names} hasCustom={hasCustom} onClose={close} />);
   const begin = async () => {
-    if (accounts.length > 0) return order(accounts.map(({ name }) => name));
+    if (accounts.length > 0) {
+      order(accounts.map(({ name }) => name));
+      return;
+    }
     const directories = await readDirectories();
     open(<Registration directories={directories} isFirst onClose={close} onDone={(name) => order([name])} />);
   };

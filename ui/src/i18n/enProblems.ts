@@ -48,6 +48,8 @@ export const enProblems = {
     "read-only/no-quorum": "|Start the missing nodes, or check the network to them.",
     "node-offline":
       "|Start {node}, or check its network. If it is lost for good, remove it from the cluster.",
+    "certificate-renewal-failed": "|Remove the cause, then click Renew now.",
+    "certificate-expires": "|Install a new one, or let the node get its certificates by ACME.",
     "link-down":
       "|Check the cable, switch and addresses of this link, and that the firewalls allow UDP ports 5405 to 5412.",
     "link-loss": "|Check the cable, switch and load of this link.",
