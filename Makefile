@@ -31,7 +31,7 @@ MACHINE_SCRIPTS := $(addprefix tests/lab/,held_guests.py lvm_walk.py nas_failove
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006
 LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
-BENCHES := migration migration_replica migration_snapshots commands memory guests store cluster ha rights backup incremental pbs replication replication_age replication_sync storage containers firewall ceph esxi metrics ui
+BENCHES := migration migration_replica migration_snapshots commands memory guests store cluster ha rights backup incremental pbs replication replication_age replication_sync storage containers launch firewall ceph esxi metrics ui
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
 .PHONY: help lab cluster one-node test test-unit test-page test-lab test-area unit lint ci generate deb repo page screenshots bench soak soak-store soak-ha clean packages requirements

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from lab_browser import signed_in
 from lab_cluster import Cluster
-from page_steps import click_tab
+from page_steps import click_tab, open_wizard
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(360)
@@ -34,7 +34,7 @@ def row(page: Page, name: str) -> Locator:
 
 
 def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster, page: Page) -> None:
-    page.get_by_role("button", name="Create VM", exact=True).click()
+    open_wizard(page)
     page.locator("#node").select_option("n2")
     expect(page.locator("#vmid")).not_to_have_value("")
     page.locator("#vmid").fill(VMID)

@@ -14,7 +14,7 @@ from collections.abc import Callable
 import pytest
 from lab_browser import browsing, save_screenshots
 from lab_cluster import NODES, Cluster, address, form
-from page_steps import click_tab, open_section
+from page_steps import click_tab, open_section, open_wizard
 from playwright.sync_api import Locator, Page, expect
 
 from kvorum.lab import Lab
@@ -103,7 +103,7 @@ def upload_image(page: Page) -> None:
 
 
 def create_and_start_vm(page: Page) -> None:
-    click(page, "Create VM")
+    open_wizard(page)
     dialog = page.get_by_role("dialog")
     dialog.locator("#name").fill("web")
     click(dialog, "Next")

@@ -41,6 +41,12 @@ def click_tab(page: Page, name: str) -> None:
     expect(tab).to_have_attribute("aria-selected", "true")
 
 
+def open_wizard(page: Page) -> None:
+    """Opens the wizard that creates a VM with every setting."""
+    page.get_by_role("button", name="Create VM", exact=True).click()
+    page.get_by_role("button", name="Install from an ISO file, or choose every setting").click()
+
+
 def open_section(page: Page, section: str, tab: str | None = None) -> None:
     """Clicks a section in the navigation, and then one of its tabs."""
     page.locator(".kv-sections").get_by_role("link", name=section, exact=True).click()

@@ -94,7 +94,7 @@ EVERY_CASE = ("operations", "volume_claims", "crossing_judge", "primary")
 
 
 FIRST_CASE = tuple(
-    f"tests/unit/guests/test_{name}.py" for name in ("clone_cut", "every_command", "snapshots_cut")
+    f"tests/unit/guests/test_{name}.py" for name in ("clone_cut", "every_command", "launch", "snapshots_cut")
 )
 """Further files in which CI runs only the first case of each parametrized test."""
 

@@ -18,6 +18,7 @@ import fake_containers
 import fake_disks
 import fake_events
 import fake_ha
+import fake_launch
 import fake_metrics
 import fake_node
 import fake_notifications
@@ -210,6 +211,7 @@ def application(world: World) -> web.Application:
     app.router.add_post(f"{guest}/migrate", fake_vms.migrate)
     fake_notifications.add_routes(app, api)
     fake_containers.add_routes(app, api)
+    fake_launch.add_routes(app, api)
     fake_metrics.add_routes(app, api)
     fake_backup_jobs.add_routes(app, api)
     fake_problems.add_routes(app, api)

@@ -49,7 +49,11 @@ def test_a_crash_reaches_the_phone_and_the_page(
         browser_errors.listen(page := context.new_page())
         page.set_default_timeout(DEADLINE_S * 1000)
         page.goto(cluster.url)
-        step = page.get_by_role("region", name="First steps").get_by_role("listitem").nth(3)
+        step = (
+            page.get_by_role("region", name="First steps")
+            .get_by_role("listitem")
+            .filter(has_text="Get notified")
+        )
         expect(step.get_by_role("img")).not_to_have_attribute("data-severity", "none", **SLOW)
         step.get_by_role("link", name="Get notified").click()
         page.get_by_role("button", name="Add target").click()

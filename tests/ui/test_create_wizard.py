@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from guest_steps import press
+from page_steps import open_wizard
 from playwright.sync_api import Page, expect
 
 
 class TestWizard:
     def test_a_guest_is_made_and_started(self, page: Page, server: Any) -> None:
-        page.get_by_role("button", name="Create VM").click()
+        open_wizard(page)
         expect(page.locator("#vmid")).to_have_value("103")
         page.locator("#name").fill("new")
         press(page, "Next")
@@ -38,7 +39,7 @@ class TestWizard:
     def test_windows_11_is_created_from_an_image_with_its_required_hardware(
         self, page: Page, server: Any
     ) -> None:
-        page.get_by_role("button", name="Create VM").click()
+        open_wizard(page)
         expect(page.locator("#vmid")).to_have_value("103")
         press(page, "Next")
         page.locator("#ostype").select_option(label="Windows 11, Server 2022, 2025")
@@ -57,14 +58,14 @@ class TestWizard:
         assert form["tpmstate0"] == "shared:1,version=v2.0"
 
     def test_it_begins_in_a_field_and_escape_keeps_the_input(self, page: Page) -> None:
-        page.get_by_role("button", name="Create VM").click()
+        open_wizard(page)
         expect(page.locator("#name")).to_be_focused()
         page.keyboard.type("new")
         page.keyboard.press("Escape")
         expect(page.locator("#name")).to_have_value("new")
 
     def test_a_missing_iso_image_is_uploaded_and_next_stays_in_its_place(self, page: Page) -> None:
-        page.get_by_role("button", name="Create VM").click()
+        open_wizard(page)
         expect(page.locator("#vmid")).to_have_value("103")
         next_button = page.get_by_role("button", name="Next")
         place = next_button.bounding_box()
@@ -78,7 +79,7 @@ class TestWizard:
         assert next_button.bounding_box() == place
 
     def test_an_iso_image_is_replaced_after_a_question(self, page: Page) -> None:
-        page.get_by_role("button", name="Create VM").click()
+        open_wizard(page)
         expect(page.locator("#vmid")).to_have_value("103")
         press(page, "Next")
         expect(page.locator("#image")).to_contain_text("debian-13.iso")
@@ -92,7 +93,7 @@ class TestWizard:
 
     def test_a_server_error_is_shown_in_its_wizard_step(self, page: Page, server: Any) -> None:
         server.world.refuse_settings = {"cores": "'0' is not a whole number from 1 to 4096"}
-        page.get_by_role("button", name="Create VM").click()
+        open_wizard(page)
         expect(page.locator("#vmid")).to_have_value("103")
         press(page, "Next")
         press(page, "Next")

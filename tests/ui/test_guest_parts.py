@@ -51,7 +51,9 @@ def test_an_image_is_imported_as_a_disk(page: Page, server: Any) -> None:
     pick(page, "Storage", "shared")
     press(page, "Add")
     expect(row(page, "scsi1")).to_be_visible()
-    assert last_request(server)[2] == {"scsi1": "shared:0,import-from=local:import/old.vmdk,format=qcow2"}
+    assert last_request(server)[2] == {
+        "scsi1": "shared:0,import-from=local:import/old.vmdk,format=qcow2,discard=on"
+    }
 
 
 def test_a_guest_with_disks_boots_from_an_imported_one_if_asked_to(page: Page, server: Any) -> None:

@@ -191,7 +191,7 @@ def test_the_first_steps_stay_until_the_node_has_a_backup_and_notifies(page: Pag
     web, world.guests, world.clustered = world.guests[100], {}, False
     page.reload()
     steps = page.get_by_role("region", name="First steps")
-    steps.get_by_role("button", name="Open the wizard").click()
+    steps.get_by_role("button", name="Choose a system").click()
     press(page, "Cancel")
     world.guests = {100: web}
     steps.get_by_role("button", name="Protect the VM").click()

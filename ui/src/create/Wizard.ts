@@ -2,7 +2,7 @@
 
 import { laterDialog } from "../shell/later";
 
-export const Wizard = laterDialog(async () => (await import("./CreateWizard")).default);
+export const Wizard = laterDialog(async () => (await import("./CreateVm")).CreateVm);
 export const ContainerDialog = laterDialog(
   async () => (await import("../container/CreateDialog")).CreateDialog,
 );

@@ -3,12 +3,12 @@
 import { useState, type ReactNode } from "react";
 import { useJobs } from "../api/backupJobs";
 import { useDeliveries, useMatchers, useTargets } from "../api/notifications";
+import { Wizard } from "../create/Wizard";
 import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
 import { useProtectionText } from "../i18n/protection";
 import { reachesSomebody } from "../notifications/model";
 import { Mark } from "../protection/Progress";
-import { laterDialog } from "../shell/later";
 import { useChangeRefusal } from "../shell/ListPanel";
 import { Act, Panel } from "../shell/parts";
 import { hrefOf, type Route } from "../shell/route";
@@ -16,7 +16,6 @@ import { isVm, type Cluster } from "../tree/model";
 import { useServerSteps } from "./serverSteps";
 import "../protection/protection.css";
 
-const CreateWizard = laterDialog(async () => (await import("../create/CreateWizard")).default);
 const HIDDEN_KEY = "kvorum.firstStepsHidden";
 
 /** Renders nothing once a VM has a backup job and problems reach somebody, or after the user has hidden the steps. */
@@ -35,13 +34,8 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
   const isOver = isHidden || Boolean(guest && jobs?.length !== 0 && isNotified !== false && !creating);
   const server = useServerSteps(node?.name ?? "", !isOver && node !== undefined);
   if (isOver || !node) return null;
-  const storage = node.storages.find(({ resource }) => resource.content?.split(",").includes("iso"))?.name;
   const link = (route: Route, text: string) => <a href={hrefOf(route)}>{text}</a>;
-  const images: Route = storage
-    ? { view: "storage", node: node.name, storage }
-    : { view: "datacenter", tab: "storage" };
   const steps: [name: keyof typeof p.texts, title: ReactNode, isDone: boolean, button?: ReactNode][] = [
-    ["image", link(images, p.image), guest !== undefined],
     [
       "create",
       p.create,
@@ -99,7 +93,7 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
         ))}
       </ol>
       {server.dialog}
-      {creating && <CreateWizard cluster={cluster} node={node.name} onClose={() => setCreating(false)} />}
+      {creating && <Wizard cluster={cluster} node={node.name} onClose={() => setCreating(false)} />}
     </Panel>
   );
 }

@@ -57,7 +57,7 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
     efi: () => ({ [key]: `${storage}:1,efitype=4m${enrollKeys ? ",pre-enrolled-keys=1" : ""}${format}` }),
     tpm: () => ({ [key]: `${storage}:1,version=v2.0` }),
     rng: () => ({ [key]: "source=/dev/urandom,max_bytes=1024,period=1000" }),
-    import: () => ({ [key]: `${storage}:0,import-from=${source}${format}`, ...boot }),
+    import: () => ({ [key]: `${storage}:0,import-from=${source}${format},discard=on`, ...boot }),
     cloudinit: () => ({ [key]: `${storage}:cloudinit` }),
   };
   const ready = kind === "rng" || (isKnown && storage !== "" && (kind !== "import" || source !== ""));

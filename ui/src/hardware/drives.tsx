@@ -88,7 +88,7 @@ export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: 
         label={t.hardware.discard}
         description={t.hardware.discardText}
         checked={disk.options.discard === "on"}
-        onChange={(on) => set({ discard: on ? "on" : undefined })}
+        onChange={(on) => set({ discard: on ? "on" : isNew ? "ignore" : undefined })}
       />
       <CheckField
         id={`${prefix}ssd`}

@@ -222,17 +222,14 @@ export const deProtection: ProtectionText = {
   first: {
     title: "Erste Schritte",
     hide: "Ausblenden",
-    image: "Image besorgen",
     create: "Eine VM anlegen",
-    wizard: "Assistent öffnen",
+    wizard: "System wählen",
     backup: "VM sichern",
     protect: "VM absichern",
     notify: "Benachrichtigt werden",
     node: "Zweiten Server aufnehmen",
     texts: {
-      image:
-        "Laden Sie eine ISO-Datei oder ein Disk-Image hoch, oder lassen Sie es vom Knoten herunterladen.",
-      create: "Der Assistent fragt nach Image, Größe und Netzwerk.",
+      create: "Wählen Sie ein System wie Debian, oder installieren Sie eines von einer ISO-Datei.",
       backup: "Ein Dialog richtet eine nächtliche Sicherung ein.",
       notify: "Probleme kommen aufs Handy, per ntfy, Telegram, Discord, Slack oder E-Mail.",
       node: "Mit mehreren Knoten können VMs umziehen und den Ausfall ihres Knotens überstehen.",

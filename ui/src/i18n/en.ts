@@ -494,7 +494,7 @@ export const en = {
       move_volume: "Move volume of container",
       ociregistrypull: "Pull an OCI image to",
       qmcreate: "Create VM",
-      qmlaunch: "Create VM from an image",
+      qmlaunch: "Launch VM",
       qmimagedel: "Remove image",
       qmstart: "Start VM",
       qmstop: "Stop VM",

@@ -214,16 +214,14 @@ export const enProtection = {
   first: {
     title: "First steps",
     hide: "Hide",
-    image: "Get an image",
     create: "Create a VM",
-    wizard: "Open the wizard",
+    wizard: "Choose a system",
     backup: "Back it up",
     protect: "Protect the VM",
     notify: "Get notified",
     node: "Add a second machine",
     texts: {
-      image: "Upload an ISO file or a disk image, or let the node download one.",
-      create: "The wizard asks for the image, the size and the network.",
+      create: "Choose a system such as Debian, or install one from an ISO file.",
       backup: "One dialog schedules a backup for every night.",
       notify: "Get problems on your phone, by ntfy, Telegram, Discord, Slack or e-mail.",
       node: "With more nodes, VMs can move, and can survive the failure of their node.",

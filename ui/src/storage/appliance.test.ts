@@ -20,7 +20,7 @@ test.each([
     name: "shop",
     bios: "ovmf",
     memory: 1024,
-    scsi0: "tank:0,import-from=local:import/web.ova/disk.vmdk,format=qcow2",
+    scsi0: "tank:0,import-from=local:import/web.ova/disk.vmdk,format=qcow2,discard=on",
     efidisk0: "tank:1,efitype=4m,format=qcow2",
     net0,
   });

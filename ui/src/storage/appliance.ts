@@ -15,7 +15,7 @@ export function applianceSettings(appliance: Appliance, form: Values, format: st
   const inFormat = format === "" ? "" : `,format=${format}`;
   const { storage = "", bridge = "", keepMacs, name, ...rest } = form;
   const disks = Object.entries(appliance.disks).map(
-    ([key, file]) => [key, `${storage}:0,import-from=${file}${inFormat}`] as const,
+    ([key, file]) => [key, `${storage}:0,import-from=${file}${inFormat},discard=on`] as const,
   );
   const nics = Object.entries(bridge === "" ? {} : appliance.net).map(
     ([key, { model, macaddr = "" }]) =>

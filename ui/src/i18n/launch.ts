@@ -1,0 +1,90 @@
+/** The texts of the dialog that launches a VM from a cloud image. They load with that dialog. */
+
+import type { Shape } from "./en";
+import { useLanguage, type Language } from "./text";
+
+const en = {
+  intro: "Choose a system, and get a running VM that you can log in to.",
+  wizard: "Install from an ISO file, or choose every setting",
+  system: "System",
+  cached: "The node has this image.",
+  downloads: "The node downloads this image once, and checks its checksum.",
+  downloadsSigned: "The node downloads this image once, and checks its checksum and signature.",
+  mayNotDownload: "The node does not have this image, and you may not download it.",
+  size: "Size",
+  sizes: { small: "Small", medium: "Medium", large: "Large" } as Record<string, string>,
+  sizeOf: (name: string, cores: number, memory: string, disk: string) =>
+    `${name}: ${cores} ${cores === 1 ? "core" : "cores"}, ${memory} memory, ${disk} disk`,
+  keys: "Public SSH key",
+  keysHint: (user: string) =>
+    `Paste the file that ends in .pub${user && `, to log in as ${user}`}. Or set a password under More settings.`,
+  password: "Password",
+  user: "User",
+  ip: "Fixed IPv4 address",
+  ipHint: "Such as 192.0.2.10/24. Empty: DHCP.",
+  gateway: "Gateway",
+  full: "Copy the image",
+  fullHint: "This takes longer than a linked clone, but the VM can become a template later.",
+  submit: "Create and start",
+  title: (name: string) => `Create VM ${name}`,
+  steps: {
+    download: "Downloading the image…",
+    unpack: "Unpacking the image…",
+    copy: "Copying the image to the storage…",
+    start: "Starting the VM…",
+    address: "The VM is running. Waiting for its address…",
+  } as Record<string, string>,
+  preparing: "Preparing…",
+  goesOn: "You can close this dialog. The task goes on.",
+  ready: (address: string) => `The VM is running. Its address is ${address}.`,
+  way: "How to reach the VM",
+  noAddress:
+    "The VM has shown no address. Look at its console, and check that its bridge reaches a DHCP server.",
+  open: "Open the VM",
+  again: "Back to the settings",
+};
+
+const de: Shape<typeof en> = {
+  intro: "Wählen Sie ein System, und Sie erhalten eine laufende VM, an der Sie sich anmelden können.",
+  wizard: "Von einer ISO-Datei installieren oder alles selbst einstellen",
+  system: "System",
+  cached: "Der Knoten hat dieses Image schon.",
+  downloads: "Der Knoten lädt dieses Image einmal herunter und prüft die Prüfsumme.",
+  downloadsSigned: "Der Knoten lädt dieses Image einmal herunter und prüft Prüfsumme und Signatur.",
+  mayNotDownload: "Der Knoten hat dieses Image nicht, und Sie dürfen es nicht herunterladen.",
+  size: "Größe",
+  sizes: { small: "Klein", medium: "Mittel", large: "Groß" },
+  sizeOf: (name, cores, memory, disk) =>
+    `${name}: ${cores} ${cores === 1 ? "Kern" : "Kerne"}, ${memory} RAM, ${disk} Festplatte`,
+  keys: "Öffentlicher SSH-Schlüssel",
+  keysHint: (user) =>
+    `Fügen Sie die Datei mit der Endung .pub ein${user && `, um sich als ${user} anzumelden`}. Oder setzen Sie in den weiteren Einstellungen ein Passwort.`,
+  password: "Passwort",
+  user: "Benutzer",
+  ip: "Feste IPv4-Adresse",
+  ipHint: "Etwa 192.0.2.10/24. Leer: DHCP.",
+  gateway: "Gateway",
+  full: "Image kopieren",
+  fullHint: "Das dauert länger als ein verknüpfter Klon, aber die VM kann später eine Vorlage werden.",
+  submit: "Erstellen und starten",
+  title: (name) => `VM ${name} erstellen`,
+  steps: {
+    download: "Das Image wird heruntergeladen …",
+    unpack: "Das Image wird entpackt …",
+    copy: "Das Image wird auf den Storage kopiert …",
+    start: "Die VM startet …",
+    address: "Die VM läuft. Ihre Adresse wird gesucht …",
+  },
+  preparing: "Wird vorbereitet …",
+  goesOn: "Sie können diesen Dialog schließen. Die Aufgabe läuft weiter.",
+  ready: (address) => `Die VM läuft. Ihre Adresse ist ${address}.`,
+  way: "So erreichen Sie die VM",
+  noAddress:
+    "Die VM hat keine Adresse gezeigt. Sehen Sie in die Konsole, und prüfen Sie, ob die Bridge einen DHCP-Server erreicht.",
+  open: "VM öffnen",
+  again: "Zurück zu den Einstellungen",
+};
+
+const TEXTS: Record<Language, Shape<typeof en>> = { en, de };
+
+export const useLaunchText = (): Shape<typeof en> => TEXTS[useLanguage().language];
