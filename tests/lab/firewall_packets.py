@@ -457,10 +457,17 @@ def migration() -> None:
         assert is_complete and len(found) == 3 and connections.of_guest(101) == ([], True), found
         run(f"ip link set tap100i0 netns {paths[target]}")
         enter(target)
-        assert connections.insert(found) == 3
         run("ip link set tap100i0 master br0 up")
         enter(world)
         run(f"bridge fdb replace {MACS[0]} dev port{int(target == second)} master dynamic")
+        client, server = pairs[1]
+        server.setsockopt(TCP, socket.TCP_NODELAY, 1)
+        for _ in range(3):  # these arrive before the copy, and must not be rejected
+            server.send(b"x")
+        assert not select.select([client], [], [], 0.3)[0] or target == first
+        enter(target)
+        assert connections.insert(found) == 3
+        assert client.makefile("rb").read(3) == b"xxx"
         check()
 
 

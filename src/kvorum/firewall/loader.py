@@ -33,7 +33,7 @@ from kvorum.firewall.last_good import Chooser, Files, Texts
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE, LOCAL_NETWORK, HostOptions, Span
 from kvorum.firewall.packet_log import PacketLog
 from kvorum.firewall.parse import parse_cluster
-from kvorum.firewall.plan import Compiler, Plan, ports_of
+from kvorum.firewall.plan import Compiler, Plan, running_ports
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.network.filter import Port
@@ -134,13 +134,9 @@ class Loader:
         The daemon must already know the running guests, or their rules would be removed.
         """
         await asyncio.to_thread(self._recall)
-        for config in self._running_guests():
-            try:
-                self._ports |= {port.name: (port, 0.0) for port in ports_of(config) if port.has_firewall}
-            except ValueError as error:
-                log.error(
-                    "%s: its network cards can't be read, and are not filtered: %s", config.label, error
-                )
+        if configs := list(self._running_guests()):
+            found = running_ports(configs, [name for _, name in socket.if_nameindex()])
+            self._ports = {port.name: (port, 0.0) for port in found if port.has_firewall}
         tasks = (keep_running("firewall's files", self._watch), keep_running("firewall", self._follow))
         try:
             async with cancelled_on_exit(*tasks):

@@ -47,7 +47,8 @@ _TRAITS = {
 _ANSWERS = ("tcp flags & rst == rst", "meta l4proto 1 @th,0,8 3", "meta l4proto 58 @th,0,8 1")
 _ARP = "meta protocol arp"
 """Without this condition, nft would add one that a packet with a VLAN tag does not meet."""
-_REFUSE = ("meta l4proto tcp reject with tcp reset", "reject")
+_REFUSE = ("tcp flags & (syn|ack) == syn reject with tcp reset", "meta l4proto tcp drop", "reject")
+"""A reset for any other segment would end a connection that the kernel only does not know yet."""
 
 
 @dataclass(slots=True)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
-from collections.abc import Iterable, Iterator, Mapping
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from kvorum.core.memo import MemoEach
@@ -12,13 +14,14 @@ from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
 from kvorum.firewall.last_good import Files
 from kvorum.firewall.model import ClusterFirewall, Direction, GuestFirewall, HostFirewall, LogLevel
 from kvorum.firewall.steps import Chain, single
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.lxc.cards import port as container_port
 from kvorum.guests.network.filter import Port
 from kvorum.guests.network.tap import tap_port
 from kvorum.guests.vm.config import VmConfig
 
+_INTERFACE = re.compile(r"(?:tap|veth)([0-9]+)i([0-9]+)")
 _Inputs = tuple[ClusterFirewall, HostFirewall, GuestFirewall, Card]
 
 
@@ -93,3 +96,15 @@ def ports_of(config: GuestConfig) -> Iterator[Port]:
         yield from (container_port(config.vmid, key, card) for key, card in config.cards.items())
     elif isinstance(config, VmConfig):
         yield from (tap_port(config.vmid, key, nic) for key, nic in config.nics.items())
+
+
+def running_ports(configs: Sequence[GuestConfig], interfaces: Iterable[str]) -> list[Port]:
+    """Returns the cards of running guests. One whose setting is lost or unreadable counts as filtered."""
+    ports, vmids = {}, {config.vmid for config in configs}
+    for name in interfaces:
+        if (match := _INTERFACE.fullmatch(name)) and int(match[1]) in vmids:
+            ports[name] = Port(name, int(match[1]), f"net{match[2]}", Nic("", "", "", {"firewall": "1"}))
+    for config in configs:
+        with contextlib.suppress(ValueError):
+            ports |= {port.name: port for port in ports_of(config)}
+    return list(ports.values())

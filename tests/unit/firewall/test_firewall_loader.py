@@ -15,10 +15,12 @@ from kvorum.core.paths import Paths
 from kvorum.firewall import connections, load_problems, stored
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.loader import Loader, State
+from kvorum.firewall.plan import running_ports
 from kvorum.guests.config import Nic
 from kvorum.guests.errors import GuestError
 from kvorum.guests.network.filter import changing
 from kvorum.guests.network.tap import tap_port
+from kvorum.guests.vm.config import VmConfig
 from kvorum.store.memory import MemoryStore
 
 ON = "[OPTIONS]\nenable: 1\n"
@@ -123,6 +125,12 @@ async def test_the_last_good_rules_outlive_the_daemon_and_an_empty_store(node: N
             await loader.admit(FILTERED)
             assert "th dport 22 counter accept" in node.script and loader.state is State.RUNNING
         node.store = MemoryStore(membership=replace(node.store.membership, quorate=False))
+
+
+def test_a_running_guest_whose_configuration_is_lost_stays_filtered() -> None:
+    configs = [VmConfig.parse(100, ""), VmConfig.parse(101, "net0: virtio,bridge=vmbr0\n")]
+    ports = running_ports(configs, ["eth0", "tap100i2", "tap101i0", "tap102i0"])
+    assert [(port.vmid, port.key) for port in ports if port.has_firewall] == [(100, "net2")]
 
 
 async def test_connections_that_cannot_be_copied_only_cause_a_warning(node: Node, monkeypatch) -> None:

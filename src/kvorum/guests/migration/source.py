@@ -510,7 +510,12 @@ class Migration:
         await self._sync_old_disks()  # so that little is left for the pause
         if self._turn is not None:
             self._turn.check()
+        await self._copy_connections()  # the target gets the guest's packets from the start of the pause
         await self._memory.send(answer.address, answer.memory_port)
+
+    async def _copy_connections(self) -> None:
+        options = self._options
+        await self._manager.starter.card_filter.hand_over(options.vmid, options.target, self._log.warn)
 
     async def _finish_disks(self) -> None:
         guest, _ = self._need_guest_and_answer()
@@ -534,7 +539,7 @@ class Migration:
     async def _commit(self) -> None:
         store, options, copies = self._manager.store, self._options, self._services.copies
         if self._request.online:  # the target resumes the guest as soon as it sees the commit
-            await self._manager.starter.card_filter.hand_over(options.vmid, options.target, self._log.warn)
+            await self._copy_connections()
         before, after = (self._parsed(text) for text in (self._config_text, self._moved_text()))
         moved = new_names(self._request, self._answer.volumes if self._answer else {})
 

@@ -40,7 +40,7 @@ class CardFilter(Protocol):
         """
 
     async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
-        """Copy a paused guest's open connections to the node that resumes it. A failure is only a warning."""
+        """Copy a migrating guest's open connections to the target. A failure is only a warning."""
 
 
 @asynccontextmanager

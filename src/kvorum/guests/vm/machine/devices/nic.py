@@ -3,23 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
 
 from kvorum.guests.config import Nic
 from kvorum.guests.errors import QmpError
 from kvorum.guests.network.filter import changing
 from kvorum.guests.network.tap import tap_port
 from kvorum.guests.obstacles import DeviceNeeds
-from kvorum.guests.qemu.host_resources import Link, close_links
+from kvorum.guests.qemu.host_resources import close_links
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.cards import nic_device
 from kvorum.guests.vm.machine.devices.base import ApplyMode, Device, Launch
 from kvorum.guests.vm.machine.devices.plugging import Plugging, properties, restore_on_error
 from kvorum.guests.vm.machine.layout import board
 from kvorum.guests.vm.machine.plug import remove
-
-if TYPE_CHECKING:
-    from kvorum.guests.vm.machine.starter import QemuStarter
 
 _FREE_NIC = frozenset({"link_down", "firewall", "rate", "tag", "trunks"})
 
@@ -31,7 +27,10 @@ class NicDevice(Device):
         return DeviceNeeds(bridge=Nic.parse(self.value).bridge or "")
 
     async def acquire(self, launch: Launch) -> None:
-        link = await _open_link(launch.starter, launch.config.vmid, self.key, Nic.parse(self.value))
+        card = (launch.config.vmid, self.key, Nic.parse(self.value))
+        if not launch.only_disks:  # such a QEMU never runs the guest
+            await launch.starter.card_filter.admit(tap_port(*card))
+        link = await launch.starter.resources.open_link(*card)
         launch.links[self.key] = link
         for descriptor in (*link.fds, *link.vhost_fds):
             launch.inherit(descriptor)
@@ -63,11 +62,6 @@ def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:
     options = {name: value for name, value in nic.options.items() if name not in _FREE_NIC}
     # A card without a bridge has no tap, so adding or removing the bridge needs a new card too.
     return nic.model, nic.mac, nic.bridge is None, fixed_bridge, options
-
-
-async def _open_link(starter: QemuStarter, vmid: int, key: str, nic: Nic) -> Link:
-    await starter.card_filter.admit(tap_port(vmid, key, nic))
-    return await starter.resources.open_link(vmid, key, nic)
 
 
 async def _change_nic(
@@ -103,7 +97,8 @@ async def _reconnect_nic(plugging: Plugging, key: str, old: Nic, new: Nic) -> No
 
 
 async def _plug_nic(plugging: Plugging, after: VmConfig, key: str, nic: Nic) -> None:
-    link = await _open_link(plugging.starter, plugging.guest.vmid, key, nic)
+    await plugging.starter.card_filter.admit(tap_port(plugging.guest.vmid, key, nic))
+    link = await plugging.starter.resources.open_link(plugging.guest.vmid, key, nic)
     try:
         netdev: dict[str, object] = {"type": "tap" if link.fds else "user", "id": key}
         for name, descriptors in (("fd", link.fds), ("vhostfd", link.vhost_fds)):
