@@ -471,6 +471,27 @@ def migration() -> None:
         check()
 
 
+def unanswered() -> None:
+    """A packet that was tracked before a guest's rules dropped it is no open connection on the next node."""
+    rules = f"ct mark set {nft.connection_mark(100)}; ct state established accept; drop;"
+    table = f"table inet t {{ chain c {{ type filter hook input priority 0; {rules} }}; }}"
+
+    def arrives() -> bool:
+        with socket.socket(type=socket.SOCK_DGRAM) as link:
+            link.bind(("127.0.0.1", 53))
+            with socket.socket(type=socket.SOCK_DGRAM) as sender:
+                sender.bind(("127.0.0.1", 1000))
+                sender.sendto(b"x", link.getsockname())
+            return bool(received([link]))
+
+    run(f"nft '{table}'")
+    assert not arrives()
+    found, _ = connections.of_guest(100)
+    new_namespace()
+    run(f"nft '{table}'")
+    assert connections.insert(found) == 1 and not arrives()
+
+
 async def daemon() -> None:
     """The loader with a real kernel: cards, the log, a removed table, a stop and a boot."""
     from unittest.mock import AsyncMock

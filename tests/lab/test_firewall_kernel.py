@@ -39,6 +39,10 @@ def test_the_loader_logs_mends_stops_and_boots(lab_host: None) -> None:
     assert on_this_kernel("daemon").startswith(("filtered", "net0 can't be filtered, because"))
 
 
+def test_a_dropped_packet_is_not_handed_over_as_an_open_connection(lab_host: None) -> None:
+    on_this_kernel("unanswered")
+
+
 def test_random_rules_of_a_guest_treat_packets_as_the_explanation_says(real_kernel: Vm, seed: int) -> None:
     scenario = f"random_guest:{seed}:{150 if SOAK else 4}"
     reasons = real_kernel.python(SCRIPT.read_text(), scenario, timeout_s=2900).splitlines()

@@ -81,6 +81,8 @@ class Needs:
     name_servers: tuple[Span, ...] = ()
     services: tuple[Service, ...] = ()
     """What storages and fence agents need from servers whose addresses no file names."""
+    served: tuple[Service, ...] = ()
+    """What the other nodes need from this one, because it serves a storage or may do so."""
     is_joining: bool = False
     """Whether a join token is valid."""
     is_challenged: bool = False
@@ -149,6 +151,7 @@ def card_chains(
             tuple(_blacklist(cluster) if direction is IN else _spoofing(guest, card)),
             _card_common(direction, options.dhcp, options.ndp, options.radv, allows_invalid),
             (*rules, _policy(policy, level)),
+            card.mac,
         )
     return chains
 
@@ -176,6 +179,7 @@ def _needed(direction: Direction, options: HostOptions, needs: Needs) -> Iterato
         streams = (ports(TCP, 22, 3128, API_PORT), ports(TCP, needs.transfer_ports))
         for service in (datagrams, *streams, *_PING):
             yield _accept(Why.CLUSTER, source=peers, service=service)
+        yield from (_accept(Why.SERVER, source=peers, service=service) for service in needs.served)
         for known in (peers, servers):
             yield _accept(Why.ESTABLISHED, source=known, trait=Trait.ESTABLISHED)
         if needs.is_joining:
@@ -228,7 +232,14 @@ def _management(cluster: ClusterFirewall, needs: Needs) -> Among:
     local = [alias.span] if alias and alias.span and alias.span.version else []
     if alias is None or not alias.line:
         local += needs.networks
-    return Among(merged([*local, *(ipset.spans if ipset else ())]), MANAGEMENT)
+    return Among(merged([*local, *_permitted(ipset)]), MANAGEMENT)
+
+
+def _permitted(ipset: IpSet | None) -> tuple[Span, ...]:
+    """Returns the addresses of an IP set that permits something. An unreadable exclusion may mean any."""
+    if ipset is None or any(member.nomatch and member.value is None for member in ipset.members):
+        return ()
+    return ipset.spans
 
 
 def _spoofing(guest: GuestFirewall, card: Card) -> Iterator[Step]:
@@ -247,7 +258,7 @@ def _spoofing(guest: GuestFirewall, card: Card) -> Iterator[Step]:
     if options.ndp:
         for service in _icmp(ICMPV6, 133, 135, 143):
             yield _accept(Why.NDP, source=_NO_ADDRESS, service=service)
-    own = [*(ipset.spans if ipset else ()), *card.addresses, *([_link_local(card.mac)] if card.mac else [])]
+    own = [*_permitted(ipset), *card.addresses, *([_link_local(card.mac)] if card.mac else [])]
     others = Among(merged(own), f"{card.vmid} {card.key}", negated=True)
     yield _drop(Why.IP_FILTER, source=others, log=options.log_level_out)
     yield _drop(Why.IP_FILTER, source=others, trait=Trait.ARP, log=options.log_level_out)
@@ -305,7 +316,7 @@ def _rules(
                 continue
             origin = Origin(Why.RULE, file, pos, group, group_pos if group else None, rule.text)
             if isinstance(rule, BrokenRule):
-                if rule.blocks and direction in ((rule.direction,) if rule.direction else (IN, OUT)):
+                if rule.blocks and rule.direction in (None, direction):
                     yield Step(Action.DROP, replace(origin, why=Why.BROKEN_RULE), iface=iface)
             elif rule.direction is direction and (not iface or rule.iface in ("", iface)):
                 source, dest = among(rule.source), among(rule.dest)

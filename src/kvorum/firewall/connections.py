@@ -23,7 +23,7 @@ _NEW, _GET = 1 << 8 | 0, 1 << 8 | 1
 _ORIGINAL, _REPLY, _STATUS, _PROTOCOL, _TIMEOUT, _MARK, _MARK_MASK = 1, 2, 3, 4, 7, 8, 21
 _TCP, _TCP_STATE, _TCP_FLAGS = 1, 1, (4, 5)
 _TIME_WAIT = 7
-_ANSWERED_AND_CONFIRMED, _TRANSLATED = 0x0E, 0x30
+_ANSWERED, _ASSURED, _CONFIRMED, _TRANSLATED = 0x02, 0x04, 0x08, 0x30
 _LIBERAL = 0x08
 """Accept any sequence number. The new node has not seen the handshake, which says how windows scale."""
 
@@ -37,6 +37,8 @@ class Connection(msgspec.Struct, frozen=True, array_like=True):
     timeout_s: int
     mark: int
     tcp_state: int | None
+    is_answered: bool = True
+    """Only then may packets pass without a rule. A packet that the rules have dropped can have an entry."""
 
 
 def of_guest(vmid: int) -> tuple[list[Connection], bool]:
@@ -51,13 +53,14 @@ def of_guest(vmid: int) -> tuple[list[Connection], bool]:
             for family, entry in netlink.ask(link, request):
                 tcp = attributes(attributes(entry.get(_PROTOCOL, b"")).get(_TCP, b""))
                 state = tcp[_TCP_STATE][0] if _TCP_STATE in tcp else None
-                if (state or 0) >= _TIME_WAIT or int.from_bytes(entry[_STATUS]) & _TRANSLATED:
+                status = int.from_bytes(entry[_STATUS])
+                if (state or 0) >= _TIME_WAIT or status & _TRANSLATED:
                     continue
                 if len(found) == MAX_CONNECTIONS:
                     return list(found.values()), False
                 timeout_s, marks = int.from_bytes(entry.get(_TIMEOUT, b"")), int.from_bytes(entry[_MARK])
                 found[entry[_ORIGINAL]] = Connection(
-                    family, entry[_ORIGINAL], entry[_REPLY], timeout_s, marks, state
+                    family, entry[_ORIGINAL], entry[_REPLY], timeout_s, marks, state, bool(status & _ANSWERED)
                 )
     return list(found.values()), True
 
@@ -80,7 +83,7 @@ def _body(connection: Connection) -> bytes:
     body = (
         attribute(_ORIGINAL | NESTED, connection.original)
         + attribute(_REPLY | NESTED, connection.reply)
-        + attribute(_STATUS, _number(_ANSWERED_AND_CONFIRMED))
+        + attribute(_STATUS, _number(_CONFIRMED | (_ANSWERED | _ASSURED if connection.is_answered else 0)))
         + attribute(_TIMEOUT, _number(connection.timeout_s))
         + attribute(_MARK, _number(connection.mark))
     )

@@ -2,7 +2,8 @@
 
 A file with a fatal problem gives way to its last version without one. That version only counts if it had the
 firewall on, because an error must not leave a guest unprotected. Otherwise the broken file itself counts, in
-the strict reading that ``model.py`` describes.
+the strict reading that ``model.py`` describes. A readable ``enable: 0`` always counts, because it is the way
+out of a lock-out.
 """
 
 from __future__ import annotations
@@ -12,11 +13,14 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from kvorum.core.memo import MemoEach
+from kvorum.firewall import options
+from kvorum.firewall.document import Document, Level
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, ClusterFirewall, GuestFirewall, HostFirewall, Span
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.firewall.resolve import resolve_cluster, resolve_guest, resolve_host
 
 F = TypeVar("F", ClusterFirewall, HostFirewall, GuestFirewall)
+_LEVELS = {ClusterFirewall: Level.CLUSTER, HostFirewall: Level.HOST, GuestFirewall: Level.GUEST}
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +69,7 @@ class Chooser:
             file = read(text)
             if _is_good(file) or earlier is None:
                 return file, text
-            if (kept := read(earlier)).options.enable and _is_good(kept):
+            if (kept := read(earlier)).options.enable and _is_good(kept) and not _says_off(file, text):
                 outdated.append(path)
                 return kept, earlier
             return file, earlier
@@ -96,6 +100,11 @@ class Chooser:
         self._parsed.keep_only(in_use)
         self._guests.keep_only(in_use)
         return Files(cluster, host, guests, Texts(cluster_text, host_text, guest_texts), tuple(outdated))
+
+
+def _says_off(file: ClusterFirewall | HostFirewall | GuestFirewall, text: str) -> bool:
+    """Returns whether a line switches the file off. A lost line does that too, but only by default."""
+    return not file.options.enable and "enable" in options.read(Document(text, _LEVELS[type(file)]))[0]
 
 
 def _is_good(file: ClusterFirewall | HostFirewall | GuestFirewall) -> bool:

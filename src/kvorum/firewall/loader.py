@@ -158,7 +158,7 @@ class Loader:
         if part is None or self.state in (State.STOPPED, State.UNAVAILABLE):
             return
         other_way = "remove 'firewall=1' from the card to use it unfiltered"
-        if port.nic.bridge is None and port.name.startswith("tap"):
+        if port.is_behind_nat:
             raise GuestError(
                 f"{port.key} can't be filtered without a bridge; add bridge=BRIDGE, or {other_way}"
             )
@@ -238,7 +238,8 @@ class Loader:
 
     def enforces(self, port: Port | None) -> bool:
         """Returns whether the newest rules for a card, or for the node, are or would be in force."""
-        return self.state is State.RUNNING and (port is None or self._filters_bridges is not False)
+        can_filter = port is None or not (port.is_behind_nat or self._filters_bridges is False)
+        return self.state is State.RUNNING and can_filter
 
     async def counters(self, port: Port | None) -> dict[str, dict[str, tuple[int, int]]]:
         """Returns ``Kernel.counters`` for each chain of a card or of the node. Raises ``KvorumError``."""

@@ -21,7 +21,7 @@ from kvorum.firewall.chains import API_PORT, node_chains
 from kvorum.firewall.document import Level
 from kvorum.firewall.last_good import Chooser, Texts
 from kvorum.firewall.loader import Loader
-from kvorum.firewall.model import CLUSTER_FILE, HOST_FILE, TCP, Action, Address, Direction
+from kvorum.firewall.model import CLUSTER_FILE, HOST_FILE, ICMPV6, TCP, Action, Address, Direction
 from kvorum.firewall.needs import Surroundings
 from kvorum.firewall.steps import Chain, Packet
 from kvorum.firewall.stored import Reader, Target
@@ -29,6 +29,7 @@ from kvorum.interface import Context
 
 _PORTS = (API_PORT, 22)
 _SOME_PORT = 50000
+_NEIGHBOUR_SOLICITATION = 135
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,8 +86,13 @@ def _chance(chain: Chain | None, packet: Packet) -> int:
     """Returns 2 if the packet passes, 0 if it does not, and 1 if that depends on something unknown."""
     if chain is None:
         return 2
-    answer = chain.explain(packet)
-    return 1 if answer.depends_on else 2 * (answer.step.action is Action.ACCEPT)
+    packets = [packet]
+    if packet.version == 6:  # the neighbour that asks is the caller, or else a router
+        packets.append(
+            Packet(6, ICMPV6, packet.source, icmp_type=_NEIGHBOUR_SOLICITATION, iface=packet.iface)
+        )
+    answers = map(chain.explain, packets)
+    return min(1 if each.depends_on else 2 * (each.step.action is Action.ACCEPT) for each in answers)
 
 
 def way_to(caller: Address) -> tuple[Address | None, str | None]:

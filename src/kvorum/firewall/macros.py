@@ -1,6 +1,6 @@
 """Lists the macros: names for the protocols and ports of well-known services.
 
-The names are those of Proxmox VE's manual. docs/reference/firewall.md shows the same table.
+docs/reference/firewall.md shows the same table, and says what it was checked against.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _TABLE = (
     ("Citrix", "Citrix ICA", "tcp 1494,2598; udp 1604"),
     ("CVS", "CVS pserver", "tcp 2401"),
     ("DAAP", "Digital Audio Access Protocol", "tcp 3689; udp 3689"),
-    ("DCC", "Distributed Checksum Clearinghouse", "tcp 6277"),
+    ("DCC", "Distributed Checksum Clearinghouse", "udp 6277; tcp 6277"),
     ("DHCPfwd", "Forwarded DHCP", "udp 67:68 from 67:68"),
     ("DHCPv6", "DHCP for IPv6", "udp 546:547 from 546:547"),
     ("Distcc", "Distributed compiler", "tcp 3632"),

@@ -177,7 +177,7 @@ class BrokenRule:
     blocks: bool = True
     """False if the rule certainly was meant to accept."""
     direction: Direction | None = None
-    """None means both ``IN`` and ``OUT``."""
+    """None means every direction."""
     enabled: bool = True
     line: int = 0
     text: str = ""

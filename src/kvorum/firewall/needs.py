@@ -21,7 +21,7 @@ from kvorum.core.memo import Memo
 from kvorum.core.resolver import Resolver
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.firewall.chains import Needs, ports
-from kvorum.firewall.model import TCP, Service, Span
+from kvorum.firewall.model import TCP, UDP, Service, Span
 from kvorum.firewall.steps import single
 from kvorum.firewall.values import merged, network
 from kvorum.guests.migration.transport import cluster_transport
@@ -40,6 +40,8 @@ _ISCSI = ports(TCP, 3260)
 _HTTPS = ports(TCP, 443)
 _HOST = re.compile(r"(?:[^@/]*@)?(?:\[(?P<six>[^]]+)\]|(?P<other>[^:/]+))(?::(?P<port>\d{1,5})(?!\w))?")
 _FENCE_HOSTS = ("ip", "ipaddr", "auth_url", "auth-url")
+_OWN_NAME = ipaddress.ip_address("127.0.1.1")
+"""The address that Debian's /etc/hosts may give to the node's own name."""
 _RESOLVERS = (Path("/etc/resolv.conf"), Path("/run/systemd/resolve/resolv.conf"))
 _PORT_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
@@ -205,14 +207,20 @@ class Surveyor:
         tokens = join_token.Tokens.read(text(join_token.FILE)).rows
         first, last = Needs().cluster_ports[0]
         other_ports = [(port, port) for port in found.udp_ports if not first <= port <= last]
+        servers = merged(self._spans(found.servers))
+        served = [_CEPH] if _CEPH in found.services else []  # no file names the nodes that have OSDs
+        addresses = [_OWN_NAME, *(interface.ip for interface in host.interfaces)]
+        if any(address in span for address in addresses for span in servers):
+            served += [Service(TCP), Service(UDP)]  # NFS chooses some of its ports freely
         needs = Needs(
             peers=merged([*self._spans(found.peers), *self._further_peers(published)]),
             cluster_ports=tuple(sorted([(first, last), *other_ports])),
             transfer_ports=host.port_range,
             networks=merged(networks),
-            servers=merged(self._spans(found.servers)),
+            servers=servers,
             name_servers=merged(self._spans(host.name_servers) if names else ()),
             services=tuple(dict.fromkeys(found.services)),
+            served=tuple(served),
             is_joining=any(not token.used and token.expires > time.time() for token in tokens),
         )
         return Surroundings(needs, next(iter(networks), None), tuple(str(i.ip) for i in host.interfaces))

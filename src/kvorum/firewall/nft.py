@@ -93,6 +93,10 @@ def card_part(port: str, vmid: int, chains: Mapping[Direction, Chain], limit: Ra
         keep, own = (0xFFFF0000, mark) if direction is Direction.OUT else (0xFFFF, mark << 16)
         rules = _Writer(table, direction, limit, name, vmid).chain(chain)
         table.chains[name] = (f"ct mark set ct mark and {keep:#x} or {own:#x}", *rules)
+        if direction is Direction.IN and any(step.action is Action.REJECT for step in chain.rules):
+            # A bridge floods broadcasts and others' frames to this card too. Their next try must pass.
+            if_own = [f"ether daddr {_mac(chain.mac)} goto refuse-later"] if chain.mac else []
+            table.chains[f"refuse-{name}"] = (*if_own, "drop")
     return table
 
 
@@ -231,7 +235,7 @@ class _Writer:
     def rules(self, step: Step, *, counts: bool) -> Iterator[str]:
         verdict, word = _VERDICTS[step.action], origin_word(step.origin)
         if self.vmid and self.direction is Direction.IN and step.action is Action.REJECT:
-            verdict = "goto refuse-later"
+            verdict = f"goto refuse-{self.name}"
         end = f"counter {verdict} comment {_quoted(word)}" if counts else verdict
         ends = [end] if step.log is LogLevel.NOLOG else [self._log(step, word), end]
         for conditions in itertools.product(self._addresses(step), *self._others(step)):
@@ -286,7 +290,7 @@ class _Writer:
             yield [f"{'oifname' if self.direction is Direction.OUT else 'iifname'} {_quoted(step.iface)}"]
         if step.other_mac_than:
             selector = f"{_ARP} arp saddr ether" if step.trait is Trait.ARP else "ether saddr"
-            yield [f"{selector} != {bytes.fromhex(step.other_mac_than.replace(':', '')).hex(':')}"]
+            yield [f"{selector} != {_mac(step.other_mac_than)}"]
         elif step.trait and not (step.trait is Trait.ARP and step.source):
             yield _TRAITS[step.trait]
         if step.service:
@@ -318,6 +322,10 @@ def _one_of(selector: str, values: Sequence[str]) -> list[str]:
     if len(values) > _MAX_SPELLED_OUT:
         return [f"{selector} {{ {', '.join(values)} }}"]
     return [f"{selector} {value}" for value in values]
+
+
+def _mac(text: str) -> str:
+    return bytes.fromhex(text.replace(":", "")).hex(":")
 
 
 def _quoted(text: str) -> str:

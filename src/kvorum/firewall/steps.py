@@ -167,6 +167,8 @@ class Chain:
     common: tuple[Step, ...]
     """Steps that many cards have alike. They log nothing, and the kernel keeps one copy of them."""
     rules: tuple[Step, ...]
+    mac: str = ""
+    """The MAC address of the guest's card, if it is known."""
 
     def explain(self, packet: Packet) -> Answer:
         """Returns the first step that matches. A step that needs an open value does not match."""

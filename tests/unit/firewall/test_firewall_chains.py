@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import time
+from contextlib import nullcontext
 from dataclasses import replace
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
 
 import pytest
 
+from kvorum.core.errors import Conflict
 from kvorum.firewall import needs, nft, packet_log
 from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
 from kvorum.firewall.last_good import Chooser, Files, Texts
+from kvorum.firewall.lockout import Judge
 from kvorum.firewall.model import TCP, UDP, Direction, RateLimit
 from kvorum.firewall.steps import Origin, Packet, Why
+from kvorum.firewall.stored import CONSENT_FILE, GIVEN
 from kvorum.firewall.values import network
+from kvorum.store.memory import MemoryStore
 
 IN, OUT = Direction.IN, Direction.OUT
 ON = "[OPTIONS]\nenable: 1\n"
@@ -85,6 +90,64 @@ def test_a_broken_file_keeps_its_last_good_rules_and_never_opens_anything() -> N
     assert (action(kept, 22), action(kept, 23), kept.outdated) == ("ACCEPT", "DROP", ("firewall/100.fw",))
     for earlier in (None, files(guest="[OPTIONS]\nenable: 0\n").good):
         assert action(files(guest=broken, good=earlier), 22) == "DROP"
+
+
+@pytest.mark.parametrize("line", ["enable: 0", "# enable: 1", "enable: of"])
+def test_a_broken_file_is_only_switched_off_by_a_readable_line(line: str) -> None:
+    broken = f"[OPTIONS]\n{line}\n[RULES]\nIN DORP\n"
+    chosen = Chooser().choose(Texts(broken, broken, {100: broken}), Texts(ON, ON, {100: ON}), None)
+    for file in (chosen.cluster, chosen.host, chosen.guests[100]):
+        assert file.options.enable == (line != "enable: 0")
+
+
+def test_an_unreadable_exclusion_widens_neither_management_nor_an_ip_filter() -> None:
+    members = "198.51.100.0/24\n!198.51.100.7x\n"
+    assert at_node(f"{ON}[IPSET management]\n{members}", IN, "198.51.100.7", 22) == "DROP policy"
+    assert at_node(f"{ON}[IPSET management]\n{members}", IN, "192.0.2.3", 22) == "ACCEPT management"
+    chain = guest_chains(files(guest=f"{ON}[IPSET ipfilter-net0]\n{members}"))[OUT]
+    assert chain.explain(Packet(4, TCP, ip_address("198.51.100.7"))).step.origin.why is Why.IP_FILTER
+
+
+@pytest.mark.parametrize("line", ["FORWRD DROP -source 203.0.113.3", "GROUP missing"])
+def test_a_broken_rule_without_a_direction_also_stops_routed_packets(line: str) -> None:
+    assert at_node(f"{ON}[RULES]\n{line}\n", Direction.FORWARD, "203.0.113.3", 22) == "DROP broken-rule"
+
+
+@pytest.mark.parametrize(("caller", "cuts"), [("2001:db8::7", True), ("192.0.2.7", False)])
+def test_a_caller_by_ipv6_is_locked_out_without_neighbour_discovery(caller: str, cuts: bool) -> None:
+    before = {CONSENT_FILE: GIVEN, "firewall/cluster.fw": f"{ON}[IPSET management]\n{caller}\n"}
+    after = {**before, "nodes/n1/host.fw": "[OPTIONS]\nndp: 0\n"}
+    judge = Judge("n1", packet(IN, caller, 8006), needs.Surroundings(NEEDS, None, ()), None)
+    with pytest.raises(Conflict, match="could no longer reach") if cuts else nullcontext():
+        judge.check(lambda path: before.get(path, ""), lambda path: after.get(path, ""))
+
+
+def test_a_guest_rejects_only_frames_that_are_addressed_to_it() -> None:
+    """Whatever it remembers is refused for the whole bridge, and a bridge floods others' frames to it."""
+    chains = guest_chains(files(guest=f"{ON}policy_in: REJECT\n"))
+    table = nft.guest_table([nft.card_part("tap100i0", 100, chains, RateLimit())])
+    remembering = [rule for rules in table.chains.values() for rule in rules if "refuse-later" in rule]
+    assert remembering == ["ether daddr bc:24:11:00:00:01 goto refuse-later"]
+
+
+@pytest.mark.parametrize(
+    ("storage", "port", "passes"),
+    [
+        ("nfs: a\n\tserver 192.0.2.1\n\texport /x\n", 2049, True),
+        ("nfs: a\n\tserver 192.0.2.9\n\texport /x\n", 2049, False),
+        ("rbd: a\n\tmonhost 192.0.2.2\n", 6800, True),
+        ("rbd: a\n\tmonhost 192.0.2.2\n", 2049, False),
+    ],
+)
+async def test_the_other_nodes_reach_a_storage_that_this_node_serves(
+    storage: str, port: int, passes: bool, tmp_path, monkeypatch
+) -> None:
+    host = needs.Host((ip_interface("192.0.2.1/24"),), (), "", (), (32768, 60999))
+    monkeypatch.setattr(needs.Host, "read", lambda folder: host)
+    await (store := MemoryStore()).write("storage.cfg", storage)
+    found = replace((await needs.Surveyor(store, tmp_path).survey({})).needs, peers=NEEDS.peers)
+    assert (at_node(DROP_ALL, IN, "192.0.2.2", port, needs=found) == "ACCEPT server") == passes
+    assert at_node(DROP_ALL, IN, "192.0.2.3", port, needs=found) == "DROP blacklist"
 
 
 def test_a_change_touches_only_the_chains_and_sets_that_differ() -> None:

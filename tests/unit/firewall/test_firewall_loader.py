@@ -91,6 +91,20 @@ async def test_a_card_is_only_admitted_with_its_rules(node: Node) -> None:
         await node.loader.admit(tap_port(100, "net1", Nic.parse("virtio,firewall=1")))
 
 
+async def test_a_card_without_a_bridge_is_not_said_to_be_filtered(node: Node) -> None:
+    await node.switch_on()
+    await node.loader.admit(FILTERED)
+    assert node.loader.enforces(FILTERED)
+    assert not node.loader.enforces(tap_port(100, "net1", Nic.parse("virtio,firewall=1")))
+
+
+def test_a_shutdown_does_not_stop_the_unit() -> None:
+    """A stop outlives the boot. A unit that requires a mount is stopped with it, as with a separate /var."""
+    unit = (Path(__file__).parents[3] / "packaging/units/pve-firewall.service").read_text().splitlines()
+    assert {"DefaultDependencies=no", "IgnoreOnIsolate=yes"} <= set(unit)
+    assert not [line for line in unit if line.startswith(("Requires", "BindsTo", "PartOf", "Conflicts"))]
+
+
 async def test_a_kernel_that_cannot_filter_guests_still_filters_the_node(node: Node, monkeypatch) -> None:
     await node.switch_on()
     node.kernel.filters_bridges.return_value = False

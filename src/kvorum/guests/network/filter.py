@@ -29,6 +29,11 @@ class Port:
         """Whether the card has ``firewall=1``."""
         return property_string.boolean(self.nic.options.get("firewall", "0"))
 
+    @property
+    def is_behind_nat(self) -> bool:
+        """Whether this is a VM's card without a bridge. QEMU itself sends its packets, past any filter."""
+        return self.nic.bridge is None and self.name.startswith("tap")
+
 
 class CardFilter(Protocol):
     """Filters the cards of this node's guests."""
