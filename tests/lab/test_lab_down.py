@@ -132,6 +132,24 @@ def test_a_reboot_from_inside_comes_back(clean, make_lab):
     pytest.fail("n1 did not come back from its reboot within 60 s")
 
 
+def test_a_boot_that_hangs_names_its_unit_and_the_node_can_be_switched_on_again(clean, make_lab):
+    lab = make_lab(Plan(1))
+    unit = (
+        "[Service]\nType=oneshot\nExecStart=sh -c 'mkdir /hung && sleep infinity; true'\n"
+        "[Install]\nWantedBy=multi-user.target\n"
+    )
+    lab.exec("n1", ["tee", "/etc/systemd/system/hang-once.service"], input=unit, check=True)
+    lab.exec("n1", ["systemctl", "enable", "hang-once"], check=True)
+    lab.cut("n1")
+    with pytest.raises(
+        LabError, match=r"^n1 did not boot: it made no progress .* starting hang-once\.service\.$"
+    ):
+        lab.power("n1")
+    assert lab.states() == {"n1": "off"}
+    lab.power("n1")
+    assert lab.states() == {"n1": "running"}
+
+
 def test_the_lossy_disk_keeps_what_was_synced_and_forgets_the_rest(clean, make_lab):
     lab = make_lab(Plan(1, lossy=True))
     script = """

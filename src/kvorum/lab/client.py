@@ -140,7 +140,7 @@ class Lab:
             finally:
                 os.close(write_fd)
             starter.wait(_UP_S)
-            self._await_startup_report(report, plan.SERVER_BOOT_S if lab.servers or lab.fresh else _UP_S)
+            self._await_startup_report(report, _UP_S + _boot_s(is_server=bool(lab.servers or lab.fresh)))
 
     def _await_startup_report(self, report: IO[bytes], timeout_s: float) -> None:
         ready, _, _ = select.select([report], [], [], timeout_s)
@@ -367,7 +367,7 @@ class Lab:
 
     def power(self, machine: str) -> None:
         """Switch on a machine after a power cut or a shutdown, and wait until it is up."""
-        boot_s = plan.SERVER_BOOT_S if self.server(machine) else 0
+        boot_s = _boot_s(is_server=self.server(machine) is not None)
         self._request("power", boot_s + _REQUEST_S, machine=machine)
 
     def freeze(self, machine: str) -> None:
@@ -410,10 +410,12 @@ class Lab:
         Returns when all machines run, including those that were just booting.
         """
         self.heal()
-        failure, deadline = "", time.monotonic() + _UP_S
+        failure, began = "", time.monotonic()
         while faulty := {name: state for name, state in self.states().items() if state != "running"}:
-            if time.monotonic() > deadline:
-                raise DeadlineExceeded(f"These machines don't run after {_UP_S:g} s: {faulty}. {failure}")
+            # The supervisor itself ends a boot that makes no progress.
+            limit_s = _UP_S + (plan.BOOT_LIMIT_S if set(faulty.values()) == {"booting"} else 0)
+            if time.monotonic() - began > limit_s:
+                raise DeadlineExceeded(f"These machines don't run after {limit_s:g} s: {faulty}. {failure}")
             for machine, state in faulty.items():
                 try:
                     if state == "frozen":
@@ -459,6 +461,11 @@ class Lab:
         if not answer.pop("ok"):
             raise LabError(str(answer["error"]))
         return answer, descriptors
+
+
+def _boot_s(*, is_server: bool) -> float:
+    """Returns the time after which the supervisor gives up a boot, even one that makes progress."""
+    return plan.SERVER_BOOT_S if is_server else plan.BOOT_LIMIT_S
 
 
 def _receive(connection: socket.socket) -> tuple[bytes, list[int]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import subprocess
@@ -112,6 +113,8 @@ def up(
     if servers or fresh:
         click.echo("booting the test servers, which takes some minutes", err=True)
     client.up(lab_plan, roots, page_port or None)
+    if package:
+        note_package(client.places, package)
     _print_status(client.status())
 
 
@@ -135,13 +138,37 @@ def find_deb(choice: str) -> Path | None:
 def outdated_warning(package: Path) -> str | None:
     """Returns a warning if a source file in the current folder has changed since ``package`` was built."""
     built = package.stat().st_mtime
-    for path in (*Path("src/kvorum").rglob("*"), *Path("packaging").rglob("*")):
+    for path in (*Path("src/kvorum").rglob("*"), *Path("ui/src").rglob("*"), *Path("packaging").rglob("*")):
         if "__pycache__" not in path.parts and path.is_file() and path.stat().st_mtime > built:
             return (
                 f"Warning: {package} is older than {path}, so the nodes won't have your latest changes. "
                 "To get them, run `kvorum lab down` and `make deb`, and start the lab again."
             )
     return None
+
+
+def note_package(places: plan.Places, package: Path) -> None:
+    """Record which build of a package the nodes of a new lab have."""
+    places.package.write_text(json.dumps([str(package.resolve()), _checksum(package)]))
+
+
+def replaced_warning(places: plan.Places) -> str | None:
+    """Returns a warning if the nodes' package has been built anew since the lab started."""
+    try:
+        path, checksum = json.loads(places.package.read_text())
+        if _checksum(Path(path)) == checksum:
+            return None
+    except (OSError, ValueError):  # the lab has no package, or its file is gone
+        return None
+    return (
+        f"Warning: the nodes have an earlier build of {path}. To get the new one, run `kvorum lab down`, and "
+        "start the lab again."
+    )
+
+
+def _checksum(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def cached_roots(lab_plan: plan.Plan, deb: Path | None) -> dict[str, Path]:
@@ -182,6 +209,8 @@ def status(client: Lab, as_json: bool) -> None:
         click.echo(json.dumps(lab_status, indent=2))
     else:
         _print_status(lab_status)
+        if warning := replaced_warning(client.places):
+            click.echo(warning, err=True)
 
 
 def _print_status(lab_status: dict[str, object]) -> None:

@@ -13,17 +13,18 @@ import secrets
 import shutil
 import socket
 import sys
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import DeadlineExceeded, KvorumError
-from kvorum.lab import kernel, kvm, machine_files, machine_setup, plan
+from kvorum.lab import boot_progress, kernel, kvm, machine_files, machine_setup, plan
 from kvorum.lab.watchdog import SimulatedWatchdog
 
 _DEVICES = ("/dev/fuse", "/dev/loop-control", "/dev/net/tun")
-_BOOT_S = 60.0
+_SAMPLE_S = 1.0
 _KILL_S = 15.0
 _FREEZE_S = 2.0
 """How long a killed process may take to complete the freeze of a file system."""
@@ -58,6 +59,8 @@ class MachineRuntime:
         self._nspawn: asyncio.subprocess.Process | None = None
         self._lossy_server: asyncio.subprocess.Process | None = None
         self._exit_watcher: asyncio.Task[None] | None = None
+        self._console_start = 0
+        """Where the output of the latest boot begins."""
         self.watchdog = SimulatedWatchdog(self._machine_places.watchdog, reset)
 
     @property
@@ -128,7 +131,7 @@ class MachineRuntime:
     async def boot(self) -> None:
         """Switch the machine on and wait until its systemd has started everything.
 
-        Raises ``KvorumError`` with the console's last line when the boot fails.
+        Raises ``KvorumError`` with the reason when the boot fails. The machine is then off.
         """
         self.state = "booting"
         try:
@@ -160,6 +163,7 @@ class MachineRuntime:
         devices = tuple(d for d in candidates if os.access(d, os.F_OK))
         argv = machine_setup.nspawn_argv(self.machine, self._places, lossy=self._has_lossy, devices=devices)
         with notify_socket, self._machine_places.console.open("ab") as console:
+            self._console_start = console.tell()
             self._nspawn = await asyncio.create_subprocess_exec(
                 *argv,
                 stdin=asyncio.subprocess.DEVNULL,
@@ -173,34 +177,60 @@ class MachineRuntime:
         self._exit_watcher = asyncio.create_task(self._watch_exit(self._nspawn))
 
     async def _wait_ready(self, notify_socket: socket.socket, nspawn: asyncio.subprocess.Process) -> None:
-        loop = asyncio.get_running_loop()
+        ready = asyncio.create_task(self._receive_ready(notify_socket))
         exited = asyncio.create_task(nspawn.wait())
+        stalled = asyncio.create_task(self._until_stalled())
         try:
-            async with asyncio.timeout(_BOOT_S):
-                while True:
-                    notification = asyncio.create_task(loop.sock_recv(notify_socket, 4096))
-                    try:
-                        await asyncio.wait({notification, exited}, return_when=asyncio.FIRST_COMPLETED)
-                    finally:
-                        is_notified = not notification.cancel()
-                    if not is_notified:
-                        raise KvorumError(f"{self.machine.name} did not boot: {self._console_tail()}")
-                    for line in notification.result().decode(errors="replace").splitlines():
-                        if line.startswith("X_NSPAWN_LEADER_PID="):
-                            self.leader = int(line.partition("=")[2])
-                        elif line == "READY=1":
-                            return
-        except TimeoutError:
-            raise DeadlineExceeded(
-                f"{self.machine.name} was not up within {_BOOT_S:g} s: {self._console_tail()}"
-            ) from None
+            await asyncio.wait({ready, exited, stalled}, return_when=asyncio.FIRST_COMPLETED)
+            if ready.done():
+                return ready.result()
+            if exited.done():
+                raise KvorumError(self._failure(f"systemd-nspawn ended with status {exited.result()}", ""))
+            raise DeadlineExceeded(self._failure(stalled.result(), await self._jobs()))
         finally:
-            exited.cancel()
+            for task in (ready, exited, stalled):
+                task.cancel()
+            await asyncio.wait({ready, exited, stalled})  # the socket must not be closed under its reader
 
-    def _console_tail(self) -> str:
-        console = self._machine_places.console
-        lines = [line for line in console.read_text(errors="replace").splitlines() if line.strip()]
-        return f"{lines[-1] if lines else 'it printed nothing'} (complete output: {console})"
+    async def _receive_ready(self, notify_socket: socket.socket) -> None:
+        while True:
+            notification = await asyncio.get_running_loop().sock_recv(notify_socket, 4096)
+            for line in notification.decode(errors="replace").splitlines():
+                if line.startswith("X_NSPAWN_LEADER_PID="):
+                    self.leader = int(line.partition("=")[2])
+                elif line == "READY=1":
+                    return
+
+    async def _until_stalled(self) -> str:
+        """Wait for as long as the boot makes progress, and then return why the wait has ended."""
+        began, progress = time.monotonic(), boot_progress.Sample(0.0, 0.0, 0)
+        while True:
+            await asyncio.sleep(_SAMPLE_S)
+            now = self._sample(time.monotonic() - began)
+            progress = boot_progress.latest_progress(progress, now)
+            if reason := boot_progress.reason_to_give_up(progress, now):
+                return reason
+
+    def _sample(self, seconds: float) -> boot_progress.Sample:
+        processor_s = 0.0
+        with suppress(OSError):  # the console's output then decides alone
+            if usage := re.search(r"usage_usec (\d+)", (self._cgroup.path / "cpu.stat").read_text()):
+                processor_s = int(usage[1]) / 1e6
+        return boot_progress.Sample(seconds, processor_s, self._machine_places.console.stat().st_size)
+
+    async def _jobs(self) -> str:
+        """Returns the list of the jobs of the machine's systemd, or "" if systemd does not answer."""
+        if self.leader is None:
+            return ""
+        enter = ("nsenter", f"--target={self.leader}", "--mount", "--pid")
+        try:
+            return await run(*enter, "systemctl", "list-jobs", "--no-legend", "--full", timeout_s=_KILL_S)
+        except KvorumError:
+            return ""
+
+    def _failure(self, reason: str, jobs: str) -> str:
+        console = self._machine_places.console.read_bytes()[self._console_start :].decode(errors="replace")
+        return boot_progress.failure(self.machine.name, reason, jobs, console)
 
     async def _watch_exit(self, nspawn: asyncio.subprocess.Process) -> None:
         """Wait until the machine goes down by itself, and boot it again if it asked for a reboot."""
@@ -332,10 +362,10 @@ class MachineRuntime:
             await run("ip", "netns", "delete", self.machine.name)
 
 
-async def run(*argv: str, text: Sequence[str] | None = None, timeout_s: float = _TOOL_TIMEOUT_S) -> None:
-    """Run a program on the host, with the lines of ``text`` as its input.
+async def run(*argv: str, text: Sequence[str] | None = None, timeout_s: float = _TOOL_TIMEOUT_S) -> str:
+    """Run a program on the host, with the lines of ``text`` as its input, and return its output.
 
-    Raises ``KvorumError`` if the program fails. The error contains the program's output.
+    Raises ``KvorumError`` if the program fails or takes too long. The error contains the program's output.
     """
     process = await asyncio.create_subprocess_exec(
         *argv,
@@ -344,9 +374,15 @@ async def run(*argv: str, text: Sequence[str] | None = None, timeout_s: float = 
         stderr=asyncio.subprocess.STDOUT,
     )
     input_bytes = None if text is None else ("\n".join(text) + "\n").encode()
-    async with asyncio.timeout(timeout_s):
-        output, _ = await process.communicate(input_bytes)
+    try:
+        async with asyncio.timeout(timeout_s):
+            output, _ = await process.communicate(input_bytes)
+    except TimeoutError:
+        with suppress(ProcessLookupError):
+            process.kill()
+        raise DeadlineExceeded(f"'{' '.join(argv)}' did not end within {timeout_s:g} s") from None
     if process.returncode:
         raise KvorumError(
             f"{shutil.which(argv[0]) or argv[0]} failed: {output.decode(errors='replace').strip()}"
         )
+    return output.decode(errors="replace")

@@ -28,6 +28,8 @@ SERVER_FIRST = 101
 """The last octet in the address of s1, the first test server."""
 FRESH_FIRST = 151
 """The last octet in the address of d1, the first test server without Kvorum."""
+BOOT_LIMIT_S = 900.0
+"""The time limit for a container's boot that keeps making progress (``boot_progress``)."""
 SERVER_BOOT_S = 3600.0
 """The time limit for a test server's boot, which takes minutes. Servers that boot together take longer."""
 DISK_BYTES = 8 << 30
@@ -187,6 +189,11 @@ class Places:
     def record(self) -> Path:
         """The JSON file that records the lab's settings and the pid of the lab's init process."""
         return self.state / "lab.json"
+
+    @property
+    def package(self) -> Path:
+        """The JSON file with the path and the checksum of the package that the nodes have."""
+        return self.state / "package.json"
 
     @property
     def password(self) -> Path:

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvorum.lab import Lab
-from kvorum.lab.commands import find_deb, outdated_warning
+from kvorum.lab.commands import find_deb, note_package, outdated_warning, replaced_warning
 from kvorum.lab.main import main
 from kvorum.lab.plan import Places
 
@@ -82,3 +82,14 @@ def test_a_package_that_is_older_than_a_source_file_causes_a_warning(
     assert outdated_warning(package) is None
     os.utime(source, (3, 3))
     assert f"{package} is older than {source}" in (outdated_warning(package) or "")
+
+
+def test_a_package_that_was_built_anew_since_the_labs_start_causes_a_warning(tmp_path: Path) -> None:
+    places, package = Places(tmp_path), tmp_path / "kvorum_1_amd64.deb"
+    assert replaced_warning(places) is None
+    package.write_text("first build")
+    note_package(places, package)
+    package.write_text("first build")
+    assert replaced_warning(places) is None
+    package.write_text("second build")
+    assert f"the nodes have an earlier build of {package}" in (replaced_warning(places) or "")

@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import DeadlineExceeded
-from kvorum.lab import machine, plan, supervisor
+from kvorum.lab import boot_progress, machine, plan, supervisor
 
 PARTITION = {"op": "partition", "sides": "n1>n2"}
 OTHER_PARTITION = {"op": "partition", "sides": "n2>n3"}
@@ -51,16 +51,17 @@ async def test_a_machine_whose_boot_has_timed_out_is_off_and_can_be_switched_on_
             namespaces.discard(argv[3])
 
     monkeypatch.setattr(machine, "run", fake_ip)
-    monkeypatch.setattr(machine, "_BOOT_S", 0.01)
+    monkeypatch.setattr(machine, "_SAMPLE_S", 0.01)
+    monkeypatch.setattr(boot_progress, "QUIET_S", 0.01)
     monkeypatch.setattr(machine.kvm, "runs_guests", lambda: False)
     monkeypatch.setattr(machine.machine_setup, "nspawn_argv", lambda *_, **__: ["sleep", "60"])
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:  # a socket's path has at most 107 bytes
         lab, places = plan.Plan(1), plan.Places.under(Path(folder))
         for path in (places.state, places.machine("n1").console.parent):
             path.mkdir(parents=True, exist_ok=True)
-        cgroup = Mock(Cgroup, join=None, kill=lambda: runtime._nspawn.kill())
+        cgroup = Mock(Cgroup, path=Path(folder), join=None, kill=lambda: runtime._nspawn.kill())
         runtime = machine.MachineRuntime(lab.machines[0], lab, places, cgroup, AsyncMock())
         for _ in range(2):
-            with pytest.raises(DeadlineExceeded, match="n1 was not up within"):
+            with pytest.raises(DeadlineExceeded, match="n1 did not boot: it made no progress for"):
                 await runtime.boot()
             assert (runtime.state, runtime._nspawn, namespaces) == ("off", None, set())

@@ -98,7 +98,11 @@ class ServerRuntime:
         """Switch the server on, and wait until its systemd has started everything."""
         self.state = "booting"
         self._life = asyncio.create_task(self._live(), name=self.machine.name)
-        await self.wait_until_up()
+        try:
+            await self.wait_until_up()
+        except DeadlineExceeded:
+            await self.cut()  # only a server without power can be switched on again
+            raise
 
     async def wait_until_up(self) -> None:
         """Wait for the end of a boot. Raises ``KvorumError`` if the server goes off instead."""
