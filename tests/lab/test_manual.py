@@ -97,7 +97,7 @@ def nodes(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
 
 def test_each_page_with_commands_to_run_is_run() -> None:
     pages = {page for page in {*PAGES} - {*TRANSLATED} if any(example.node for example in commands(page))}
-    assert pages == {ROOT / f"docs/{name}.md" for name in ORDER}
+    assert pages == {ROOT / f"docs/{name}.md" for name in (*ORDER, "tutorial")}  # see test_tutorial.py
 
 
 @pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="runs with KVORUM_SOAK=1")
@@ -123,10 +123,10 @@ def _run(nodes: Cluster, example: Shown) -> None:
     argv = ("python3", "-c", _AT_A_TERMINAL, nodes.lab.password, command)
     result = nodes.run(machine, *argv)
     assert result.returncode == 0, f"{example}\n{result.stdout}{result.stderr}"
-    assert _missing(example.output, result.stdout.splitlines()) == "", f"{example}\n{result.stdout}"
+    assert missing_line(example.output, result.stdout.splitlines()) == "", f"{example}\n{result.stdout}"
 
 
-def _missing(expected: Iterable[str], printed: Iterable[str]) -> str:
+def missing_line(expected: Iterable[str], printed: Iterable[str]) -> str:
     """Returns the first expected line that is missing or out of order in the output, or an empty string."""
     rest = iter(printed)
     for line in expected:
