@@ -29,6 +29,8 @@ _RATE = re.compile(r"[1-9][0-9]{0,8}/(second|minute|hour|day)")
 _FAMILIES = {4: "ip", 6: "ip6"}
 _MAX_SPELLED_OUT = 4
 """A list up to this length becomes one rule per entry. Thousands of small sets would load slowly."""
+_MAX_BURST = 200_000
+"""The kernel refuses a limit whose burst takes more than 2**64 ns, as a larger one would at 1/day."""
 _VERDICTS = {Action.ACCEPT: "accept", Action.DROP: "drop", Action.REJECT: "goto refuse"}
 _TRAITS = {
     Trait.ESTABLISHED: ("ct state established,related",),
@@ -249,7 +251,7 @@ class _Writer:
         if not limit.enable:
             return log
         rate = limit.rate if _RATE.fullmatch(limit.rate) else RateLimit().rate
-        return f"limit rate {rate} burst {max(1, limit.burst):d} packets {log}"
+        return f"limit rate {rate} burst {min(max(1, limit.burst), _MAX_BURST):d} packets {log}"
 
     def _addresses(self, step: Step) -> Iterator[str]:
         """Yields the alternatives for a step's addresses. A step that can't match has none."""

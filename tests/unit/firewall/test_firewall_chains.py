@@ -150,6 +150,13 @@ async def test_the_other_nodes_reach_a_storage_that_this_node_serves(
     assert at_node(DROP_ALL, IN, "192.0.2.3", port, needs=found) == "DROP blacklist"
 
 
+def test_the_largest_burst_of_the_log_fits_into_the_kernel() -> None:
+    chains = guest_chains(files(guest=f"{ON}log_level_in: info\n"))
+    part = nft.card_part("tap100i0", 100, chains, RateLimit(True, "1/day", 10**6))
+    (rule,) = (rule.split() for rule in part.chains["tap100i0-IN"] if rule.startswith("limit"))
+    assert int(rule[rule.index("burst") + 1]) * 86400 * 10**9 < 2**64
+
+
 def test_a_change_touches_only_the_chains_and_sets_that_differ() -> None:
     def tables(friends: str, rule: str) -> dict[str, nft.Table]:
         cluster = f"{ON}[IPSET friends]\n{friends}\n"
