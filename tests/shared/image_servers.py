@@ -21,15 +21,20 @@ Json = dict[str, Any]
 
 
 class Signer:
-    """A new OpenPGP key. ``public`` is the file with its public part."""
+    """A new OpenPGP key. ``public`` is the file with its public part.
+
+    Like the keys of Ubuntu and linuxcontainers.org, it is an RSA key that certifies its own name with SHA-1.
+    """
 
     def __init__(self, home: str, public: Path) -> None:
         self._home, self.public = home, public
-        self._gpg("--passphrase", "", "--quick-generate-key", "Test images", "ed25519", "sign", "never")
+        old = ("--cert-digest-algo", "SHA1", "--allow-weak-key-signatures")
+        self._gpg(*old, "--passphrase", "", "--quick-generate-key", "Test images", "rsa2048", "sign", "never")
         public.write_bytes(self._gpg("--armor", "--export"))
 
-    def sign(self, data: bytes) -> bytes:
-        return self._gpg("--armor", "--detach-sign", stdin=data)
+    def sign(self, data: bytes, digest: str = "SHA512") -> bytes:
+        notation = ("--sig-notation", "salt@example.invalid=1")  # newer programs add one
+        return self._gpg("--digest-algo", digest, *notation, "--armor", "--detach-sign", stdin=data)
 
     def _gpg(self, *arguments: str, stdin: bytes = b"") -> bytes:
         command = ["gpg", "--batch", "--homedir", self._home, *arguments]

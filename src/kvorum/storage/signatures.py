@@ -1,7 +1,7 @@
 """Checks the OpenPGP signature of a download.
 
-It uses gpgv. sqv refuses the key of images.linuxcontainers.org, because that key certifies its own name with
-SHA-1. The data itself must be signed with a stronger hash.
+It uses gpgv. The keys of Ubuntu's images and of images.linuxcontainers.org certify their own names with
+SHA-1, so sqv refuses them, and so does gpgv with ``--weak-digest``. The data needs a stronger hash.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ _SLOWEST_BYTES_S = 10 << 20
 _ARMOUR = re.compile(
     rb"-----BEGIN PGP PUBLIC KEY BLOCK-----.*?\n\s*?\n([\w+/=\s]*?)(?:\n=....\s*)?-----END", re.S
 )
+_SHA2 = frozenset({"8", "9", "10", "11"})
+"""OpenPGP's numbers for SHA-256, SHA-384, SHA-512 and SHA-224."""
 
 
 def is_signed(data: bytes | Path, signature: bytes, key: Path, advice: str) -> bool:
@@ -39,7 +41,7 @@ def is_signed(data: bytes | Path, signature: bytes, key: Path, advice: str) -> b
             (folder / file).write_bytes(content)
             (folder / file).chmod(0o644)
         signed = data if isinstance(data, Path) else folder / "data"
-        arguments = ["gpgv", "--homedir", name, "--status-fd", "1", "--weak-digest", "SHA1", "--keyring"]
+        arguments = ["gpgv", "--homedir", name, "--status-fd", "1", "--keyring"]
         arguments += [str(folder / "keys.gpg"), str(folder / "signature"), str(signed)]
         deadline_s = _DEADLINE_S + signed.stat().st_size / _SLOWEST_BYTES_S
         programs.require("gpgv")
@@ -49,8 +51,14 @@ def is_signed(data: bytes | Path, signature: bytes, key: Path, advice: str) -> b
             )
         except programs.ProgramFailed:
             return False
+    return any(map(_is_good, status.split("\n[GNUPG:] NEWSIG")))
+
+
+def _is_good(status: str) -> bool:
+    """Judges gpgv's status lines about one signature (doc/DETAILS of GnuPG)."""
+    lines = dict(re.findall(r"^\[GNUPG:\] (\w+) (.*)", status, re.M))
     # gpgv also succeeds with a key that has expired or is revoked, but then says another word.
-    return any(line.startswith("[GNUPG:] GOODSIG ") for line in status.splitlines())
+    return "GOODSIG" in lines and not _SHA2.isdisjoint(lines.get("VALIDSIG", "").split()[7:8])
 
 
 def _keyring(key: Path, advice: str) -> bytes:
