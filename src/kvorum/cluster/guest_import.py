@@ -118,7 +118,7 @@ def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[
     """Add the joining node's storages to the cluster's storage.cfg.
 
     The added storages are restricted to the joining node. If a storage's name already exists in the cluster,
-    the cluster's definition wins.
+    the cluster's definition wins. If both name an equal local pool, the node is added to that storage.
 
     Returns the file's new text, and error messages that give the reasons to refuse the join. There is a
     message for each storage that a guest of the node uses, but that would be unavailable on the node or have
@@ -128,11 +128,14 @@ def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[
     cluster_storages = {entry.id: entry for entry in cluster_config.entries}
     used = {name for text in imported.configurations.values() for name in _VOLUME.findall(text)}
     refusals: list[str] = []
-    entries = list(cluster_config.entries)
+    config = cluster_config
     for entry in node_config.entries:
         existing = cluster_storages.get(entry.id)
         if existing is None:
-            entries.append(StorageEntry(entry.type, entry.id, {**entry.options, "nodes": node}, entry.kind))
+            added = StorageEntry(entry.type, entry.id, {**entry.options, "nodes": node}, entry.kind)
+            config = replace(config, entries=(*config.entries, added))
+        elif _lacks_only_node(existing, entry, node):
+            config = config.update(entry.id, {"nodes": ",".join(sorted({*existing.nodes, node}))})
         elif entry.id in used and _location(existing) != _location(entry):
             refusals.append(
                 f"storage '{entry.id}' is {_location(entry)} on node '{node}', but {_location(existing)} "
@@ -147,11 +150,14 @@ def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[
     refusals += [
         f"storage '{name}' does not exist, but guests have disks on it; add it first" for name in missing
     ]
-    return (
-        replace(cluster_config, entries=tuple(entries)).render()
-        if len(entries) > len(cluster_storages)
-        else cluster_text
-    ), refusals
+    return cluster_text if config is cluster_config else config.render(), refusals
+
+
+def _lacks_only_node(existing: StorageEntry, own: StorageEntry, node: str) -> bool:
+    """Returns whether the cluster's storage is the node's own pool, but is meant for other nodes."""
+    is_equal = own.type in ("lvmthin", "zfspool") and _location(existing) == _location(own)
+    is_usable = own.available_on(node) and not (existing.disabled or existing.shared or existing.error)
+    return is_equal and is_usable and not existing.available_on(node)
 
 
 def lost_storage_warnings(cluster_text: str, node_text: str, node: str) -> list[str]:
@@ -217,7 +223,8 @@ def _location(entry: StorageEntry) -> str:
         folder = options.get("export") or options.get("share", "") + options.get("subdir", "")
         location = f"{options['server']}:{folder}"
     else:
-        location = entry.path or options.get("pool") or ""
+        group = "/".join(options[key] for key in ("vgname", "thinpool") if key in options)
+        location = entry.path or options.get("pool") or group
     return f"{entry.type} {location}".strip()
 
 

@@ -147,3 +147,22 @@ async def test_a_joining_guest_has_its_own_firewall_rules_and_no_former_guests()
     brought = GuestImport({"100": "", "101": ""}, rules={"100": "[RULES]\nIN DROP\n"})
     await store.transact(*_import_operations(store, Mock(guest_import=brought.text(), node="n2")))
     assert [firewall.read(store, vmid) for vmid in (100, 101)] == ["[RULES]\nIN DROP\n", ""]
+
+
+THIN = "lvmthin: local-lvm\n\tvgname vg0\n\tthinpool local-lvm\n\tnodes {}\n"
+ON_POOL = {"100": "scsi0: local-lvm:vm-100-disk-0,size=1G\n"}
+
+
+@pytest.mark.parametrize("pool", [THIN, "zfspool: local-lvm\n\tpool tank\n\tnodes {}\n"])
+@pytest.mark.parametrize("guests", [{}, ON_POOL])
+def test_a_node_with_an_equal_pool_shares_the_clusters_storage(pool: str, guests: dict[str, str]) -> None:
+    imported, both = GuestImport(guests, pool.format("n2")), pool.format("n1,n2")
+    assert with_storages(pool.format("n1"), imported, "n2") == (both, [])
+    assert with_storages(both, imported, "n2") == (both, [])
+
+
+@pytest.mark.parametrize("change", [("vg0", "vg1"), ("thinpool local-lvm", "thinpool data")])
+def test_a_disk_in_another_volume_group_or_thin_pool_is_refused(change: tuple[str, str]) -> None:
+    cluster = THIN.format("n1,n2").replace(*change)
+    text, (refusal,) = with_storages(cluster, GuestImport(ON_POOL, THIN.format("n2")), "n2")
+    assert text == cluster and "is lvmthin vg0/local-lvm on node 'n2', but" in refusal
