@@ -156,6 +156,9 @@ def _take(client: Client, step: Step) -> bool:
     if step.kind == "password":
         _set_password(step)
         return True
+    if step.kind == "notifications" and step.parameters["name"] in _proposal(client)["targets"]:
+        print("The cluster has a target of this name already, which stays as it is.")
+        return True
     before: Any = client.call("GET", _STATE) if step.kind == "name" else None
     answer = client.call("POST", step.path, step.parameters)
     if isinstance(answer, str) and answer.startswith("UPID:") and follow(client, answer) != OK:

@@ -117,3 +117,12 @@ def test_secrets_are_typed_unseen_and_a_join_asks_for_no_notifications() -> None
     password, join = plan(proposal, *interview.run())
     assert password.parameters == {"text": "long enough"}
     assert (join.parameters["password"], join.parameters["fingerprint"]) == ("theirs", FINGERPRINT)
+
+
+def test_a_target_that_the_joined_cluster_has_is_not_added_again(server, tmp_path) -> None:
+    member = replace(FACTS, cluster="home", members=["n0", "n1"], targets=["ntfy"])
+    server.answer(STATE, *({"daemon": 1, "proposal": propose(facts)} for facts in (FACTS, member)))
+    cluster = f'[cluster]\njoin = "192.0.2.9"\npassword = "theirs"\nfingerprint = "{FINGERPRINT}"'
+    target = '[notifications]\nservice = "ntfy"\ntopic = "kvorum-x7"'
+    assert from_file(tmp_path, f"bridge = false\n{cluster}\n{target}") == 0
+    assert posts(server) == ["/cluster/config/join"]

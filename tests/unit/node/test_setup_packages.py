@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,6 +12,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
 from kvorum.node.disks.tools import DiskError, Tools
 from kvorum.node.setup.packages import CONTRIB, Packages
+from kvorum.node.setup.survey import has_zfs
 from kvorum.node.updates.apt import Apt
 
 SOURCES = """deb [signed-by=/usr/share/keyrings/debian.gpg] http://mirror.invalid/debian/ trixie main
@@ -21,7 +24,10 @@ deb http://vendor.invalid/debian trixie main
 
 class DebianApt(Apt):
     async def ask(self, argv, proxy=""):
-        return "http://mirror.invalid/debian/ trixie\nhttp://mirror.invalid/debian/ trixie-updates\n"
+        return (
+            "http://mirror.invalid/debian/ trixie\nhttp://mirror.invalid/debian/ trixie-updates\n"
+            "mirror+file:/etc/apt/mirrors/debian.list/ trixie\n"
+        )
 
 
 class Recorded(Tools):
@@ -54,7 +60,7 @@ async def test_zfs_gets_contrib_only_where_debian_lacks_it(tmp_path: Path) -> No
         "Signed-By: /usr/share/keyrings/debian.gpg\n"
     )
     *_, update, install = host.tools.commands
-    assert update.endswith(" update") and install.endswith("linux-headers-amd64 zfs-dkms zfsutils-linux")
+    assert update.endswith(" update") and install.endswith("-amd64 zfs-dkms zfsutils-linux")
     assert "secret" not in install and not list(tmp_path.glob("*.env"))
 
 
@@ -63,3 +69,28 @@ async def test_without_internet_the_sources_stay_as_they_were(tmp_path: Path) ->
     with pytest.raises(KvorumError, match=r"not installed \(Failed to fetch .*zfs.deb\); check the server's"):
         await host.install("zfspool", "", DaemonLog())
     assert not (tmp_path / CONTRIB).exists()
+
+
+@pytest.mark.parametrize("flavour", ["amd64", "cloud-amd64", "rt-amd64"])
+async def test_zfs_gets_the_headers_of_later_kernels_too(tmp_path: Path, monkeypatch, flavour: str) -> None:
+    monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(release=f"6.12.38+deb13-{flavour}"))
+    host = packages(tmp_path)
+    await host.install("zfspool", "", DaemonLog())
+    assert f" linux-headers-6.12.38+deb13-{flavour} linux-headers-{flavour} " in host.tools.commands[-1]
+
+
+async def test_the_list_of_mirrors_of_debians_images_gets_contrib(tmp_path: Path) -> None:
+    host, uri = packages(tmp_path), "mirror+file:///etc/apt/mirrors/debian.list"
+    (tmp_path / "etc/apt/sources.list").write_text(f"deb {uri} trixie main\n")
+    await host.install("zfspool", "", DaemonLog())
+    assert f"URIs: {uri}\nSuites: trixie\nComponents: contrib\n" in (tmp_path / CONTRIB).read_text()
+
+
+@pytest.mark.parametrize(("working", "expected"), [("zpool", True), ("modinfo", True), ("", False)])
+async def test_zfs_without_its_module_still_has_to_be_installed(working: str, expected: bool) -> None:
+    async def run(*command: str) -> str:
+        if command[0] != working:
+            raise DiskError("failed")
+        return ""
+
+    assert await has_zfs(SimpleNamespace(run=run)) == expected

@@ -35,6 +35,7 @@ class Server(Tools):
             {"devpath": "/dev/full", "size": 9 * GIB, "serial": "F", "used": "ntfs"},
         ]
         self.changes: list[str] = []
+        self.fstab = "/dev/system1\n\nproc\n"
         self.ctx = context()
         self.survey = SimpleNamespace(owns_host=True, facts=self.facts)
         self.packages = SimpleNamespace(install=AsyncMock(), load_zfs=AsyncMock())
@@ -49,6 +50,8 @@ class Server(Tools):
         return replace(Facts("n1"), disks=disks_of(self.rows), groups=[Group("vg0", 100 * GIB)])
 
     async def run(self, *command: str, **options: object) -> str:
+        if command[0] == "findmnt":
+            return self.fstab
         if command[:2] == ("lvm", "vgs"):
             made = (
                 [{"vg_name": "local-lvm", "vg_free": str(9 * GIB)}] if "vgcreate" in str(self.changes) else []
@@ -126,3 +129,12 @@ async def test_a_node_without_the_package_leaves_its_host_alone(server: Server) 
         await server.make(on="empty")
     with pytest.raises(KvorumError, match="does not set up"):
         await setup.set_address(server.ctx, setup.OwnAddress(node="n1", address="192.0.2.1"))
+
+
+@pytest.mark.parametrize("source", ["/dev/full", "/dev/full1"])
+async def test_a_disk_that_the_next_boot_waits_for_is_kept(server: Server, source: str) -> None:
+    server.rows.append({"devpath": "/dev/full1", "size": GIB, "parent": "/dev/full", "used": "ext4"})
+    server.fstab += f"{source}\n"
+    with pytest.raises(KvorumError, match=f"/etc/fstab mounts '{source}'"):
+        await server.make(on="full", erase=True)
+    assert server.changes == []

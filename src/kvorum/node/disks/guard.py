@@ -144,6 +144,19 @@ async def require_empty(tools: Tools, store: Store, device: str, serial: str | N
     return path
 
 
+async def require_not_in_fstab(tools: Tools, device: str) -> None:
+    """Refuse a disk that /etc/fstab names. Without it, the next boot would end in the emergency shell."""
+    command = ("findmnt", "--fstab", "--evaluate", "--list", "--noheadings", "--output", "SOURCE")
+    sources = (await tools.run(*command, check=False)).splitlines()  # it fails for an empty table
+    named = {real_path(source.strip()) for source in sources if source.startswith("/dev/")}
+    for row in await asyncio.to_thread(listing, {}):
+        if device in (row["devpath"], row.get("parent")) and row["devpath"] in named:
+            raise DiskError(
+                f"/etc/fstab mounts '{row['devpath']}', so the server may not boot without it; remove that "
+                "line first"
+            )
+
+
 def _open_exclusively(path: str) -> None:
     """The kernel refuses this if the device or one of its partitions is mounted or held (open(2))."""
     try:

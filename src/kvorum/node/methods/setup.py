@@ -146,6 +146,7 @@ async def _idle_disks(ctx: Context, p: FirstStorage, choice: Choice) -> dict[str
     for source, (device, serial) in zip(sources, disks.items(), strict=True):
         check = guard.require_idle if p.erase and source["holds"] else guard.require_empty
         await check(ctx.service(Changes).tools, ctx.store, device, serial)
+        await guard.require_not_in_fstab(ctx.service(Changes).tools, device)
     return disks
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,8 +29,9 @@ _LOCK_WAIT = ("-o", "DPkg::Lock::Timeout=600")
 def contrib_sources(sources: Iterable[Repository], debian: Collection[tuple[str, str]]) -> str:
     """Returns the text of a .sources file that adds contrib wherever it is missing. Does no I/O.
 
-    ``debian`` has the URI and the suite of each of Debian's repositories. The options are repeated, because
-    apt refuses two entries of one repository that differ in them.
+    ``debian`` has the URI and the suite of each of Debian's repositories, as apt prints them: with ``file:/``
+    for ``file:///``. The options are repeated, because apt refuses two entries of one repository that differ
+    in them.
     """
     entries = [
         (uri.rstrip("/"), suite, source)
@@ -45,11 +47,17 @@ def contrib_sources(sources: Iterable[Repository], debian: Collection[tuple[str,
             *(f"{option['Key']}: {' '.join(option['Values'])}" for option in source.get("Options", ())),
         ]
         for uri, suite, source in entries
-        if (uri, suite) in debian and (uri, suite) not in complete
+        if (uri.replace(":///", ":/"), suite) in debian and (uri, suite) not in complete
     }
     return "\n".join(
         "".join(line.replace("\n", "\n ") + "\n" for line in lines) for lines in paragraphs.values()
     )
+
+
+def _headers(release: str) -> list[str]:
+    """Returns the packages with the headers of a kernel, and of the later kernels of its flavour."""
+    flavour = re.search(r"(?:-cloud|-rt)?-amd64$", release)
+    return [f"linux-headers-{release}", f"linux-headers{flavour[0] if flavour else '-amd64'}"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +79,7 @@ class Packages:
         try:
             if added:
                 await self._apt(["update"], proxy, log)
-            headers = [f"linux-headers-{os.uname().release}", "linux-headers-amd64"]
-            await self._install([*headers, "zfs-dkms", "zfsutils-linux"], proxy, log)
+            await self._install([*_headers(os.uname().release), "zfs-dkms", "zfsutils-linux"], proxy, log)
         except KvorumError:
             if added:
                 await durable.in_thread(durable.remove, self.apt.root / CONTRIB)

@@ -17,7 +17,7 @@ from kvorum.node import network_bridge
 from kvorum.node.disks import guard, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.inventory import Row
-from kvorum.node.disks.tools import DiskError
+from kvorum.node.disks.tools import DiskError, Tools
 from kvorum.node.host_files import HostFiles
 from kvorum.node.host_identity import resolve, root_has_password
 from kvorum.node.interfaces import Interfaces
@@ -68,7 +68,7 @@ class Survey:
                 )
                 for entry in self.storages.config().entries
             ],
-            installed=await asyncio.to_thread(_installed),
+            installed=await _installed(self.changes.tools),
             targets=[target.name for target in targets if target.origin == "user-created"],
         )  # fmt: skip
 
@@ -151,5 +151,18 @@ def _present_disks(guests: Mapping[str, tuple[GuestType, str]]) -> list[Row]:
     ]
 
 
-def _installed() -> list[StorageType]:
-    return [type for type, programs in _PROGRAMS.items() if all(map(shutil.which, programs))]
+async def _installed(tools: Tools) -> list[StorageType]:
+    def with_programs() -> list[StorageType]:
+        return [type for type, programs in _PROGRAMS.items() if all(map(shutil.which, programs))]
+
+    found = await asyncio.to_thread(with_programs)
+    return [type for type in found if type != "zfspool" or await has_zfs(tools)]
+
+
+async def has_zfs(tools: Tools) -> bool:
+    """Returns whether ZFS runs or has a module. Without the kernel's headers, apt installs it without one."""
+    for command in (("modinfo", "zfs"), ("zpool", "list")):
+        with suppress(DiskError):
+            await tools.run(*command)
+            return True
+    return False
