@@ -51,7 +51,9 @@ def run(answers: str = "", dry_run: str = "0") -> str:
     if dry_run == "1":
         return ""
     if not steps:
-        return "There is nothing to do."
+        state = _proposal(client)
+        cluster = f"This server is in the cluster '{state['cluster']}' ({', '.join(state['members'])}). "
+        return f"{cluster if state['cluster'] else ''}There is nothing to do."
     carry_out(client, steps)
     with suppress(CommandFailure):
         client.call("POST", "/cluster/problems")  # so that the list no longer has what the setup has mended

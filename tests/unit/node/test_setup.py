@@ -36,7 +36,7 @@ DONE = Facts(
     cluster="home",
     members=["n1"],
     disks=[SYSTEM, replace(EMPTY, uses=["LVM"]), SECOND],
-    groups=[Group("local-lvm", 9 * GIB)],
+    groups=[Group("local-lvm", 9 * GIB, devices=["/dev/sdb"])],
     pools=[POOL],
     storages=[THIN],
     installed=["lvmthin"],
@@ -84,6 +84,12 @@ def test_the_same_answers_do_nothing_the_second_time() -> None:
     assert steps(made, '[storage]\nvolume-group = "vg0"') == []
 
 
+def test_a_disk_of_another_volume_group_does_not_pass_for_done() -> None:
+    facts = replace(DONE, disks=[*DONE.disks, replace(WINDOWS, uses=["LVM"])])
+    with pytest.raises(SetupError, match="no unused disk has the serial number 'WIN'"):
+        steps(facts, '[storage]\ndisks = ["WIN"]')
+
+
 def test_no_answer_erases_nothing() -> None:
     assert [step.kind for step in steps(FRESH, "# nothing")] == ["bridge"]
     assert steps(FRESH, "bridge = false") == []
@@ -107,7 +113,7 @@ def test_a_disk_that_may_be_in_use_is_never_offered(use: str) -> None:
 def test_a_group_that_other_nodes_may_use_is_never_offered() -> None:
     places = {"own": "/dev/sda3", "lun": "/dev/sdb", "san": "/dev/mapper/mpatha", "thick": "/dev/sdc"}
     members = [{"vg_name": name, "pv_name": path, "vg_free": str(9 * GIB)} for name, path in places.items()]
-    groups = groups_of(members, [{"devpath": "/dev/sdb", "used": "iSCSI"}])
+    groups = groups_of(members, {"/dev/sdb"})
     assert offered(Facts("n1", groups=groups, storages=[Storage("t", "lvm", {"vgname": "thick"})])) == ["own"]
 
 

@@ -32,6 +32,12 @@ def is_lun(device: str) -> bool:
     return "/session" in real_path(inventory.members(device)[-1])
 
 
+def is_remote(device: str) -> bool:
+    """Returns whether a device is reached by iSCSI, Fibre Channel or NVMe over a network."""
+    path = real_path(inventory.members(device)[-1])
+    return any(mark in path for mark in ("/session", "/rport-", "/nvme-fabrics/"))
+
+
 def guest_devices(store: Store) -> dict[str, tuple[GuestType, str]]:
     """Maps each device that a guest's configuration names, also in a snapshot, to the guest's type and id.
 

@@ -31,6 +31,7 @@ class Group:
     free: int
     is_local: bool = True
     """Whether no other machine can see the group's disks."""
+    devices: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,7 @@ class Proposal(TypedDict):
     sources: list[SetupSource]
     """The places for a storage, the proposed one first."""
     pooled: list[str]
-    """The serial numbers and WWNs of the disks that LVM or ZFS has."""
+    """The serial numbers and WWNs of the disks that ZFS or a volume group with a thin pool has."""
     installed: list[StorageType]
     targets: list[str]
 
@@ -70,7 +70,9 @@ def propose(facts: Facts) -> Proposal:
     """Returns the proposal for a server."""
     network = facts.network
     address = default_address(network.addresses, network.resolved) if network.resolved else None
-    pooled = [disk for disk in facts.disks if {"LVM", "ZFS"}.intersection(disk.uses)]
+    with_pool = {pool.group for pool in facts.pools}
+    devices = {device for group in facts.groups if group.name in with_pool for device in group.devices}
+    pooled = [disk for disk in facts.disks if "ZFS" in disk.uses or f"/dev/{disk.name}" in devices]
     return Proposal(
         node=facts.node,
         has_password=facts.has_password,

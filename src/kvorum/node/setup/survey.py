@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -50,7 +50,7 @@ class Survey:
         """Returns the server's facts. Raises ``KvorumError``."""
         store, cluster = self.store, configuration_of(self.store)
         rows = await asyncio.to_thread(_present_disks, guard.guest_devices(store))
-        groups, pools = await self._groups_and_pools(rows)
+        groups, pools = await self._groups_and_pools()
         targets = configuration(store).targets.values()
         return Facts(
             node=store.node,
@@ -97,7 +97,7 @@ class Survey:
         except KvorumError as error:
             return replace(network, obstacle=str(error))
 
-    async def _groups_and_pools(self, rows: Sequence[Row]) -> tuple[list[Group], list[Pool]]:
+    async def _groups_and_pools(self) -> tuple[list[Group], list[Pool]]:
         changes = self.changes
         own = await changes.without_guests(self.store)
         members = await changes.report("pv", "pv_name,vg_name,vg_free", *own)
@@ -109,7 +109,8 @@ class Survey:
         ]
         with suppress(DiskError):  # the programs may be there without the kernel's module
             pools += [Pool("zfspool", name) for name in await zpool.states(changes.tools)]
-        return groups_of(members, rows), pools
+        remote = await asyncio.to_thread(set, filter(guard.is_remote, (row["pv_name"] for row in members)))
+        return groups_of(members, remote), pools
 
 
 def disks_of(rows: Sequence[Row]) -> list[Disk]:
@@ -131,21 +132,23 @@ def disks_of(rows: Sequence[Row]) -> list[Disk]:
     return disks
 
 
-def groups_of(members: Sequence[Mapping[str, str]], rows: Sequence[Row]) -> list[Group]:
+def groups_of(members: Sequence[Mapping[str, str]], remote: Collection[str]) -> list[Group]:
     """Returns the volume groups of LVM's report of physical volumes."""
-    remote = {row["devpath"] for row in rows if row.get("used") == "iSCSI"}
     shared = {
         row["vg_name"] for row in members if row["pv_name"] in remote or row["pv_name"].startswith(_SHARED)
     }
     free = {row["vg_name"]: int(row["vg_free"]) for row in members if row["vg_name"]}
-    return [Group(name, size, is_local=name not in shared) for name, size in free.items()]
+    return [
+        Group(name, size, name not in shared, [row["pv_name"] for row in members if row["vg_name"] == name])
+        for name, size in free.items()
+    ]
 
 
 def _present_disks(guests: Mapping[str, tuple[GuestType, str]]) -> list[Row]:
     """A container sees its host's disks in sysfs, but has no devices for them."""
     rows = guard.listing(guests)
     return [
-        row | ({"used": "iSCSI"} if guard.is_lun(str(row["devpath"])) else {})
+        row | ({"used": "iSCSI"} if guard.is_remote(str(row["devpath"])) else {})
         for row in rows
         if Path(str(row["devpath"])).exists()
     ]
