@@ -109,13 +109,17 @@ class Downloads:
             self._users -= Counter([image.name])
             await asyncio.shield(self._tidy())
 
+    def has_files(self, name: str) -> bool:
+        """Returns whether the cache has anything of an image, which may have left the catalogue. Blocks."""
+        return (self._folder / name).exists()
+
     async def remove(self, name: str) -> bool:
         """Remove an image's files, and return whether it had any. Raises ``StorageError``."""
         async with self._tidying:
             if self._users[name]:
                 raise StorageError(f"a launch is using the image '{name}'; wait until that task has ended")
             with _cache_errors(self._folder):
-                if exists := await asyncio.to_thread((self._folder / name).exists):
+                if exists := await asyncio.to_thread(self.has_files, name):
                     await durable.in_thread(shutil.rmtree, self._folder / name)
         return exists
 

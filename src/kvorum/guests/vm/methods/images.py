@@ -8,7 +8,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.access.objects import BRIDGES
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config.devices.disk import parse_size
@@ -160,6 +160,9 @@ async def remove_image(ctx: Context, p: ImagePath) -> Work:
     Bases are removed only from the storages on which the caller has Datastore.Allocate.
     """
     launcher, storages = ctx.service(Launcher), ctx.service(Storages)
+    known = catalogue.images(_catalogue(ctx))
+    if p.image not in known and not await asyncio.to_thread(launcher.downloads.has_files, p.image):
+        raise KvorumError(f"image '{p.image}' does not exist; the catalogue has: {', '.join(known)}")
     usable = [
         each for each in storages.with_disks() if ctx.allowed(f"/storage/{each.id}", "Datastore.Allocate")
     ]
