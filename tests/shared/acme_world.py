@@ -89,12 +89,15 @@ class Pebble:
 
 
 @contextlib.contextmanager
-def pebble(folder: Path, *, refused_nonces: int = 0, needs_binding: bool = False) -> Iterator[Pebble]:
-    """Run a CA that refuses ``refused_nonces`` percent of the valid nonces."""
+def pebble(
+    folder: Path, *, refused_nonces: int = 0, reused_authorizations: int = 0, needs_binding: bool = False
+) -> Iterator[Pebble]:
+    """Run a CA. The numbers are percentages of the valid nonces and of the valid authorizations."""
     assert shutil.which("pebble"), "pebble is missing; run: sudo make packages"
     port, http_port, dns_port, management = free_ports(4)
     write_server_files(folder, "127.0.0.1", port, http_port, needs_binding=needs_binding)
-    environment = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PATH": os.environ["PATH"]}
+    environment = {"PEBBLE_VA_NOSLEEP": "1", "PATH": os.environ["PATH"]}
+    environment["PEBBLE_AUTHZREUSE"] = str(reused_authorizations)
     environment["PEBBLE_WFE_NONCEREJECT"] = str(refused_nonces)
     with contextlib.ExitStack() as stack:
         log = stack.enter_context((folder / "pebble.log").open("w"))

@@ -89,7 +89,7 @@ class Certificates:
         """Get a certificate for the node's domains, and install it. A failure keeps the present one."""
         async with self._operation():
             before = self.file
-            await self._note(self.last.next(int(time.time()), self.installed))
+            await self._note(self.last.next(int(time.time()), self.installed), is_running=True)
             try:
                 wanted = await request.collect(self._store)
                 chain, key = await _issue(self._store, wanted, self._scratch, self._open_port, log)
@@ -134,10 +134,12 @@ class Certificates:
 
         await edit_files(self._store, change, who=who)
 
-    async def _note(self, attempt: Attempt) -> None:
+    async def _note(self, attempt: Attempt, *, is_running: bool = False) -> None:
+        """Remember an attempt. A running one is saved as failed, because only a crash leaves that record."""
         self.last = attempt
+        saved = replace(attempt, error="pvedaemon ended during the order") if is_running else attempt
         try:
-            await asyncio.to_thread(durable.write, self._state, msgspec.json.encode(attempt))
+            await asyncio.to_thread(durable.write, self._state, msgspec.json.encode(saved))
         except OSError as error:  # a full disk must not let the certificate expire
             logger.warning("can't save the state of the certificate's renewal: %s", error)
 

@@ -23,6 +23,8 @@ _RESERVED = re.compile(
     r"PATH|ENV|IFS|HOME|USER|CDPATH|TMPDIR|DEBUG|PS\d|(BASH|LD|LC|LE|CURL|OPENSSL|ACME)_.*"
 )
 """The variables that steer a shell or its programs. No script's description can make them settings."""
+_REMEMBERED = re.compile(r"\$\{([A-Za-z]\w*):-\$\(_readaccountconf")
+"""How acme.sh's guide for authors reads a setting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,17 +47,23 @@ class Provider:
 
 def describe(id: str, script: str) -> Provider | None:
     """Returns what a script says about itself, or ``None`` if it is unusable."""
-    info = re.search(r"(?m)^dns_\w+_info='([^'\n]*)([^']*)'", script)
-    if info is None or id in EVALUATING or id == "myapi":  # myapi is a sample for authors
+    if id in EVALUATING or id == "myapi":  # myapi is a sample for authors
         return None
-    head, _, rest = info[2].partition("\nOptions")
-    options = re.findall(r"(?m)^ ([A-Za-z][A-Za-z0-9]*_\w+|[A-Z]{4,})\b *(.*)", rest)
-    fields = {name: text for name, text in options if not _RESERVED.fullmatch(name)}
+    info = re.search(r"(?m)^dns_\w+_info='([^'\n]*)([^']*)'", script)
+    title, text = info.groups() if info else (id, "")
+    head, _, rest = text.partition("\nOptions")
+    options = dict(re.findall(r"(?m)^ ([A-Za-z][A-Za-z0-9]*_\w+|[A-Z]{4,})\b *(.*)", rest))
+    read = set(re.findall(r"\$\{?(\w+)", script))
+    if not options.keys() & read:  # the description is missing or wrong, as deSEC's is in acme.sh 3.1.1
+        options = dict.fromkeys(_REMEMBERED.findall(script), "") or options
+    if not (info or options):
+        return None
+    fields = {name: text for name, text in options.items() if not _RESERVED.fullmatch(name)}
     prefixes = tuple({f"{name.partition('_')[0]}_" for name in fields})
-    read = (name for name in re.findall(r"\$\{?(\w+)", script) if name.startswith(prefixes))
-    accepted = frozenset(name for name in (*fields, *read) if not _RESERVED.fullmatch(name))
+    related = (name for name in read if name.startswith(prefixes))
+    accepted = frozenset(name for name in (*fields, *related) if not _RESERVED.fullmatch(name))
     description = " ".join(line.strip() for line in head.splitlines() if line.startswith(" "))
-    return Provider(id, info[1].strip(), description, fields, accepted)
+    return Provider(id, title.strip(), description, fields, accepted)
 
 
 def installed() -> Mapping[str, Provider]:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import base64
 import io
+from contextlib import nullcontext
+from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from kvorum.acme import accounts, http_challenge, plugins, renewal, request, transfer
+from kvorum.acme.certificates import Certificates
 from kvorum.acme.renewal import DAY_S, HOUR_S, Attempt, Installed
 from kvorum.cli.acme_account import complete_registration
 from kvorum.cli.ask import NotConfirmed
@@ -126,6 +130,25 @@ def test_a_certificate_in_danger_is_a_problem(
 ) -> None:
     found = renewal.problem("n1", NINETY, last, day * DAY_S, has_domains=has_domains, obstacle=obstacle)
     assert (found and (found.code, found.severity)) == expected
+
+
+async def test_an_order_that_a_crash_has_ended_counts_as_failed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def daemon() -> Certificates:
+        return Certificates(store, tmp_path / "state", tmp_path / "run", lambda: None, nullcontext)
+
+    async def crash(_: object) -> None:
+        restarted.recover()
+        assert running.last.error == "", "a running order is no failure"
+        raise KvorumError("the end")
+
+    store = MemoryStore("n1")
+    running, restarted = daemon(), daemon()
+    monkeypatch.setattr(request, "collect", crash)
+    with pytest.raises(KvorumError, match="the end"):
+        await running.order(Mock(), "test")
+    assert (restarted.last.count, restarted.last.error) == (1, "pvedaemon ended during the order")
 
 
 @pytest.mark.parametrize("line", [b"GET /other HTTP/1.1", b"POST /a HTTP/1.1", b"\xff", b""])

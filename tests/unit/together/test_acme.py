@@ -28,13 +28,15 @@ from acme_world import (
     use_acme_sh,
 )
 from cryptography.hazmat.primitives import serialization
+from depth import soak_only
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.acme import authority, providers, renewal
+from kvorum.acme import authority, http_challenge, providers, renewal
 from kvorum.acme.certificates import Certificates
 from kvorum.acme.service import Renewals
 from kvorum.core import sandbox_launcher
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
+from kvorum.firewall.loader import Loader
 
 pytestmark = pytest.mark.slow
 
@@ -137,11 +139,34 @@ async def test_a_node_renews_by_itself_and_reports_a_failure_a_month_before_the_
     )
     assert (last.count, status["renews_at"]) == (1, last.time + 3600), "a restart causes no new order"
 
+    await cluster.call("PUT", "/cluster/firewall/options", {"enable": 1})
+    is_open, respond = list[bool](), http_challenge.response
+
+    def response(*arguments: Any) -> bytes:
+        is_open.append(cluster["n2"].service(Loader).needs.is_challenged)
+        return respond(*arguments)
+
+    monkeypatch.setattr(http_challenge, "response", response)
     monkeypatch.setattr(renewal, "FIRST_RETRY_S", 1)
     await cluster["n2"].restart_daemon()
     await until(lambda: cluster["n2"].service(Certificates).installed.fingerprint != old["fingerprint"])  # type: ignore[union-attr]
     assert [task.succeeded for task in await cluster.tasks("n2", "acmerenew")] == [False, True]
     assert (await installed(cluster))["san"] == ["n2.example.com"] and await problems(cluster) == {}
+    assert set(is_open) == {True}, "the firewall lets the CA in"
+    await until(lambda: not cluster["n2"].service(Loader).needs.is_challenged)
+
+
+@soak_only("tests a rare answer of the CA")
+@pytest.mark.parametrize("ca", [{"reused_authorizations": 100}], indirect=True)
+async def test_an_order_skips_the_domains_whose_last_validation_still_counts(
+    three_nodes: ThreeNodes, ca: Pebble
+) -> None:
+    await set_up(three_nodes, ca)
+    await three_nodes.run("POST", CERTIFICATE)
+    await three_nodes.call("PUT", "/nodes/n2/config", {"acmedomain0": "b.example.com"})
+    log = (await three_nodes.run("POST", CERTIFICATE, {"force": 1})).log
+    assert "still accepts the last validation of n2.example.com" in log and "validated b.example.com" in log
+    assert sorted((await installed(three_nodes))["san"]) == ["b.example.com", "n2.example.com"]
 
 
 async def test_a_ca_that_is_down_silent_or_unknown_costs_nothing_but_a_sentence(
@@ -334,6 +359,9 @@ async def test_the_schema_lists_debians_providers_with_their_settings(
     assert len(rows) > 140 and not rows.keys() & providers.EVALUATING
     assert [id for id, row in rows.items() if not row["schema"].get("fields")] == ["standalone", "mydevil"]
     assert rows["cf"]["schema"]["fields"]["CF_Token"] == {"description": "API Token", "type": "string"}
+    for id, name in (("desec", "DEDYN_TOKEN"), ("beget", "Beget_Username"), ("selectel", "SL_Pswd")):
+        assert name in rows[id]["schema"]["fields"], "this script's description is wrong or missing"
+    await add_plugin(three_nodes, "DEDYN_TOKEN=secret", "desec")
     scripts = await asyncio.to_thread(
         lambda: {p.stem: p.read_text() for p in providers.FOLDER.glob("dnsapi/*")}
     )
