@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import served_cluster
 from acme_world import EAB, Pebble, dns_provider, pebble, use_acme_sh
+from depth import soak_only
 from guest_steps import press
 from page_steps import open_section
 from playwright.sync_api import Browser, Page, expect
@@ -17,7 +18,7 @@ from three_nodes import DEADLINE_S
 
 from kvorum.acme import accounts
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [soak_only("needs a CA, real daemons and a browser"), pytest.mark.timeout(400)]
 WAIT_MS = DEADLINE_S * 1000
 
 

@@ -169,6 +169,7 @@ async def test_an_order_skips_the_domains_whose_last_validation_still_counts(
     assert sorted((await installed(three_nodes))["san"]) == ["b.example.com", "n2.example.com"]
 
 
+@soak_only("starts many processes")
 async def test_a_ca_that_is_down_silent_or_unknown_costs_nothing_but_a_sentence(
     three_nodes: ThreeNodes, ca: Pebble, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -202,6 +203,7 @@ async def test_a_ca_that_is_down_silent_or_unknown_costs_nothing_but_a_sentence(
     assert helpers() == []
 
 
+@soak_only("starts many processes")
 @pytest.mark.parametrize("ca", [{"needs_binding": True}], indirect=True)
 async def test_an_account_needs_the_terms_and_the_external_account_that_its_ca_asks_for(
     three_nodes: ThreeNodes, ca: Pebble
@@ -227,6 +229,7 @@ async def test_an_account_needs_the_terms_and_the_external_account_that_its_ca_a
             await cluster.call("GET", path, {"directory": ca.directory}, user="anna@pve")
 
 
+@soak_only("repeats an order with another key")
 async def test_an_account_with_an_rsa_key_orders_too(
     three_nodes: ThreeNodes, ca: Pebble, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,6 +292,7 @@ async def test_a_dns_plugin_validates_wildcards_and_aliases_and_its_password_sta
     assert list(cluster.root.glob("*/**/acme/*")) == []
 
 
+@soak_only("runs acme.sh four times")
 async def test_a_stopped_order_removes_its_record_and_keeps_the_certificate(
     three_nodes: ThreeNodes, ca: Pebble, provider: Provider
 ) -> None:
