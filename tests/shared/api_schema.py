@@ -77,7 +77,7 @@ def _routes(verb: str) -> list[tuple[re.Pattern[str], str]]:
     templates = [path for path, item in _document()["paths"].items() if verb.lower() in item]
     templates.sort(key=lambda path: [part.startswith("{") for part in path.split("/")])
     return [
-        (re.compile(re.sub(r"\{[\w-]+\}", "[^/]+", path.replace("{volume}", ".+"))), path)
+        (re.compile(re.sub(r"\{[\w-]+\}", "[^/]+", re.sub(r"\{(volume|cidr)\}", ".+", path))), path)
         for path in templates
     ]
 

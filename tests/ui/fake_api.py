@@ -17,6 +17,7 @@ import fake_cluster
 import fake_containers
 import fake_disks
 import fake_events
+import fake_firewall
 import fake_ha
 import fake_launch
 import fake_metrics
@@ -212,6 +213,7 @@ def application(world: World) -> web.Application:
     fake_notifications.add_routes(app, api)
     fake_containers.add_routes(app, api)
     fake_launch.add_routes(app, api)
+    fake_firewall.add_routes(app, api)
     fake_metrics.add_routes(app, api)
     fake_backup_jobs.add_routes(app, api)
     fake_problems.add_routes(app, api)

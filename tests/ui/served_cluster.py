@@ -25,6 +25,8 @@ from kvorum.server.page import BuiltPage
 
 T = TypeVar("T")
 TICKET = "PVE:root@pam:5F000000::unchecked"
+CLIENT = "198.51.100.7"
+"""The browser's address, as the daemons see it."""
 Retouch = Callable[[str, dict[str, Any], Any], Any]
 """Gets a request's path, its parameters and the daemon's answer. Returns the answer for the page."""
 
@@ -62,7 +64,8 @@ def _application(nodes: ThreeNodes, retouch: Retouch) -> web.Application:
             return replies.failure(KvorumError("HA already runs on all nodes."), "json")
         try:
             warnings: list[str] = []
-            answer = await nodes.answer(Identity("root@pam"), request.method, path, parameters, "", warnings)
+            root = Identity("root@pam", address=CLIENT)
+            answer = await nodes.answer(root, request.method, path, parameters, "", warnings)
             answer = retouch(path, parameters, answer)
             return replies.reply({"data": answer} | replies.warning_fields(warnings))
         except KvorumError as error:

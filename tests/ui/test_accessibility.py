@@ -43,6 +43,7 @@ DIALOGS = (
     ("#/guest/100/replication", "Add"),
     ("#/datacenter/backups", "Add"),
     ("#/datacenter/ha", "Add"),
+    ("#/guest/100/firewall", "Add"),
     ("#/datacenter/cluster", "Join Information"),
     ("#/node/pve", "Reboot"),
 )

@@ -38,7 +38,7 @@ def add(page: Page, item: str) -> None:
 def test_a_container_has_its_own_tabs_and_actions(page: Page, server: Any) -> None:
     page.get_by_role("treeitem", name="dns").click()
     tabs = ["Summary", "Console", "Resources", "Network", "Options", "Snapshots", "Backup", "Replication",
-            "Tasks"]  # fmt: skip
+            "Firewall", "Tasks"]  # fmt: skip
     expect(page.locator(".kv-tabs").get_by_role("tab")).to_have_text(tabs)
     expect(page.get_by_role("region", name="Status")).to_contain_text("192.0.2.130")
     expect(page.get_by_role("region", name="Configuration")).to_contain_text("debian, unprivileged")

@@ -304,7 +304,7 @@ def _tidy(property_schema: Mapping[str, Any], model_schema: Mapping[str, Any]) -
         tidied = {**model_schema["$defs"][reference.rpartition("/")[2]], **tidied}
     choices = [choice for choice in tidied.pop("anyOf", ()) if choice.get("type") != "null"]
     if len(choices) == 1:
-        tidied = {**choices[0], **tidied}
+        tidied = {**_tidy(choices[0], model_schema), **tidied}
     elif choices:
         tidied["anyOf"] = [_tidy(choice, model_schema) for choice in choices]
     if tidied.get("default", "") in (None, "", []):

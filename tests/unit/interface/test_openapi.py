@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import enum
 from dataclasses import dataclass
 from typing import Annotated, Any, NotRequired, TypedDict
 
@@ -148,3 +149,10 @@ def test_the_page_gets_types_for_typed_answers_only() -> None:
     assert "size: { size: number; tags: Array<string> };" in text
     assert "/loose" not in text
     assert "/partly" not in text
+
+
+def test_an_optional_enumeration_lists_its_values() -> None:
+    level = enum.StrEnum("level", "quiet loud")
+    parameters = create_model("Logged", __base__=Find, log=(level | None, None))
+    described = str(document([declare("GET", "/nodes/{node}/x", parameters=parameters)], "1"))
+    assert "['quiet', 'loud']" in described and "$defs" not in described

@@ -307,3 +307,29 @@ async def test_rules_go_into_a_clone_and_away_with_their_guest(three_nodes: Thre
     await three_nodes.run("DELETE", "/nodes/n1/qemu/100")
     assert text(three_nodes, "firewall/101.fw") == "[RULES]\n\nIN SSH(ACCEPT)\nIN SSH(ACCEPT)\n"
     assert three_nodes.store.read("firewall/100.fw") is None
+
+
+async def test_a_guests_status_has_the_three_switches(three_nodes: ThreeNodes) -> None:
+    write, call = three_nodes.store.write, three_nodes.call
+    await write("nodes/n1/qemu-server/100.conf", "net0: virtio=BC:24:11:00:00:01,firewall=1\n")
+    card = "name=eth{0},bridge=vmbr0,hwaddr=BC:24:11:00:01:0{0},firewall={0}"
+    await write("nodes/n1/lxc/200.conf", "".join(f"net{n}: {card.format(n)}\n" for n in (0, 1)))
+    status = await call("GET", f"/kvorum{VM}/status")
+    assert (status["cluster"], status["enabled"]) == ("off", 0)
+    assert status["cards"] == [{"key": "net0", "filter": "no-bridge"}]
+
+    await write(CLUSTER_FILE, ON)
+    await until(lambda: stored.is_armed(three_nodes.store))
+    await write(stored.CONSENT_FILE, stored.AWAITED)
+    assert (await call("GET", f"/kvorum{CT}/status"))["cluster"] == "unconfirmed"
+    for place in (DC, CT):
+        await call("PUT", f"{place}/options", {"enable": 1})
+    assert (await call("GET", f"/kvorum{CT}/status"))["enabled"]
+    await write("firewall/200.fw", f"{ON}[RULES]\nIN DROP -p nonsense\n")
+    assert await call("GET", f"/kvorum{CT}/status") == {
+        "state": "unavailable",
+        "cluster": "on",
+        "enabled": 1,
+        "cards": [{"key": "net0", "filter": "off"}, {"key": "net1", "filter": "on"}],
+        "outdated-files": ["firewall/200.fw"],
+    }

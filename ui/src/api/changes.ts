@@ -146,6 +146,7 @@ function staleByFile(path: string): KeyPrefix[] {
   if (vmid !== undefined) return GUEST_KEYS.map((prefix) => [prefix, Number(vmid)]);
   const node = CERTIFICATE_FILE.exec(path)?.[1];
   if (node !== undefined) return [["certificate", node], ["join"]];
+  if (path.endsWith(".fw") || path.startsWith("firewall/")) return [["firewall"]];
   if (path.startsWith("ha/")) return [["ha"]];
   return KEYS_BY_FILE.get(path) ?? [];
 }

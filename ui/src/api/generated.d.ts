@@ -2136,6 +2136,15 @@ export interface Answers {
       "icmp-type"?: number;
     }>;
   };
+  "GET /kvorum/nodes/{}/lxc/{}/firewall/status": {
+    data: {
+      state: "off" | "running" | "stopped" | "failed" | "unavailable";
+      cluster: "on" | "off" | "unconfirmed";
+      enabled: 0 | 1;
+      cards: Array<{ key: string; filter: "on" | "off" | "no-bridge" | "no-kernel" }>;
+      "outdated-files": Array<string>;
+    };
+  };
   "POST /kvorum/nodes/{}/lxc/{}/fsck": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/fstrim": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/mount": { data: string };
@@ -2202,6 +2211,15 @@ export interface Answers {
       dport?: number;
       "icmp-type"?: number;
     }>;
+  };
+  "GET /kvorum/nodes/{}/qemu/{}/firewall/status": {
+    data: {
+      state: "off" | "running" | "stopped" | "failed" | "unavailable";
+      cluster: "on" | "off" | "unconfirmed";
+      enabled: 0 | 1;
+      cards: Array<{ key: string; filter: "on" | "off" | "no-bridge" | "no-kernel" }>;
+      "outdated-files": Array<string>;
+    };
   };
   "POST /kvorum/nodes/{}/qemu/{}/import": { data: string };
   "POST /kvorum/nodes/{}/qemu/{}/import-disk": { data: string };

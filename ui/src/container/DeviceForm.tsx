@@ -217,6 +217,7 @@ function Card(props: Props) {
         { ...fields.gw, isDisabled: !isStatic(ip) },
         { name: "ip6", label: f.ip6, hint: f.ip6Hint, ...half },
         { name: "gw6", label: f.gw6, isDisabled: !isStatic(ip6), ...half },
+        { name: "firewall", label: t.tab.firewall, kind: "check", hint: t.hardware.firewallHint },
         fields.tag,
         { name: "rate", label: t.hardware.rate, unit: "MB/s", isRare: true, ...half },
         { name: "hwaddr", label: t.hardware.mac, placeholder: t.hardware.macMade, isRare: true },
@@ -229,6 +230,7 @@ function Card(props: Props) {
           ...(!isStatic(values.ip) && { gw: "" }),
           ...(!isStatic(values.ip6) && { gw6: "" }),
           ...(managed && { "host-managed": "1" }),
+          firewall: flag(values.firewall),
           link_down: flag(values.link_down),
         })
       }

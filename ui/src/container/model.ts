@@ -57,7 +57,7 @@ export function describe({ kind, key }: Device, settings: Values, t: Dictionary,
 const pairs = (values: Values): string[] => Object.entries(values).map((pair) => pair.join(" "));
 
 function describeCard(value: string, t: Dictionary, c: ContainerText): string {
-  const { name, bridge, hwaddr, ip, tag, rate, link_down, ...rest } = readProperties(value, "");
+  const { name, bridge, hwaddr, ip, tag, rate, firewall, link_down, ...rest } = readProperties(value, "");
   return [
     `${name ?? ""} ${bridge === undefined ? c.noBridge : t.hardware.onBridge(bridge)}`,
     ip === "dhcp" ? "DHCP" : ip,
@@ -65,6 +65,7 @@ function describeCard(value: string, t: Dictionary, c: ContainerText): string {
     tag && `VLAN ${tag}`,
     rate && `${rate} MB/s`,
     hwaddr,
+    firewall === "1" && t.tab.firewall,
     link_down === "1" && t.hardware.unplugged,
   ]
     .filter(Boolean)

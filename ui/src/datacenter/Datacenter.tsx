@@ -34,6 +34,7 @@ const CertificatesTab = laterView(async () => (await import("../settings/Certifi
 const PoolsTab = laterView(async () => (await import("../pools/PoolsTab")).PoolsTab);
 const MappingsTab = laterView(async () => (await import("../mappings/MappingsTab")).MappingsTab);
 const RealmsTab = laterView(async () => (await import("../realms/RealmsTab")).RealmsTab);
+const FirewallTab = laterView(async () => (await import("../firewall/FirewallTab")).ClusterFirewall);
 const MetricsTab = laterView(async () => (await import("../metrics/MetricsTab")).MetricsTab);
 const NotificationsTab = laterView(
   async () => (await import("../notifications/NotificationsTab")).NotificationsTab,
@@ -85,6 +86,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
     pools: () => <PoolsTab cluster={cluster} />,
     mappings: () => <MappingsTab cluster={cluster} />,
     notifications: () => <NotificationsTab />,
+    firewall: () => <FirewallTab cluster={cluster} />,
     metrics: () => <MetricsTab cluster={cluster} />,
     options: () => <ClusterOptionsTab cluster={cluster} />,
     certificates: () => <CertificatesTab cluster={cluster} />,

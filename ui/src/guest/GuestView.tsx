@@ -56,6 +56,7 @@ const OptionsTab = laterView(async () => (await import("../options/OptionsTab"))
 const SnapshotsTab = laterView(async () => (await import("../snapshots/SnapshotsTab")).default);
 const BackupTab = laterView(async () => (await import("../backup/BackupTab")).default);
 const ReplicationTab = laterView(async () => (await import("../replication/ReplicationTab")).default);
+const FirewallTab = laterView(async () => (await import("../firewall/FirewallTab")).GuestFirewall);
 const Recovery = laterView(async () => (await import("../replication/Recovery")).Recovery);
 
 /** The privileges that allow changes in each tab. Any one of them is enough. */
@@ -68,6 +69,7 @@ const EDIT_PRIVILEGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
   snapshots: ["VM.Snapshot", "VM.Snapshot.Rollback"],
   backup: ["VM.Backup"],
   replication: ["VM.Replicate"],
+  firewall: ["VM.Config.Network"],
 };
 
 interface Props {
@@ -117,6 +119,7 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
     snapshots: () => <SnapshotsTab guest={guest} refusal={refusal} />,
     backup: () => <BackupTab guest={guest} nodes={cluster.nodes} refusal={refusal} />,
     replication: () => <ReplicationTab guest={guest} cluster={cluster} refusal={refusal} />,
+    firewall: () => <FirewallTab guest={guest} cluster={cluster} refused={refusal("VM.Config.Network")} />,
     tasks: () => <TasksPanel scope={scope} emptyText={emptyText} />,
   };
   return (

@@ -88,7 +88,7 @@ function formatSize(size: string): string {
 
 function describeNic(value: string, t: Dictionary): string {
   const { model, mac, options } = readNic(value);
-  const { bridge, link_down, tag, rate, ...rest } = options;
+  const { bridge, firewall, link_down, tag, rate, ...rest } = options;
   return [
     model,
     mac,
@@ -96,6 +96,7 @@ function describeNic(value: string, t: Dictionary): string {
     tag && `VLAN ${tag}`,
     rate && `${rate} MB/s`,
     ...Object.entries(rest).map(([key, option]) => `${key} ${option}`),
+    firewall === "1" && t.tab.firewall,
     link_down === "1" && t.hardware.unplugged,
   ]
     .filter(Boolean)

@@ -196,6 +196,13 @@ export function NicFields({ node, nic, onChange, error }: NicProps) {
         />
       </div>
       <CheckField
+        id="firewall"
+        label={t.tab.firewall}
+        description={t.hardware.firewallHint}
+        checked={nic.options.firewall === "1"}
+        onChange={(on) => set("firewall", on ? "1" : undefined)}
+      />
+      <CheckField
         id="link_down"
         label={t.hardware.cableOut}
         checked={nic.options.link_down === "1"}

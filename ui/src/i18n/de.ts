@@ -106,6 +106,7 @@ export const de: Dictionary = {
     tasks: "Tasks",
     disks: "Datenträger",
     network: "Netzwerk",
+    firewall: "Firewall",
     shell: "Shell",
     console: "Konsole",
     hardware: "Hardware",

@@ -148,6 +148,7 @@ export const deGuest: Shape<typeof enGuest> = {
     macMade: "automatisch",
     vlan: "VLAN",
     rate: "Limit (MB/s)",
+    firewallHint: "Die Regeln im Tab Firewall gelten für diese Karte.",
     cableOut: "Kabel gezogen",
   },
   options: {

@@ -32,6 +32,7 @@ export const deLists: Shape<typeof enLists> = {
       replication: "replikat drbd spiegel",
       ha: "hochverfügbarkeit regeln gruppen failover affinität fencing watchdog",
       notifications: "e-mail email smtp webhook gotify ntfy telegram discord slack alarm matcher",
+      firewall: "ports nftables ipset alias",
       metrics: "monitoring überwachung prometheus grafana influxdb graphite opentelemetry",
       mappings: "passthrough durchreichen zuordnungen pci gpu grafikkarte usb virtiofs",
       realms: "ldap active directory openid oidc sso sync anmeldung",

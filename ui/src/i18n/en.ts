@@ -104,6 +104,7 @@ export const en = {
     tasks: "Tasks",
     disks: "Disks",
     network: "Network",
+    firewall: "Firewall",
     shell: "Shell",
     console: "Console",
     hardware: "Hardware",

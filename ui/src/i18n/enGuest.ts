@@ -145,6 +145,7 @@ export const enGuest = {
     macMade: "automatic",
     vlan: "VLAN",
     rate: "Limit (MB/s)",
+    firewallHint: "The rules of the tab Firewall apply to this card.",
     cableOut: "Cable unplugged",
   },
   options: {

@@ -32,6 +32,7 @@ export const enLists = {
       replication: "replica drbd mirror",
       ha: "high availability rules groups failover affinity fencing watchdog",
       notifications: "email mail smtp webhook gotify ntfy telegram discord slack alerts matcher",
+      firewall: "ports nftables ipset alias",
       metrics: "monitoring prometheus grafana influxdb graphite opentelemetry",
       mappings: "passthrough pci gpu usb virtiofs",
       realms: "ldap active directory openid oidc sso sync login",

@@ -25,6 +25,7 @@ import { isInMaintenance, type Cluster, type Node } from "../tree/model";
 
 const DisksTab = laterView(async () => (await import("../disks/DisksTab")).DisksTab);
 const NetworkTab = laterView(async () => (await import("../network/NetworkTab")).default);
+const FirewallTab = laterView(async () => (await import("../firewall/FirewallTab")).NodeFirewall);
 const PciDevicesTab = laterView(async () => (await import("../mappings/PciDevicesTab")).PciDevicesTab);
 const UpdatesTab = laterView(async () => (await import("./UpdatesTab")).UpdatesTab);
 const Journal = laterView(async () => (await import("../logs/Journal")).Journal);
@@ -49,6 +50,7 @@ export function NodeView({
     summary: () => <Summary node={node} cluster={cluster} status={status.data} canAudit={canAudit} />,
     disks: () => <DisksTab node={node.name} cluster={cluster} />,
     network: () => <NetworkTab node={node.name} />,
+    firewall: () => <FirewallTab node={node.name} cluster={cluster} />,
     devices: () => <PciDevicesTab node={node.name} />,
     updates: () => <UpdatesTab node={node.name} />,
     shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} place={{ node: node.name }} />,

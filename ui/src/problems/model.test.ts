@@ -35,6 +35,10 @@ test("a link leads to the view that has the remedy, and else to the object", () 
   expect(place("fence-agent-missing", "node", "n1")).toEqual({ view: "datacenter", tab: "ha" });
   const typo = place("entry-without-effect", "cluster", "", { file: "/etc/pve/jobs.cfg" });
   expect(typo).toEqual({ view: "datacenter", tab: "backups" });
+  const inFile = (file: string) => place("entry-without-effect", "cluster", "", { file: `/etc/pve/${file}` });
+  expect(inFile("firewall/cluster.fw")).toEqual({ view: "datacenter", tab: "firewall" });
+  expect(inFile("firewall/100.fw")).toEqual({ view: "guest", vmid: 100, tab: "firewall" });
+  expect(inFile("nodes/n1/host.fw")).toEqual({ view: "node", node: "n1", tab: "firewall" });
   expect(place("of-a-later-version", "node", "n1")).toEqual({ view: "node", node: "n1" });
 });
 

@@ -159,7 +159,8 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^device-/, { guest: "hardware", node: "devices" }],
   [/^guest-cannot-start$|^container-volume/, { guest: "hardware" }],
   [/^(move-unconfirmed|root-without-password|sandbox-unavailable)$/, { node: "shell" }],
-  [/^firewall-(unconfirmed|old-nodes|stopped|not-loaded|kernel)$/, { datacenter: "nodes" }],
+  [/^firewall-(unconfirmed|old-nodes)$/, { datacenter: "firewall" }],
+  [/^firewall-/, { guest: "firewall", node: "firewall" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],
   [/^update-/, { node: "updates" }],
@@ -197,6 +198,7 @@ const FILE_TABS: readonly (readonly [RegExp, Tab<"datacenter">])[] = [
   [/\bjobs\.cfg$/, "backups"],
   [/\breplication\.cfg$/, "replication"],
   [/\bnotifications\.cfg$/, "notifications"],
+  [/\bcluster\.fw$/, "firewall"],
   [/\bstatus\.cfg$/, "metrics"],
   [/\buser\.cfg$/, "users"],
   [/\bdomains\.cfg$/, "realms"],
@@ -211,6 +213,9 @@ export const viewsFor = (code: string): Views | undefined =>
 export function placeOf({ code, object, nodes, values }: Problem, cluster: Cluster): Route | undefined {
   const tab = FILE_TABS.find(([pattern]) => pattern.test(String(values.file)))?.[1];
   if (tab !== undefined) return { view: "datacenter", tab };
+  const [, vmid, host] = /(?:\/(\d+)|([^/]+)\/host)\.fw$/.exec(String(values.file)) ?? [];
+  if (vmid !== undefined) return { view: "guest", vmid: Number(vmid), tab: "firewall" };
+  if (host !== undefined) return { view: "node", node: host, tab: "firewall" };
   const views = viewsFor(code);
   if (object.type === "guest" && (views?.guest ?? !views))
     return { view: "guest", vmid: Number(object.id), tab: views?.guest };

@@ -20,6 +20,8 @@ export interface FieldSpec {
   options?: readonly Option[];
   hint?: string;
   placeholder?: string;
+  /** The id of a `<datalist>` with suggestions. */
+  list?: string;
   isRequired?: boolean;
   /** The text that the user must type before the form can be sent, such as the name of what is erased. */
   mustBe?: string;
@@ -137,7 +139,7 @@ function Input({ spec, value, error, onChange }: InputProps) {
     );
   }
   if (kind === undefined || kind === "whole")
-    return <Field {...common} holds={spec.unit ?? kind} placeholder={placeholder} />;
+    return <Field {...common} holds={spec.unit ?? kind} placeholder={placeholder} list={spec.list} />;
   if (kind === "secret") return <Field {...common} secret="new-password" placeholder={placeholder} />;
   const described = { id, value, "aria-describedby": hint || error ? `${id}-help` : undefined };
   return (

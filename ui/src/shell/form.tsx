@@ -89,6 +89,7 @@ interface FieldProps {
   error?: string | undefined;
   isDisabled?: boolean;
   placeholder?: string;
+  list?: string;
   autoFocus?: boolean;
 }
 

@@ -16,7 +16,7 @@ const SECTIONS = {
   protection: ["coverage", "backups", "replication", "ha"],
   activity: ["tasks", "log", "journal"],
   access: ["users", "permissions", "tokens", "realms", "pools"],
-  settings: ["cluster", "notifications", "metrics", "mappings", "certificates", "options"],
+  settings: ["cluster", "firewall", "notifications", "metrics", "mappings", "certificates", "options"],
 } as const;
 
 export type Section = keyof typeof SECTIONS;
@@ -28,7 +28,7 @@ export const SECTION_NAMES = Object.keys(SECTIONS) as Section[];
  */
 export const TABS = {
   datacenter: Object.values(SECTIONS).flat(),
-  node: ["summary", "disks", "network", "devices", "updates", "shell", "tasks", "journal"],
+  node: ["summary", "disks", "network", "firewall", "devices", "updates", "shell", "tasks", "journal"],
   guest: [
     "summary",
     "console",
@@ -40,6 +40,7 @@ export const TABS = {
     "snapshots",
     "backup",
     "replication",
+    "firewall",
     "tasks",
   ],
 } as const;
@@ -65,6 +66,7 @@ const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
   coverage: [["/", "Sys.Audit"]],
   backups: [["/", "Sys.Audit"]],
   ha: [["/", "Sys.Audit"]],
+  firewall: [["/", "Sys.Audit"]],
   notifications: [["/", "Mapping.Audit"]],
   metrics: [["/", "Sys.Audit"]],
   mappings: [["/mapping/*", "Mapping.Audit", "Mapping.Modify"]],
@@ -84,6 +86,7 @@ const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
 const NODE_NEEDS: Partial<Record<Tab<"node">, string>> = {
   disks: "Sys.Audit",
   network: "Sys.Audit",
+  firewall: "Sys.Audit",
   devices: "Sys.Audit",
   updates: "Sys.Audit",
   shell: "Sys.Console",

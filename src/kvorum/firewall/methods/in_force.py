@@ -11,9 +11,10 @@ from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
-from kvorum.firewall import nft, packet_log, values
+from kvorum.firewall import nft, packet_log, stored, values
 from kvorum.firewall.chains import card_chains, node_chains
-from kvorum.firewall.model import ICMP, ICMPV6, PORT_PROTOCOLS, Direction
+from kvorum.firewall.document import Level
+from kvorum.firewall.model import CLUSTER_FILE, ICMP, ICMPV6, PORT_PROTOCOLS, Direction
 from kvorum.firewall.steps import Chain, Origin, Packet
 from kvorum.guests.parameters import GuestPath
 from kvorum.guests.registry import Registry
@@ -45,6 +46,7 @@ Reason = Literal[
     "synflood", "off-cluster", "off-node", "off-guest", "off-card", "no-rules",
 ]  # fmt: skip
 Way = Literal["in", "out", "forward"]
+NodeState = Literal["off", "running", "stopped", "failed", "unavailable"]
 Verdict = Literal["ACCEPT", "DROP", "REJECT"]
 
 FirewallOrigin = TypedDict(
@@ -71,7 +73,7 @@ FirewallAnswer = TypedDict(
 FirewallStatus = TypedDict(
     "FirewallStatus",
     {
-        "state": Literal["off", "running", "stopped", "failed", "unavailable"],
+        "state": NodeState,
         "stopped": bool,
         "error": NotRequired[str],
         "version": int,
@@ -82,6 +84,23 @@ FirewallStatus = TypedDict(
         "networks": list[str],
         "peers": list[str],
         "servers": list[str],
+    },
+)
+
+
+class FirewallCard(TypedDict):
+    key: str
+    filter: Literal["on", "off", "no-bridge", "no-kernel"]
+
+
+GuestFirewallStatus = TypedDict(
+    "GuestFirewallStatus",
+    {
+        "state": NodeState,
+        "cluster": Literal["on", "off", "unconfirmed"],
+        "enabled": bool,
+        "cards": list[FirewallCard],
+        "outdated-files": list[str],
     },
 )
 
@@ -210,6 +229,31 @@ async def status(ctx: Context, p: NodePath) -> FirewallStatus:
     return row
 
 
+async def guest_status(ctx: Context, p: GuestPath) -> GuestFirewallStatus:
+    """Get whether a GUEST is filtered: its node's state, and the switches of cluster, guest and cards."""
+    loader, read, own = _loader(ctx), stored.reader(ctx.store), stored.Target(Level.GUEST, str(p.vmid))
+    await loader.sync()
+    files = loader.files
+    guest = (files.guests.get(p.vmid) if files else None) or own.resolved(read)
+    is_waiting = stored.enables(read(CLUSTER_FILE)) and not stored.is_armed(ctx.store)
+    return {
+        "state": loader.state.value,
+        "cluster": "on" if files else "unconfirmed" if is_waiting else "off",
+        "enabled": guest.options.enable,
+        "cards": [_card(loader, port) for port in _ports(ctx, p.vmid)[1]],
+        "outdated-files": [path for path in (CLUSTER_FILE, own.path) if files and path in files.outdated],
+    }
+
+
+def _card(loader: Loader, port: Port) -> FirewallCard:
+    if not port.has_firewall:
+        return {"key": port.key, "filter": "off"}
+    if port.nic.bridge is None and port.name.startswith("tap"):
+        return {"key": port.key, "filter": "no-bridge"}
+    lacks_kernel = loader.enforces(None) and not loader.enforces(port)
+    return {"key": port.key, "filter": "no-kernel" if lacks_kernel else "on"}
+
+
 @_on_node("POST", f"{_NODE}/reload", _MODIFY)
 async def reload(ctx: Context, p: NodePath) -> FirewallStatus:
     """Load the firewall's rules anew, in one step. This resets their counters, and does not end a stop."""
@@ -269,15 +313,21 @@ async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
     return answer
 
 
-def _port(ctx: Context, vmid: int, key: str | None) -> Port | None:
+def _ports(ctx: Context, vmid: int) -> tuple[str, list[Port]]:
+    """Returns a guest's label, and its cards as they are now. A pending change does not count."""
     from kvorum.firewall.plan import ports_of
     from kvorum.guests.lifecycle.manager import GuestManager
 
     manager = ctx.service(GuestManager)
     config = running.config if (running := manager.running(vmid)) else manager.registry.config(vmid)
-    port = next((port for port in ports_of(config) if key in (None, port.key)), None)
+    return config.label, list(ports_of(config))
+
+
+def _port(ctx: Context, vmid: int, key: str | None) -> Port | None:
+    label, ports = _ports(ctx, vmid)
+    port = next((port for port in ports if key in (None, port.key)), None)
     if port is None and key:
-        raise ParameterError({"iface": f"{config.label} has no network card '{key}'"})
+        raise ParameterError({"iface": f"{label} has no network card '{key}'"})
     return port
 
 
@@ -424,6 +474,7 @@ def _declare(
 
 
 for _type in GuestType:
+    _declare(_type, "/kvorum/nodes/{node}/TYPE/{vmid}/firewall/status", "VM.Audit", guest_status)
     _declare(_type, "/kvorum/nodes/{node}/TYPE/{vmid}/firewall/explain", "VM.Audit", explain_guest)
     _declare(_type, "/kvorum/nodes/{node}/TYPE/{vmid}/firewall/hits", "VM.Audit", guest_hits)
     _declare(_type, "/kvorum/nodes/{node}/TYPE/{vmid}/firewall/packets", "VM.Console", guest_packets)
