@@ -74,7 +74,7 @@ def catalogue(cluster: Cluster, tmp_path: Path) -> Iterator[None]:
         yield
 
 
-def test_a_launched_debian_answers_ssh_and_depends_on_nothing(cluster: Cluster, catalogue: None) -> None:
+def test_a_launched_debian_answers_ssh_replicates_and_migrates(cluster: Cluster, catalogue: None) -> None:
     cluster.run_ok("n1", "sh", "-c", "test -f /root/key || ssh-keygen -q -t ed25519 -N '' -f /root/key")
     launch = ("qm", "launch", "debian", "--storage", "local", "--sshkeys", "/root/key.pub", "--memory", "768")
     options = ("--vmid", str(FIRST), "--name", "web", "--disk-size", "4G", "--wait", "500")
@@ -109,5 +109,6 @@ def test_a_launched_debian_answers_ssh_and_depends_on_nothing(cluster: Cluster, 
     for vmid in (FIRST, SECOND):
         cluster.run_ok("n1", "qm", "migrate", str(vmid), "n2", timeout_s=300)
         assert "base-99" not in cluster.run_ok("n2", "qm", "config", str(vmid))
-    assert "removed 'local:99/base-99" in cluster.run_ok("n1", "qm", "images", "remove", "debian")
+    # The migration has turned the linked clone on n1 into the VM's replica.
+    assert f"a replica of VM {SECOND}" in cluster.run_ok("n1", "qm", "images", "remove", "debian")
     cluster.run_ok("n2", "pvesr", "delete", f"{SECOND}-0", "--force", "1")
