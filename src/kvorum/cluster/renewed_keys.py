@@ -65,3 +65,13 @@ def custom_certificate_warnings(store: Store) -> list[str]:
         for node in sorted(store.names("nodes"))
         if store.read(f"nodes/{node}/{OWN}.key") is not None
     ]
+
+
+def acme_warnings(store: Store) -> list[str]:
+    """Returns a warning if the cluster has ACME's secrets. With those, anybody can get new certificates."""
+    warning = (
+        "The ACME accounts and plugins were not replaced, and their secrets are on every node's disk. Run "
+        "'pvenode acme cert revoke' on each node that uses them. Then deactivate the accounts, register new "
+        "ones, change the DNS providers' credentials, and run 'pvenode acme cert order'."
+    )
+    return [warning] if store.names("priv/acme") else []

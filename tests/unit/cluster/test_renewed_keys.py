@@ -86,3 +86,9 @@ async def test_the_heartbeat_key_stays_if_a_node_does_not_confirm_the_next_key(c
     key = ctx.store.read("priv/ha.key")
     assert key is not None and key.data == bytes(32)
     assert ctx.store.read("priv/ha.key.next") is None
+
+
+async def test_an_acme_account_stays_and_causes_a_warning(ctx: Context) -> None:
+    await ctx.store.write("priv/acme/default", b"leaked")
+    (warning,) = (await renew(ctx, NoParameters()))["warnings"]
+    assert "deactivate the accounts" in warning and ctx.store.read("priv/acme/default") is not None

@@ -12,7 +12,7 @@ from kvorum.cluster.corosync_key import COPY, copy_key, renew_corosync_key
 from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.heartbeat_key import renew_heartbeat_key
 from kvorum.cluster.methods.models import configured
-from kvorum.cluster.renewed_keys import custom_certificate_warnings, renew_keys
+from kvorum.cluster.renewed_keys import acme_warnings, custom_certificate_warnings, renew_keys
 from kvorum.core.errors import KvorumError
 from kvorum.interface import (
     Command,
@@ -51,7 +51,7 @@ async def renew(ctx: Context, p: NoParameters) -> Renewed:
     certificates are not replaced. The result has a warning for each key that stays in use.
     """
     nodes = await renew_keys(ctx.store, ctx.identity.name)
-    warnings = custom_certificate_warnings(ctx.store)
+    warnings = custom_certificate_warnings(ctx.store) + acme_warnings(ctx.store)
     try:
         await renew_heartbeat_key(ctx.store, ctx.identity.name)
     except KvorumError as error:
