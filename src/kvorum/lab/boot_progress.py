@@ -13,8 +13,8 @@ from kvorum.lab import plan
 
 QUIET_S = 60.0
 """How long a machine may show no progress."""
-WORK_S = 0.5
-"""The processor time that counts as progress. The daemons of a waiting node use less within ``QUIET_S``."""
+WORK_S = 2.0
+"""The processor time that counts as progress. A waiting node's daemons use 0.6 s within ``QUIET_S``."""
 _COLOURS = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\x1b\].*?(?:\x1b\\|\x07)")
 
 

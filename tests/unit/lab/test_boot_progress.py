@@ -11,8 +11,8 @@ from kvorum.lab.boot_progress import Sample, failure, latest_progress, reason_to
     ("machine", "ending"),
     [
         (lambda t: (min(t, 5), 100), (65, "it made no progress for 60 s")),
-        (lambda t: (min(t, 5) + t * 0.003, 100), (65, "it made no progress for 60 s")),
-        (lambda t: (min(t, 300) / 64, 100), (349, "it made no progress for 60 s")),
+        (lambda t: (min(t, 5) + t * 0.011, 100), (65, "it made no progress for 60 s")),
+        (lambda t: (min(t, 300) / 16, 100), (349, "it made no progress for 60 s")),
         (lambda t: (0, min(t, 200) // 50), (260, "it made no progress for 60 s")),
         (lambda t: (t, t), (900, "it was still busy after 900 s")),
     ],
