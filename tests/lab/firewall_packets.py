@@ -34,7 +34,7 @@ from kvorum.firewall.steps import Chain, Packet
 from kvorum.firewall.values import network
 
 IN, OUT = Direction.IN, Direction.OUT
-NEW_NETWORK = 0x4000_0000
+NEW_NETWORK, NEW_MOUNTS = 0x4000_0000, 0x2_0000
 LIBC = ctypes.CDLL(None, use_errno=True)
 INSIDE = {4: ("192.0.2.1", "192.0.2.9", "192.0.2.200"), 6: ("2001:db8::1", "2001:db8::9", "2001:db8::2:0")}
 OUTSIDE = {
@@ -506,6 +506,8 @@ async def daemon() -> None:
     async def soon(condition: Callable[[], object], what: str) -> None:
         await asyncio.to_thread(until, condition, what)
 
+    assert LIBC.unshare(NEW_MOUNTS) == 0, os.strerror(ctypes.get_errno())
+    run("mount --make-rprivate /; mount -t sysfs sysfs /sys")  # which then shows this namespace's bridge
     quiet_pair("eth0", "world", MACS[0])
     run("ip address add 192.0.2.1/24 dev eth0; ip route add default dev eth0")
     run("ip link add vmbr0 up type bridge")

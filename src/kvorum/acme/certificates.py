@@ -139,7 +139,7 @@ class Certificates:
         self.last = attempt
         saved = replace(attempt, error="pvedaemon ended during the order") if is_running else attempt
         try:
-            await asyncio.to_thread(durable.write, self._state, msgspec.json.encode(saved))
+            await durable.in_thread(durable.write, self._state, msgspec.json.encode(saved))
         except OSError as error:  # a full disk must not let the certificate expire
             logger.warning("can't save the state of the certificate's renewal: %s", error)
 

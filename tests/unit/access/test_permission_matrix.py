@@ -196,6 +196,9 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
     }
     assert open_to_all == {
         ("GET", "/kvorum/storage-kinds"),
+        ("GET", "/kvorum/nodes/{node}/vm-images"),  # names, without addresses
+        ("GET", "/kvorum/nodes/{node}/launch"),  # the caller's own defaults and launches
+        ("POST", "/kvorum/nodes/{node}/launch"),  # checks the rights to create the VM
         *((verb, "/kvorum/firewall/trial") for verb in ("GET", "POST", "DELETE")),  # the caller's own change
         (
             "GET",

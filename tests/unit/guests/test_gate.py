@@ -65,7 +65,8 @@ async def test_a_reader_gives_way_to_whatever_needs_the_disks(
     reasons = await start_reader(gate)
     assert gate.busy(100) is None
     async with gate.hold(operation(kind)):
-        assert len(reasons) == gate.use_count(100) == (kind not in WITHOUT_DISKS)
+        assert len(reasons) == (kind not in WITHOUT_DISKS)
+        assert gate.use_count(100) == (kind not in {*WITHOUT_DISKS, Kind.BACKUP, Kind.CLONE})
 
 
 async def test_a_refused_operation_does_not_disturb_a_reader() -> None:

@@ -145,7 +145,7 @@ async def server() -> AsyncIterator[str]:
 
 async def test_a_file_is_fetched_and_its_progress_reported(server: str, tmp_path: Path) -> None:
     offer = await query_file_info(f"{server}/x.iso", True)
-    assert offer == ("x.iso", "application/x-iso9660-image", len(DATA))
+    assert offer == ("x.iso", "application/x-iso9660-image", len(DATA), 0)
     progress: list[float] = []
     arrival = incoming_file(tmp_path / "x.iso", "sha1")
     async with fetching(f"{server}/x.iso", True, "", progress.append) as (_, chunks):
