@@ -26,7 +26,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import node_paths
 from kvorum.node.setup import answers as answer_file
 from kvorum.node.setup.answers import Answers
-from kvorum.node.setup.plan import Step, plan
+from kvorum.node.setup.plan import Step, plan, remarks
 from kvorum.node.setup.proposal import Proposal
 
 RESTART_S = 300.0
@@ -83,6 +83,8 @@ def _agreed_steps(client: Client, file: str, *, is_dry: bool) -> list[Step]:
             steps = plan(proposal, given)
         except KvorumError as error:
             raise CommandFailure(f"{file}: {error}") from None
+        for remark in remarks(proposal, given):
+            print(f"WARN: {remark}", file=sys.stderr)
     else:
 
         def fingerprint_of(host: str) -> str:

@@ -126,3 +126,11 @@ def test_a_target_that_the_joined_cluster_has_is_not_added_again(server, tmp_pat
     target = '[notifications]\nservice = "ntfy"\ntopic = "kvorum-x7"'
     assert from_file(tmp_path, f"bridge = false\n{cluster}\n{target}") == 0
     assert posts(server) == ["/cluster/config/join"]
+
+
+def test_a_card_that_is_not_used_gets_a_remark(server, tmp_path: Path, capsys) -> None:
+    bridged = replace(FACTS, network=replace(FACTS.network, bridge="vmbr0"))
+    server.answer(STATE, {"daemon": 1, "proposal": propose(bridged)})
+    assert from_file(tmp_path, 'bridge = "eth9"', "--dry-run") == 0
+    assert "already has the bridge vmbr0, so the card 'eth9'" in capsys.readouterr().err
+    assert from_file(tmp_path, "bridge = true", "--dry-run") == 0 and capsys.readouterr().err == ""

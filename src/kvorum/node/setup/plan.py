@@ -1,6 +1,6 @@
 """Turns a proposal and the user's answers into the steps that are still to do. Does no I/O.
 
-All answers are checked before the first step. The join comes before the storage and the notifications,
+The answers are checked before the first step. The join comes before the storage and the notifications,
 because it replaces the node's settings with the cluster's.
 """
 
@@ -63,6 +63,15 @@ def plan(proposal: Proposal, answers: Answers, typed: Choice | None = None) -> l
         *([_storage(proposal, own, choice, name)] if choice else ()),
         *(_notifications(proposal, answers.notifications) if answers.notifications is not None else ()),
     ]
+
+
+def remarks(proposal: Proposal, answers: Answers) -> Iterator[str]:
+    """Yields a sentence for each answer that is neither checked nor used."""
+    if proposal["bridge"] and isinstance(card := answers.bridge, str) and card:
+        yield (
+            f"this server already has the bridge {proposal['bridge']}, so the card '{visible(card)}' is "
+            "neither checked nor changed"
+        )
 
 
 def describe(source: SetupSource) -> str:
