@@ -20,6 +20,7 @@ from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
 from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.access.files.user_cfg import UserConfig
+from kvorum.core.errors import KvorumError
 from kvorum.store import (
     Edit,
     Operation,
@@ -146,12 +147,15 @@ def _text(store: Store, path: str) -> str:
 
 
 async def put_in_pool(store: Store, pool: str, vmid: int, *, who: str) -> None:
-    """Add a guest to a pool.
+    """Add a new guest to a pool, unless it is a member.
 
-    Raises ``KvorumError`` if the pool does not exist, or if the guest is already in a pool.
+    Raises ``KvorumError`` if the pool no longer exists, or if the guest is in another pool.
     """
 
     def edit(draft: Draft) -> None:
-        draft.users = add_members(draft.users, pool, (vmid,), ())
+        if (entry := draft.users.pools.get(pool)) is None:
+            raise KvorumError(f"guest {vmid} exists, but its pool '{pool}' was deleted meanwhile")
+        if vmid not in entry.vms:
+            draft.users = add_members(draft.users, pool, (vmid,), ())
 
     await change(store, edit, who=who)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     )
     from kvorum.storage.half_made import IncompleteVolumes
     from kvorum.storage.images.direct_io import supports_guest_direct_io
-    from kvorum.storage.images.inspection import check_importable, inspect
+    from kvorum.storage.images.inspection import check_complete, check_importable, inspect
     from kvorum.storage.images.operations import Progress, convert, make_durable
     from kvorum.storage.images.protocol import has_file, protocol_options
     from kvorum.storage.imports.ova import part
@@ -71,6 +71,7 @@ __all__ = [
     "UsedStorage",
     "Verification",
     "Volume",
+    "check_complete",
     "check_importable",
     "convert",
     "has_file",
@@ -99,7 +100,7 @@ __getattr__ = lazy_getattr(
         ),
         "half_made": "IncompleteVolumes",
         "images.operations": "Progress convert make_durable",
-        "images.inspection": "check_importable inspect",
+        "images.inspection": "check_complete check_importable inspect",
         "kind": "StorageKind",
         "model": "Capabilities Part SnapshotBy Source StorageStatus Verification Volume snapshot_name",
         "imports.ova": "part read_appliance=read",

@@ -24,6 +24,7 @@ from tenants import Rights
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.vm.images import downloads
+from kvorum.guests.vm.images.launch import Launcher
 from kvorum.interface import Context, Identity, Work
 from kvorum.server import packages
 from kvorum.storage import NoSpace, StorageStatus
@@ -44,12 +45,13 @@ class World:
         self.node = Node("n1", root / "n", self.store, None)
         self.cache = self.node.paths.state / "vm-images"
         self.log = Lines()
+        self.warnings: list[str] = []
 
     async def call(self, name: str, rights: set[tuple[str, str]] | None = None, /, **values: object) -> Any:
         """Calls a method, and runs its task."""
         who, authority = ("root@pam", Everything()) if rights is None else ("anna@pve", Rights(rights))
         ctx = Context(self.node.store, self.node.services, Identity(who), authority)
-        method = METHODS[name]
+        method, self.warnings = METHODS[name], ctx.warnings
         result = await method.handler(ctx, method.parameters.model_validate({"node": "n1", **values}))
         if isinstance(result, Work):
             self.log = Lines()
@@ -393,3 +395,32 @@ async def test_a_storage_gives_discard_to_new_and_imported_disks_only_if_it_says
     text = f"dir: local\n\tpath {world.root}/vz\n\tcontent images\n\tformat qcow2\n\tdiscard 1\n"
     await world.store.write("storage.cfg", text)
     assert await disks(101) == ["scsi0.qcow2", "scsi1.qcow2", "scsi4.qcow2", "scsi5.qcow2"]
+
+
+async def test_a_truncated_image_with_a_right_checksum_is_not_cached(world: World, large: bytes) -> None:
+    world.server.publish(large[: len(large) // 2])
+    with pytest.raises(KvorumError, match=r"'http://.* has only \d+ of at least"):
+        await world.launch()
+    assert world.cached() == []
+    await world.assert_nothing_is_made()
+
+
+async def test_a_missing_bridge_is_a_warning_for_a_vm_that_does_not_start(world: World, monkeypatch) -> None:
+    monkeypatch.setattr(type(world.node.manager.starter.resources), "bridges", lambda self: {"vmbr0"})
+    assert "bridge=vmbr9" in (await world.launch(bridge="vmbr9"))["net0"]
+    assert "has no bridge 'vmbr9'" in world.warnings[0]
+    await world.launch()
+    assert world.warnings == []
+
+
+async def test_a_pool_that_is_deleted_during_a_launch_costs_a_sentence(world: World, monkeypatch) -> None:
+    async def delete_pool(*arguments: Any) -> None:
+        await world.store.write("user.cfg", "")
+        await create(*arguments)
+
+    create = Launcher._create
+    await world.store.write("user.cfg", "pool:web::::\n")
+    monkeypatch.setattr(Launcher, "_create", delete_pool)
+    with pytest.raises(KvorumError, match="guest 100 exists, but its pool 'web' was deleted"):
+        await world.launch(pool="web")
+    assert "lock" not in world.node.manager.registry.config(100).settings

@@ -179,8 +179,7 @@ class Restores:
                 await store.transact(secrets, who=who)
             if existing is not None:
                 await firewall.overwrite(store, vmid, prepared.plan.firewall, who, log.line)
-        pool = read_users(self._registry.store).pools.get(options.pool)
-        if options.pool and (pool is None or vmid not in pool.vms):
+        if options.pool:
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
         if options.start and not options.live:
             await power.start(self._manager, vmid, who, log, origin)

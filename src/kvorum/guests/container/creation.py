@@ -121,7 +121,7 @@ class Creation:
                 await self._create(plan, operation, new, log)
                 if plan.is_restore and plan.replaces is not None:
                     await firewall.overwrite(ctx.store, vmid, plan.firewall, who, log.line)
-            if plan.pool and vmid not in read_users(ctx.store).pools[plan.pool].vms:
+            if plan.pool:
                 await put_in_pool(ctx.store, plan.pool, vmid, who=who)
             if plan.start:
                 await power.start(self._manager, vmid, who, log)

@@ -30,7 +30,15 @@ from kvorum.guests.vm.images import releases
 from kvorum.guests.vm.images.catalogue import FILE, Image
 from kvorum.guests.vm.images.releases import Release
 from kvorum.interface import TaskLog
-from kvorum.storage import NoSpace, NotADiskImage, StorageError, StorageStatus, check_importable, signatures
+from kvorum.storage import (
+    NoSpace,
+    NotADiskImage,
+    StorageError,
+    StorageStatus,
+    check_complete,
+    check_importable,
+    signatures,
+)
 from kvorum.storage.fetch import fetching, read_whole, redact_url
 from kvorum.storage.space import shortage
 from kvorum.store import Store
@@ -267,7 +275,8 @@ class _Download:
             self.log.line(f"the {release.algorithm} checksum is right{unsigned}")
             plain = await self._unpacked(release, part, unpacking)
             try:
-                size_bytes = (await check_importable(plain)).virtual_size
+                info = await check_importable(plain)
+                await check_complete(plain, info.format)
             except NotADiskImage as error:
                 raise NotADiskImage(str(error).replace(str(plain), redact_url(release.url))) from None
             await durable.in_thread(durable.sync_file, plain)
@@ -276,7 +285,7 @@ class _Download:
             await durable.in_thread(part.unlink, missing_ok=True)
             raise
         await durable.in_thread(part.unlink, missing_ok=True)
-        return size_bytes
+        return info.virtual_size
 
     async def _fetch_checked(self, release: Release, part: Path) -> None:
         """Complete the partial file. If its earlier content turns out to be damaged, start again once."""

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
-from kvorum.access import put_in_pool, read_users
+from kvorum.access import put_in_pool
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
@@ -154,7 +154,7 @@ class Launcher:
 
     async def _bring_up(self, launch: Launch, log: TaskLog) -> None:
         vmid, store, settings = launch.vmid, self._manager.store, launch.settings
-        if launch.pool and vmid not in read_users(store).pools[launch.pool].vms:
+        if launch.pool:
             await put_in_pool(store, launch.pool, vmid, who=launch.who)
         if launch.image.has_cloudinit and not {"sshkeys", "cipassword", "cicustom"} & {*settings}:
             log.warn(

@@ -158,7 +158,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
             await manager.registry.edit(
                 p.vmid, with_volumes, frozenset({"lock"}), who=who, passwords=passwords
             )
-        if p.pool and p.vmid not in read_users(ctx.store).pools[p.pool].vms:
+        if p.pool:
             await put_in_pool(ctx.store, p.pool, p.vmid, who=who)
         if p.start:
             await power.start(manager, p.vmid, who, log)

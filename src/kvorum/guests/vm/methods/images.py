@@ -230,9 +230,12 @@ async def launch(ctx: Context, p: LaunchParameters) -> Work:
     settings = {**new_identity(manager.starter.facts.version), **settings}
     settings |= hardware_for(ctx, VmConfig.parse(vmid, ""), settings)
     card = VmConfig.parse(vmid, "").edit(settings).nics["net0"]
-    if p.start and card.bridge and not manager.starter.resources.bridge_exists(card.bridge):
+    if card.bridge and not manager.starter.resources.bridge_exists(card.bridge):
         advice = "create it with 'pvenode network bridge', or choose another one"
-        raise ParameterError({"bridge": f"this node has no bridge '{card.bridge}'; {advice}"})
+        text = f"this node has no bridge '{card.bridge}'; {advice}"
+        if p.start:
+            raise ParameterError({"bridge": text})
+        ctx.warnings.append(f"VM {vmid} can't start yet, because {text}")
     return launcher.work(
         Launch(
             vmid=vmid, image=image, settings=settings, passwords=given_passwords(given, settings),

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.access import put_in_pool, read_users
+from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
@@ -233,7 +233,7 @@ async def import_vm(ctx: Context, p: ImportParameters) -> Work:
         for text in warnings:
             log.warn(text)
         await ctx.service(Imports).run(job, log)
-        if p.pool and p.vmid not in read_users(ctx.store).pools[p.pool].vms:
+        if p.pool:
             await put_in_pool(ctx.store, p.pool, p.vmid, who=job.who)
         if plan.is_windows(settings["ostype"]) and not p.virtio:
             log.line(f"when Windows runs, make it faster with: qm virtio {p.vmid} prepare")
