@@ -67,7 +67,10 @@ def localnet() -> str:
 def simulate(to: str = "host", protocol: str = "tcp", verbose: str = "", **options: str) -> str:
     """Returns the decision of each firewall on a packet's way, and the result."""
     ends = (("out", options.pop("from", "outside")), ("in", to))
-    sides = [(direction, zone, *_side(zone)) for direction, zone in ends if zone != "outside"]
+    interface = options.pop("iface", "")
+    if interface and all(zone != "host" for _, zone in ends):
+        raise CommandFailure("--iface needs the zone 'host'; name a guest's card as in vm100/net1")
+    sides = [(direction, zone, *_side(zone, interface)) for direction, zone in ends if zone != "outside"]
     lines, action = [], "ACCEPT"
     for direction, zone, path, iface in sides:
         question = {name.replace("_", "-"): value for name, value in options.items()}
@@ -79,12 +82,12 @@ def simulate(to: str = "host", protocol: str = "tcp", verbose: str = "", **optio
     return "\n".join([*lines, f"ACTION: {action}"])
 
 
-def _side(zone: str) -> tuple[str, str]:
+def _side(zone: str, node_interface: str) -> tuple[str, str]:
     """Returns the API's path and the interface for a zone such as ``host`` or ``vm100/net1``."""
     if (match := re.fullmatch(r"(?:host|(vm|ct)([0-9]+))(?:/(\S+))?", zone)) is None:
         raise UsageFailure(f"400 '{zone}' is not a zone; write outside, host, vm100, ct101 or vm100/net1")
     if not match[1]:
-        return f"/kvorum/nodes/{quote(local_node())}", match[3] or ""
+        return f"/kvorum/nodes/{quote(local_node())}", match[3] or node_interface
     for row in _call("GET", "/cluster/resources", {"type": "vm"}):
         if row["vmid"] == int(match[2]):
             return f"/kvorum/nodes/{quote(row['node'])}/{row['type']}/{row['vmid']}", match[3] or ""

@@ -81,6 +81,7 @@ LOCAL: tuple[LocalCommand, ...] = (
             "dest": {"description": "The receiver's IP address."},
             "sport": {"description": "The sender's port."},
             "dport": {"description": "The receiver's port."},
+            "iface": {"description": "The node's interface that the packet uses."},
             "icmp-type": {"description": "The type of an ICMP packet. Default: a ping."},
             "verbose": {"type": "boolean", "description": "Has no effect."},
         },

@@ -186,10 +186,12 @@ class ErrorCode(Enum):
         "node",
         "port",
     )
+    FIREWALL_STAYS_OFF = "The firewall is not switched on while a file has an error.", "file", "line"
     FIREWALL_ON_TRIAL = "Another change waits for its confirmation.", "user"
     FIREWALL_TRIAL_OVER = ("No change waits for a confirmation. It may have been undone.",)
     FIREWALL_NAME_IN_USE = "A rule or an IP set needs the alias, IP set or group as it is.", "name", "file"
     FIREWALL_FILE_BROKEN = "Warning: the file has an error, so its last good rules stay.", "file", "line"
+    FIREWALL_FILE_STRICT = "Warning: the file has an error, and may have no last good rules.", "file", "line"
 
     # Warnings. The value 'reason' has English sentences.
     HA_NO_OTHER_NODE = "Warning: no other node may run the guest.", "vmid", "node"

@@ -121,7 +121,9 @@ def node_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> d
         if direction is FORWARD and not rules and policy is Action.ACCEPT:
             continue
         if direction is IN:
-            rules.append(_accept(Why.MANAGEMENT, source=_management(cluster, needs), service=_MANAGEMENT))
+            managers = _management(cluster, needs)
+            rules = [part for step in rules for part in _sparing(step, managers)]
+            rules.append(_accept(Why.MANAGEMENT, source=managers, service=_MANAGEMENT))
         guards = (*_needed(direction, own, needs), *_node_guards(direction, cluster, own))
         chains[direction] = Chain(direction, guards, (), (*rules, _policy(policy, level)))
     return chains
@@ -233,6 +235,17 @@ def _management(cluster: ClusterFirewall, needs: Needs) -> Among:
     if alias is None or not alias.line:
         local += needs.networks
     return Among(merged([*local, *_permitted(ipset)]), MANAGEMENT)
+
+
+def _sparing(step: Step, managers: Among) -> Iterator[Step]:
+    """Yields a step. A broken rule leaves the management's connections to the steps after it."""
+    if step.origin.why is not Why.BROKEN_RULE:
+        yield step
+        return
+    edges = [0, *(edge for low, high in _MANAGEMENT.dest_ports for edge in (low - 1, high + 1)), 65535]
+    yield replace(step, source=replace(managers, negated=True))
+    yield replace(step, other_protocol_than=TCP)
+    yield replace(step, service=ports(TCP, *zip(edges[::2], edges[1::2], strict=True)))
 
 
 def _permitted(ipset: IpSet | None) -> tuple[Span, ...]:

@@ -15,6 +15,8 @@ from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.firewall import edits, stored, trial
 from kvorum.firewall.document import Level, Part
+from kvorum.firewall.last_good import OWN_FILE
+from kvorum.firewall.loader import Loader
 from kvorum.firewall.lockout import Judge
 from kvorum.firewall.model import Name, Scope
 from kvorum.firewall.stored import Reader, Target
@@ -47,9 +49,40 @@ async def change(ctx: Context, target: Target, make: Callable[[Edit], None], gua
 
     await edit_files(ctx.store, guarded, who=ctx.identity.name)
     if fatal := [each for each in target.resolved(stored.reader(ctx.store)).problems if each.fatal]:
-        text = f"{target.path} {fatal[0]}; until that is mended, the nodes keep the file's last good rules"
-        cause = ErrorCode.FIREWALL_FILE_BROKEN.cause(file=target.path, line=fatal[0].line)
-        ctx.warnings.append(CodedWarning(text, cause))
+        code, effect = await _effect_of_error(ctx, target)
+        cause = code.cause(file=target.path, line=fatal[0].line)
+        ctx.warnings.append(CodedWarning(f"{target.path} {fatal[0]}; {effect}", cause))
+
+
+async def _effect_of_error(ctx: Context, target: Target) -> tuple[ErrorCode, str]:
+    """Returns which rules count while a file has an error, as far as this node knows."""
+    loader, code = ctx.service(Loader), ErrorCode.FIREWALL_FILE_STRICT
+    await loader.sync()
+    files, name = loader.files, OWN_FILE if target.level is Level.HOST else target.path
+    if files and target.level is Level.HOST and target.owner != ctx.store.node:
+        return code, f"'pve-firewall status' on {target.owner} says which rules count until that is mended"
+    if files and name in files.outdated:
+        return (
+            ErrorCode.FIREWALL_FILE_BROKEN,
+            "until that is mended, the nodes keep the file's last good rules",
+        )
+    if files and name in files.strict:
+        return code, "there are no last good rules, so a rule that can't be read may block traffic"
+    return code, "mend that before you switch the firewall on"
+
+
+def refuse_enabling_errors(edit: Edit, target: Target) -> None:
+    """Raise ``Conflict`` if an edit switches nodes' rules on that have an error. No good ones would count."""
+    was_armed = target.level is Level.HOST or stored.is_armed(edit.store)
+    if was_armed and target.resolved(stored.reader(edit.store)).options.enable:
+        return
+    for file in target.with_dependents(edit.store):
+        if file.level is Level.GUEST or not (resolved := file.resolved(edit.text)).options.enable:
+            continue
+        if problem := next((each for each in resolved.problems if each.fatal), None):
+            raise Conflict(
+                f"the firewall stays off, because an error could lock you out: {file.path} {problem}"
+            ).because(ErrorCode.FIREWALL_STAYS_OFF, file=file.path, line=problem.line)
 
 
 def refuse_breaking(edit: Edit, target: Target, name: str) -> None:

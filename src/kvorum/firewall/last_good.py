@@ -19,6 +19,7 @@ from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, ClusterFirewall, Gue
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.firewall.resolve import resolve_cluster, resolve_guest, resolve_host
 
+OWN_FILE = "host.fw"
 F = TypeVar("F", ClusterFirewall, HostFirewall, GuestFirewall)
 _LEVELS = {ClusterFirewall: Level.CLUSTER, HostFirewall: Level.HOST, GuestFirewall: Level.GUEST}
 
@@ -43,6 +44,14 @@ class Files:
     """The last good versions, for the next call."""
     outdated: tuple[str, ...]
     """The files of which an earlier version counts. The node's own is called ``host.fw``."""
+
+    @property
+    def strict(self) -> tuple[str, ...]:
+        """The files that count in spite of an error, with the same names."""
+        guests = {GUEST_FILE.format(vmid=vmid): file for vmid, file in self.guests.items()}
+        files: dict[str, ClusterFirewall | HostFirewall | GuestFirewall]
+        files = {CLUSTER_FILE: self.cluster, OWN_FILE: self.host, **guests}
+        return tuple(path for path, file in files.items() if file.options.enable and not _is_good(file))
 
 
 class Chooser:
@@ -84,7 +93,7 @@ class Chooser:
             self._cluster = cluster
             self._guests.keep_only(())
         host, host_text = pick(
-            "host.fw", texts.host, good.host if good else None, lambda text: self._hosts.of(text, cluster)
+            OWN_FILE, texts.host, good.host if good else None, lambda text: self._hosts.of(text, cluster)
         )
         guests, guest_texts = {}, {}
         for vmid, text in texts.guests.items():

@@ -1,9 +1,14 @@
-"""Reports a node on which the firewall's rules are not in force."""
+"""Reports a node on which the firewall's rules are not in force as they are written."""
 
 from __future__ import annotations
 
+import socket
+from collections.abc import Iterator
+
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.firewall.last_good import OWN_FILE, Files
 from kvorum.firewall.loader import Loader, State
+from kvorum.firewall.model import CLUSTER_FILE, BrokenRule
 
 
 async def find(loader: Loader, node: str) -> list[Problem]:
@@ -34,4 +39,33 @@ async def find(loader: Loader, node: str) -> list[Problem]:
         problems.append(
             Problem("firewall-not-loaded", Severity.ERROR, Object.node(node), message, remedy, values)
         )
+    if loader.files is not None and loader.state is not State.STOPPED:
+        problems += _of_files(loader.files, node)
     return problems
+
+
+def _of_files(files: Files, node: str) -> Iterator[Problem]:
+    """Yields what the errors in the node's two files mean for it."""
+    where, remedy = Object.node(node), "Correct the line that the file's own entry in this list names."
+    outdated, strict = (
+        ", ".join(path for path in paths if path in (CLUSTER_FILE, OWN_FILE))
+        for paths in (files.outdated, files.strict)
+    )
+    if outdated:
+        message = f"Node {node} keeps the last good version of {outdated}, so later changes have no effect."
+        values = {"node": node, "files": outdated}
+        yield Problem("firewall-outdated", Severity.WARNING, where, message, remedy, values)
+    if strict:
+        message = (
+            f"Node {node} has no last good version of {strict}. So a rule that can't be read may block all "
+            "traffic that reaches it, except that of the cluster and the management access."
+        )
+        values = {"node": node, "files": strict}
+        yield Problem("firewall-strict", Severity.ERROR, where, message, remedy, values)
+    rules = files.host.rules if files.host.options.enable else ()
+    named = {rule.iface for rule in rules if not isinstance(rule, BrokenRule) and rule.enabled and rule.iface}
+    if named and (names := ", ".join(sorted(named - {name for _, name in socket.if_nameindex()}))):
+        message = f"Node {node} has no interface {names}, so its firewall rules for that match nothing."
+        remedy = "Correct the rules, unless the interface appears later."
+        values = {"node": node, "names": names}
+        yield Problem("firewall-no-interface", Severity.NOTICE, where, message, remedy, values)

@@ -277,7 +277,7 @@ class Loader:
 
     async def _sync(self, anew: bool) -> None:
         async with self._lock:
-            before, version = (self.state, self.error, self._loaded_plan), self._store.version
+            before, version = self._reported(), self._store.version
             was_off = self.files is None
             await self._compile()
             if anew:
@@ -287,8 +287,14 @@ class Loader:
             self.version = version
             if was_off and self.files is not None:
                 self._wake.set()
-            if before != (self.state, self.error, self._loaded_plan):
+            if before != self._reported():
                 self._on_change()
+
+    def _reported(self) -> object:
+        """Returns what this node's problems depend on."""
+        files = self.files
+        faults = (files.outdated, files.cluster.problems, files.host) if files else None
+        return self.state, self.error, self._loaded_plan, faults
 
     async def _compile(self) -> None:
         store, texts, is_confirmed = self._store, self._read(), stored.is_armed(self._store)

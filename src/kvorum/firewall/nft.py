@@ -295,6 +295,8 @@ class _Writer:
             yield [f"{selector} != {_mac(step.other_mac_than)}"]
         elif step.trait and not (step.trait is Trait.ARP and step.source):
             yield _TRAITS[step.trait]
+        if step.other_protocol_than is not None:
+            yield [f"meta l4proto != {step.other_protocol_than:d}"]
         if step.service:
             yield from _service(step.service)
 

@@ -114,13 +114,14 @@ class Step:
     iface: str = ""
     trait: Trait | None = None
     other_mac_than: str = ""
+    other_protocol_than: int | None = None
     syn_rate_over: tuple[int, int] | None = None
     """The number of new connections per second from one address, and their burst."""
     log: LogLevel = LogLevel.NOLOG
 
     def open_values(self, packet: Packet) -> set[str] | None:
         """Returns None unless the packet can match. Otherwise returns the values on which that depends."""
-        if self.trait or self.syn_rate_over:
+        if self.trait or self.syn_rate_over or packet.protocol == self.other_protocol_than:
             return None
         if self.other_mac_than and packet.mac in ("", self.other_mac_than):
             return None

@@ -227,3 +227,16 @@ def test_a_logged_packet_becomes_a_line_and_any_bytes_are_harmless(tmp_path, mon
     for line in lines:
         log.append([line])
     assert 5 < len(kept := log.lines(100)) < 30 and kept == lines[-len(kept) :] and log.lines(10) == []
+
+
+@pytest.mark.parametrize("line", ["IN ACEPT -p tcp -dport 9001", "GROUP missing", "ACCEPT", "GROUP bad"])
+def test_a_broken_rule_leaves_the_management_access_and_opens_nothing(line: str) -> None:
+    cluster = f"{ON}[group bad]\nIN DORP\n[RULES]\n{line}\nIN DROP -source 192.0.2.7\n"
+    for port in (22, 3128, 5900, 5999, 8006):
+        assert at_node(cluster, IN, "192.0.2.3", port) == "ACCEPT management"
+        assert at_node(cluster, IN, "192.0.2.7", port) == "DROP rule"
+    for question in (
+        ("203.0.113.3", 22), ("2001:db8::3", 22), ("192.0.2.3", 22, UDP),
+        *(("192.0.2.3", port) for port in (0, 21, 23, 5899, 6000, 8007, 65535)),
+    ):  # fmt: skip
+        assert at_node(f"{cluster}IN ACCEPT\n", IN, *question) == "DROP broken-rule"

@@ -170,3 +170,12 @@ def test_a_stop_outlives_a_boot_but_not_a_start(tmp_path: Path, monkeypatch) -> 
     assert kernel.is_stopped and kernel.load("add table inet kvorum\n") is None and nft.call_count == 1
     kernel.start(is_unit=True)
     assert not kernel.is_stopped
+
+
+async def test_a_nodes_rule_for_a_missing_interface_is_a_notice(node: Node) -> None:
+    await node.switch_on()
+    rules = "[RULES]\nIN ACCEPT -i lo\nIN ACCEPT -i eht0\n|IN DROP -i eht1\n"
+    await node.store.write(f"nodes/{node.store.node}/host.fw", rules)
+    await node.loader.sync()
+    (found,) = await load_problems.find(node.loader, "n1")
+    assert (found.code, found.severity, found.values["names"]) == ("firewall-no-interface", "notice", "eht0")

@@ -109,7 +109,7 @@ async def test_changes_keep_comments_line_endings_and_unreadable_lines(three_nod
     await three_nodes.store.write(CLUSTER_FILE, "\r\n".join(lines).encode("cp1252"))
     warnings: list[str] = []
     await three_nodes.answer(Identity("root@pam"), "POST", f"{DC}/rules", SSH, warnings=warnings)
-    assert "line 5" in warnings[0] and "last good rules" in warnings[0]
+    assert "line 5" in warnings[0] and "before you switch the firewall on" in warnings[0]
     broken = (await three_nodes.call("GET", f"{DC}/rules"))[1]
     assert broken["kvorum-line"] == lines[3] and "-sorce" in broken["kvorum-trouble"]
     with pytest.raises(KvorumError, match="can't be read"):  # it would accept everything

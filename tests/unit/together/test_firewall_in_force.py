@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from three_nodes import ThreeNodes
 
+from kvorum.cli import firewall as command
 from kvorum.cli.output.firewall import decision
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.cli.output.firewall import status as status_text
+from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
+from kvorum.firewall import load_problems
 from kvorum.firewall.loader import Loader
 from kvorum.guests.errors import GuestError
+from kvorum.interface import Identity
 
 ON = "[OPTIONS]\nenable: 1\n"
 VM, CT = "/kvorum/nodes/n1/qemu/100/firewall", "/kvorum/nodes/n1/lxc/200/firewall"
@@ -91,3 +96,59 @@ async def test_a_card_gets_its_rules_at_a_start_a_hot_plug_and_a_migration(three
     await three_nodes.run(*migrate)
     assert [port.name for port in target.ports(100)] == ["tap100i1"]
     assert source.hand_over.await_args.args[:2] == (100, "n2")
+
+
+async def test_a_typo_is_not_switched_on_and_each_report_says_which_rules_count(
+    three_nodes: ThreeNodes,
+) -> None:
+    write, loader, typo = three_nodes.store.write, three_nodes["n1"].service(Loader), "[RULES]\nIN ACEPT\n"
+
+    async def set_options(**values: object) -> str:
+        said: list[str] = []
+        await three_nodes.answer(
+            Identity("root@pam"), "PUT", "/cluster/firewall/options", values, warnings=said
+        )
+        await loader.sync()
+        return "".join(said)
+
+    async def reports() -> tuple[str, list[str]]:
+        row = await three_nodes.call("GET", "/kvorum/nodes/n1/firewall/status")
+        return status_text(row, Mock()), [each.code for each in await load_problems.find(loader, "n1")]
+
+    await set_options(enable=1)
+    await write("firewall/cluster.fw", ON + typo)
+    assert "keep the file's last good rules" in await set_options(enable=1)
+    text, codes = await reports()
+    assert "its last good version counts" in text and codes == ["firewall-outdated"]
+
+    assert "before you switch the firewall on" in await set_options(enable=0)
+    with pytest.raises(Conflict, match=r"stays off.*cluster.fw line 4"):
+        await set_options(enable=1)
+    await write("firewall/cluster.fw", "")
+    await write("nodes/n3/host.fw", typo)
+    with pytest.raises(Conflict, match=r"stays off.*n3/host.fw line 2"):
+        await set_options(enable=1)
+    await three_nodes.call("PUT", "/nodes/n3/firewall/options", {"enable": 0})
+    with pytest.raises(Conflict, match=r"stays off.*n3/host.fw"):
+        await three_nodes.call("PUT", "/nodes/n3/firewall/options", {"enable": 1})
+
+    await write("firewall/cluster.fw", ON + typo)
+    assert "no last good rules" in await set_options(policy_in="DROP")
+    text, codes = await reports()
+    assert "has an error and no last good version" in text and codes == ["firewall-strict"]
+
+
+async def test_the_command_asks_about_an_interface(three_nodes: ThreeNodes, monkeypatch) -> None:
+    loop = asyncio.get_running_loop()
+    monkeypatch.setattr(command, "local_node", lambda: "n1")
+    monkeypatch.setattr(
+        command,
+        "_call",
+        lambda *call: asyncio.run_coroutine_threadsafe(three_nodes.call(*call), loop).result(),
+    )
+    await three_nodes.store.write("nodes/n1/qemu-server/100.conf", f"net0: {CARD}\n")
+    await three_nodes.store.write("firewall/cluster.fw", "[RULES]\nIN ACCEPT -i eth1\n")
+    await three_nodes.call("PUT", "/cluster/firewall/options", {"enable": 1})
+    question = {"from": "vm100", "source": "203.0.113.9", "dport": "80"}
+    assert "depends on --iface" in await asyncio.to_thread(command.simulate, **question)
+    assert (await asyncio.to_thread(command.simulate, iface="eth1", **question)).endswith("ACTION: ACCEPT")

@@ -1980,6 +1980,7 @@ export interface Answers {
       version: number;
       cards: number;
       "outdated-files": Array<string>;
+      "strict-files"?: Array<string>;
       "unfiltered-guests": Array<number>;
       "local-network"?: string;
       networks: Array<string>;
@@ -1995,6 +1996,7 @@ export interface Answers {
       version: number;
       cards: number;
       "outdated-files": Array<string>;
+      "strict-files"?: Array<string>;
       "unfiltered-guests": Array<number>;
       "local-network"?: string;
       networks: Array<string>;

@@ -207,6 +207,10 @@ export const deErrors: ErrorText = {
     "firewall-trial-over":
       "Keine Änderung wartet auf eine Bestätigung. Vielleicht wurde sie schon zurückgenommen.",
     "firewall-name-in-use": "{name} wird in {file} verwendet. Ändern Sie das zuerst.",
+    "firewall-stays-off":
+      "Die Firewall bleibt aus, weil der Fehler in Zeile {line} von {file} Sie aussperren könnte.",
+    "firewall-file-strict":
+      "{file} hat einen Fehler in Zeile {line}. Beheben Sie ihn: Auf einem Knoten ohne frühere fehlerfreie Regeln kann er Verkehr sperren.",
     "firewall-file-broken":
       "{file} hat einen Fehler in Zeile {line}. Bis Sie ihn beheben, gelten die letzten fehlerfreien Regeln.",
     "ha-no-majority":

@@ -202,6 +202,12 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-immovable": "{guest} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|{reason}",
     "firewall-unconfirmed":
       "Die Firewall ist aus, obwohl cluster.fw sie einschaltet: Niemand hat diese Regeln bisher bestätigt.|Prüfen Sie die Regeln, und schalten Sie die Firewall dann ein oder aus.",
+    "firewall-outdated":
+      "Knoten {node} behält die letzte fehlerfreie Fassung von {files}. Spätere Änderungen wirken nicht.|Korrigieren Sie die Zeile, die der Eintrag der Datei in dieser Liste nennt.",
+    "firewall-strict":
+      "Knoten {node} hat keine fehlerfreie Fassung von {files}. Eine unlesbare Regel kann daher allen Verkehr sperren, der sie erreicht, außer dem des Clusters und dem Verwaltungszugang.|Korrigieren Sie die Zeile, die der Eintrag der Datei in dieser Liste nennt.",
+    "firewall-no-interface":
+      "Knoten {node} hat keine Schnittstelle {names}. Seine Firewall-Regeln dafür treffen nie zu.|Korrigieren Sie die Regeln, falls die Schnittstelle nicht später entsteht.",
     "firewall-stopped":
       "Die Firewall ist auf Knoten {node} gestoppt. Der Knoten und seine Gäste werden nicht gefiltert.|Führen Sie auf {node} 'pve-firewall start' aus.",
     "firewall-not-loaded":
@@ -228,6 +234,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Zertifikat der Weboberfläche von {node} gilt bis {day}, und seine Erneuerung ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache, und klicken Sie dann auf „Jetzt erneuern“.",
     "certificate-not-renewable":
       "Das Zertifikat der Weboberfläche von {node} gilt bis {day} und lässt sich nicht erneuern: {reason}.|Korrigieren Sie das ACME-Konto, die Plugins oder die Domains des Knotens.",
+    "certificate-damaged":
+      "Die Datei pveproxy-ssl.pem von Knoten {node} ist kein Zertifikat.|Bestellen oder installieren Sie ein neues.",
     "certificate-expires":
       "Das Zertifikat der Weboberfläche von {node} gilt bis {day}, und Kvorum erneuert es nicht.|Installieren Sie ein neues, oder lassen Sie den Knoten seine Zertifikate per ACME beziehen.",
     "metric-server-failing":

@@ -166,6 +166,10 @@ export const enErrors = {
       "A change of the firewall by {user} waits for its confirmation. Try again in a minute.",
     "firewall-trial-over": "No change waits for a confirmation. It may have been undone.",
     "firewall-name-in-use": "{name} is used in {file}. Change that first.",
+    "firewall-stays-off":
+      "The firewall stays off, because the error in line {line} of {file} could lock you out.",
+    "firewall-file-strict":
+      "{file} has an error in line {line}. Mend it: on a node without last good rules, it may block traffic.",
     "firewall-file-broken":
       "{file} has an error in line {line}. Until you mend it, the last good rules stay in force.",
     "ha-no-majority":

@@ -49,6 +49,7 @@ export const enProblems = {
     "node-offline":
       "|Start {node}, or check its network. If it is lost for good, remove it from the cluster.",
     "certificate-renewal-failed": "|Remove the cause, then click Renew now.",
+    "certificate-damaged": "|Order a new one, or install your own.",
     "certificate-expires": "|Install a new one, or let the node get its certificates by ACME.",
     "link-down":
       "|Check the cable, switch and addresses of this link, and that the firewalls allow UDP ports 5405 to 5412.",

@@ -39,9 +39,9 @@ def decision(answer: Mapping[str, Any]) -> str:
         reason = f"rule {by['pos']} of the {owner}"
         reason += f", rule {by['group-pos']} of its group '{by['group']}'" if "group" in by else ""
         reason += f" ({by['text']})" if "text" in by else ""
-        reason += " can't be read, and blocks everything" if by["why"] == "broken-rule" else ""
+        reason += " can't be read, so it blocks" if by["why"] == "broken-rule" else ""
     text = f"{answer['action']}: {reason}"
-    if names := ["the interface" if name == "iface" else f"--{name}" for name in answer["depends-on"]]:
+    if names := [f"--{name}" for name in answer["depends-on"]]:
         text += f"; an earlier rule depends on {' and '.join(names)}"
     return text if answer["enforced"] else f"{text}; but the rules are not in force there"
 
@@ -54,6 +54,10 @@ def status(answer: object, presentation: Presentation) -> str:
     lines = [f"Status: {'disabled' if row['state'] == 'off' else 'enabled'}/{service}{pending}"]
     lines += [f"The newest rules can't be loaded: {row['error']}"] if "error" in row else []
     lines += [f"{path} has an error, so its last good version counts." for path in row["outdated-files"]]
+    lines += [
+        f"{path} has an error and no last good version, so a rule that can't be read may block traffic."
+        for path in row.get("strict-files", ())
+    ]
     lines += [
         f"Guest {vmid} runs unfiltered: the kernel can't filter it." for vmid in row["unfiltered-guests"]
     ]

@@ -79,6 +79,7 @@ FirewallStatus = TypedDict(
         "version": int,
         "cards": int,
         "outdated-files": list[str],
+        "strict-files": NotRequired[list[str]],
         "unfiltered-guests": list[int],
         "local-network": NotRequired[str],
         "networks": list[str],
@@ -224,6 +225,8 @@ async def status(ctx: Context, p: NodePath) -> FirewallStatus:
         row["servers"] = list(map(str, found.needs.servers))
     if network := loader.local_network(found):
         row["local-network"] = str(network)
+    if loader.files and (strict := loader.files.strict):
+        row["strict-files"] = list(strict)
     if loader.error:
         row["error"] = loader.error
     return row

@@ -10,6 +10,7 @@ from pydantic import Field
 from kvorum.core.features import FIREWALL
 from kvorum.core.plain_text import stripped
 from kvorum.firewall import edits, options, rows, stored
+from kvorum.firewall.changes import refuse_enabling_errors
 from kvorum.firewall.methods.places import CLUSTER, GUESTS, HOST, Call, WithDigest, at
 from kvorum.firewall.model import LogLevel
 from kvorum.interface import Boolean, Fields, NoParameters, TextList
@@ -136,7 +137,12 @@ async def set_cluster_options(call: Call, p: ClusterChanges) -> None:
         await _set(call, p)
         return
     await need_feature(call.ctx.store, FIREWALL)
-    await _set(call, p, lambda edit: edit.update(stored.CONSENT_FILE, stored.GIVEN))
+
+    def arm(edit: Edit) -> None:
+        refuse_enabling_errors(edit, call.target)
+        edit.update(stored.CONSENT_FILE, stored.GIVEN)
+
+    await _set(call, p, arm)
 
 
 @at([HOST], "GET", "/options")
@@ -148,7 +154,7 @@ async def get_host_options(call: Call, p: NoParameters) -> HostRow:
 @at([HOST], "PUT", "/options")
 async def set_host_options(call: Call, p: HostChanges) -> None:
     """Set the firewall's options of a node."""
-    await _set(call, p)
+    await _set(call, p, lambda edit: refuse_enabling_errors(edit, call.target))
 
 
 @at(GUESTS, "GET", "/options")
