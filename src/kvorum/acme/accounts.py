@@ -11,10 +11,10 @@ import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.node.acme_domains import NAME
+from kvorum.node.acme_domains import ACCOUNT_FOLDER, NAME
 from kvorum.store import Store
 
-FOLDER = "priv/acme"
+FOLDER = ACCOUNT_FOLDER
 FILE = f"{FOLDER}/{{name}}"
 DIRECTORIES = {
     "Let's Encrypt V2": "https://acme-v02.api.letsencrypt.org/directory",

@@ -38,6 +38,10 @@ class Installed:
         return self.ends - min(BEFORE_EXPIRY_S, (self.ends - self.begins) // 2)
 
 
+DAMAGED = Installed("", 0, 0)
+"""Stands for a file that is no certificate. It is due at once."""
+
+
 @dataclass(frozen=True, slots=True)
 class Attempt:
     """A node's last order. It is saved when it begins, so that a crash does not lead to a flood of orders."""
@@ -64,6 +68,8 @@ def next_try(installed: Installed, last: Attempt, now: float) -> int:
     """Returns when the node orders a certificate by itself."""
     if last.time > now + FIRST_RETRY_S:
         return installed.due  # the clock was wrong at that attempt
+    if last.count and not last.error and not last.concerns(installed) and 0 < installed.due <= last.time:
+        return last.time + DAY_S  # the new certificate was due at once, and the next one would be too
     failures = last.count if last.concerns(installed) else 0
     pause_s = min(FIRST_RETRY_S << min(max(failures - 1, 0), 8), LONGEST_RETRY_S)
     return max(installed.due, last.time + pause_s)
@@ -73,6 +79,17 @@ def problem(
     node: str, installed: Installed, last: Attempt, now: float, *, has_domains: bool, obstacle: str
 ) -> Problem | None:
     """Returns the entry for the list of problems. ``obstacle`` says why the node could not order now."""
+    if installed is DAMAGED:
+        reason = (obstacle or (last.error if last.concerns(installed) else "")) if has_domains else ""
+        return Problem(
+            code="certificate-damaged",
+            severity=Severity.ERROR,
+            object=Object.node(node),
+            message=f"The file pveproxy-ssl.pem of node {node} is not a certificate"
+            + (f", and the node can't order a new one: {reason}." if reason else "."),
+            remedy="Run 'pvenode acme cert order --force' or 'pvenode cert set --force' on that node.",
+            values={"node": node},
+        )
     day = datetime.datetime.fromtimestamp(installed.ends, datetime.UTC).strftime("%Y-%m-%d")
     is_urgent = installed.ends - now < min(URGENT_S, (installed.ends - installed.due) / 2)
     severity, where = Severity.ERROR if is_urgent else Severity.WARNING, Object.node(node)

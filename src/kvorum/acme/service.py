@@ -47,16 +47,19 @@ class Renewals:
         except KvorumError:
             return True
 
+    def _present(self) -> renewal.Installed | None:
+        return (self._certificates.installed or renewal.DAMAGED) if self._certificates.file else None
+
     def next_try(self) -> int | None:
         """Returns the time of the next automatic order. A node's first certificate is never automatic."""
-        installed = self._certificates.installed
+        installed = self._present()
         if installed is None or not self.has_domains():
             return None
         return renewal.next_try(installed, self._certificates.last, time.time())
 
     async def problems(self) -> list[Problem]:
         """The check for the list of problems."""
-        if (installed := self._certificates.installed) is None:
+        if (installed := self._present()) is None:
             return []
         has_domains, obstacle = self.has_domains(), await self.obstacle()
         node, last = self._store.node, self._certificates.last

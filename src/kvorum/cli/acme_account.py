@@ -6,7 +6,7 @@ from typing import Any
 
 from kvorum.cli.ask import NotConfirmed, typed_password
 from kvorum.cli.client import Client
-from kvorum.cli.failures import UsageFailure
+from kvorum.cli.failures import CommandFailure
 from kvorum.core.plain_text import visible
 
 
@@ -38,7 +38,9 @@ def _directory(client: Client) -> str:
     if choice == str(len(urls)):
         return _answer("Enter custom URL: ", "--directory")
     if choice not in urls:
-        raise UsageFailure(f"'{visible(choice)}' is not a number from 0 to {len(urls)}; nothing was changed")
+        raise CommandFailure(
+            f"'{visible(choice)}' is not a number from 0 to {len(urls)}; nothing was changed"
+        )
     return urls[choice]
 
 
@@ -46,4 +48,4 @@ def _answer(question: str, option: str) -> str:
     try:
         return input(question).strip()
     except EOFError:
-        raise UsageFailure(f"\nthe input has ended; answer the question, or pass {option}") from None
+        raise CommandFailure(f"\nthe input has ended; answer the question, or pass {option}") from None

@@ -15,6 +15,7 @@ from kvorum.core.entry_checks import words
 from kvorum.core.errors import ParameterError
 
 DEFAULT_ACCOUNT = "default"
+ACCOUNT_FOLDER = "priv/acme"
 STANDALONE = "standalone"
 """The built-in plugin, which answers on port 80."""
 KEYS = ("acme", *(f"acmedomain{n}" for n in range(6)))

@@ -16,7 +16,7 @@ from kvorum.acme.certificates import Certificates
 from kvorum.acme.renewal import DAY_S, HOUR_S, Attempt, Installed
 from kvorum.cli.acme_account import complete_registration
 from kvorum.cli.ask import NotConfirmed
-from kvorum.cli.failures import UsageFailure
+from kvorum.cli.failures import CommandFailure, UsageFailure
 from kvorum.cli.file_parameters import resolve_files
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.problems import Severity
@@ -108,7 +108,9 @@ def test_failed_renewals_are_repeated_ever_more_rarely_and_a_due_new_certificate
         pauses.append((renewal.next_try(NINETY, last, now) - now) // HOUR_S)
         now += pauses[-1] * HOUR_S
     assert pauses == [1, 2, 4, 6, 6, 6]
-    assert renewal.next_try(Installed("BB", 0, NINETY.ends), last, last.time) == last.time + HOUR_S
+    assert renewal.next_try(Installed("BB", 0, NINETY.ends), last, last.time) == last.time + DAY_S
+    brief = Installed("BB", last.time, last.time + DAY_S)
+    assert renewal.next_try(brief, last, last.time) == last.time + 12 * HOUR_S, "it must not expire"
     assert renewal.next_try(NINETY, Attempt(900 * DAY_S, "AA", 1), now) == NINETY.due, "a wrong clock"
 
 
@@ -205,8 +207,9 @@ def register(monkeypatch: pytest.MonkeyPatch, api: Any, typed: str) -> dict[str,
 def test_the_command_asks_for_the_ca_before_it_contacts_one(monkeypatch: pytest.MonkeyPatch) -> None:
     api = Api()
     for typed in ("", "\n", "7\n"):
-        with pytest.raises(UsageFailure):
+        with pytest.raises(CommandFailure) as failure:
             register(monkeypatch, api, typed)
+        assert not isinstance(failure.value, UsageFailure), "the usage would bury the sentence"
     assert api.asked == []
     with pytest.raises(NotConfirmed):
         register(monkeypatch, api, "0\n\n")

@@ -37,6 +37,7 @@ from kvorum.acme.service import Renewals
 from kvorum.core import sandbox_launcher
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.firewall.loader import Loader
+from kvorum.interface import Identity
 
 pytestmark = pytest.mark.slow
 
@@ -104,9 +105,9 @@ async def test_a_certificates_whole_life_with_a_ca_that_refuses_half_of_the_nonc
     assert first["pem"].count("BEGIN CERTIFICATE") == 2, "the chain is complete"
     status = await cluster.call("GET", "/kvorum/nodes/n2/acme")
     assert status["renews_at"] == first["notafter"] - 30 * 86_400 and await problems(cluster) == {}
-    with pytest.raises(Conflict, match="already has a custom certificate"):
+    with pytest.raises(Conflict, match="already has a custom certificate; use --force"):
         await cluster.call("POST", CERTIFICATE)
-    with pytest.raises(Conflict, match="days left"):
+    with pytest.raises(Conflict, match="days left; use --force"):
         await cluster.call("PUT", CERTIFICATE)
 
     await cluster.run("PUT", f"{ACCOUNTS}/default", {"contact": "a@example.com,b@example.com"})
@@ -371,3 +372,16 @@ async def test_the_schema_lists_debians_providers_with_their_settings(
     )
     evaluating = {name.removeprefix("dns_") for name, text in scripts.items() if "eval " in text}
     assert evaluating - providers.EVALUATING == {"aws", "dynv6"}, "these two evaluate no setting"
+
+
+async def test_a_damaged_certificate_is_reported_and_replaced(three_nodes: ThreeNodes, ca: Pebble) -> None:
+    cluster, warnings = three_nodes, list[str]()
+    await cluster.store.write("nodes/n2/pveproxy-ssl.pem", "-----BEGIN CERTIFICATE-----\nxx\n")
+    assert list(await problems(cluster)) == ["certificate-damaged"]
+    options = {"acme": "account=nope,domains=n2.example.com"}
+    await cluster.answer(Identity("root@pam"), "PUT", "/nodes/n2/config", options, warnings=warnings)
+    assert "account 'nope' does not exist" in warnings[0]
+    assert "account 'nope' does not exist" in (await problems(cluster))["certificate-damaged"]
+    await set_up(cluster, ca)
+    await until(lambda: cluster["n2"].service(Certificates).installed)
+    assert await problems(cluster) == {}

@@ -92,7 +92,7 @@ async def status(ctx: Context, p: OneNode) -> Status:
 async def order(ctx: Context, p: Order) -> Work:
     """Get a certificate for the node's domains from the CA of its ACME account, and use it for the page."""
     if ctx.service(Certificates).file is not None and not p.force:
-        raise Conflict("this node already has a custom certificate; use force=1 to replace it")
+        raise Conflict("this node already has a custom certificate; use --force (force=1) to replace it")
     return await _order(ctx, "acmenewcert")
 
 
@@ -110,7 +110,7 @@ async def renew(ctx: Context, p: Renewal) -> Work:
     installed = renewal.Installed.of(_custom(ctx).data)
     if installed and not p.force and (left_s := installed.ends - time.time()) > renewal.BEFORE_EXPIRY_S:
         raise Conflict(
-            f"the certificate has {left_s // renewal.DAY_S:.0f} days left; use force=1 to renew it now"
+            f"the certificate has {left_s // renewal.DAY_S:.0f} days left; use --force (force=1) to renew it"
         )
     return await _order(ctx, RENEW_TASK)
 

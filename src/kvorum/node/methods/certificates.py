@@ -81,7 +81,7 @@ async def upload(ctx: Context, p: Upload) -> certificates.Row:
 
     def change(edit: Edit) -> None:
         if edit.exists(f"{path}.pem") and not p.force:
-            raise Conflict("this node already has a custom certificate; use force=1 to replace it")
+            raise Conflict("this node already has a custom certificate; use --force (force=1) to replace it")
         old_key = edit.original(f"{path}.key")
         key = p.key.encode() if p.key else old_key.data if old_key else b""
         certificates.check_pair(chain, key)

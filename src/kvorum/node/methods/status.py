@@ -13,7 +13,7 @@ from kvorum.core.options_file import OptionsFile
 from kvorum.guests.lifecycle.host_boot import LONGEST_DELAY_S
 from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, TextList, Where, method
 from kvorum.interface.result_schema import Marked
-from kvorum.node import facts, node_config, record, report, wake
+from kvorum.node import acme_domains, facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 from kvorum.node.methods.option_edits import option_edit
 from kvorum.node.services import ServiceControl
@@ -233,6 +233,11 @@ async def set_config(ctx: Context, p: Config) -> None:
     change = option_edit(changes, p.delete, p.description)
     node_config.check(changes)
     await edit_file(ctx.store, node_config.path(p.node), change, digest=p.digest, who=ctx.identity.name)
+    account = acme_domains.parse({"acme": p.acme}).account if p.acme else ""
+    if account and ctx.store.read(f"{acme_domains.ACCOUNT_FOLDER}/{account}") is None:
+        ctx.warnings.append(
+            f"the ACME account '{account}' does not exist; register it with 'pvenode acme account register'"
+        )
 
 
 @method(
