@@ -124,6 +124,7 @@ def test_every_put_has_an_example() -> None:
     puts = {method.path for method in packages.methods() if method.verb == "PUT"}
     by_hand = {"/access/tfa/{userid}/{id}", "/nodes/{node}/storage/{storage}/content/{volume}"}
     by_hand |= {path for path in puts if "/firewall/" in path}  # in test_firewall_api.py
+    by_hand.add("/kvorum/nodes/{node}/update-package")  # it takes a file, and has no settings
     assert puts == {template(kind) for kind in (*KINDS, *SINGLE)} | by_hand | NO_SETTINGS
 
 
