@@ -24,6 +24,8 @@ pytestmark = [
     pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="runs with KVORUM_SOAK=1"),
     pytest.mark.timeout(14400),
 ]
+SMALL_DISK = "--disk-size 256M"
+"""The only addition to README's words. An emulated server would back up 16 GiB for most of an hour."""
 PASSWORD = "correct horse"
 FIRST_ANSWERS = [
     ("Root's new password", PASSWORD),
@@ -132,7 +134,7 @@ def test_the_steps_give_a_protected_guest_that_survives_a_reboot_and_a_second_se
     publish_test_guest_as_debian(first, guest)
     with ThreadPoolExecutor() as pool:
         # The guest sends no frame unasked, and so would not show its address.
-        launched = pool.submit(type_over_ssh, first, launch)
+        launched = pool.submit(type_over_ssh, first, f"{launch} {SMALL_DISK}")
         while not launched.done():
             with suppress(AssertionError):
                 guest.report(timeout_s=5)
