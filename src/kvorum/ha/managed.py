@@ -295,6 +295,7 @@ class ManagedGuests(Participant, Fencing):
             is_working=self._followers.is_working(sid),
             ended=tuple(follower.ended),
             reported=report.failed.get(sid) if report else None,
+            is_node_online=status is None or store.membership.is_online(status.node),
         )
 
     def _no_progress(self, sid: str) -> KvorumError:

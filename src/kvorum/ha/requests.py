@@ -33,6 +33,8 @@ class Progress:
     """The agent's jobs that have ended since the request, each with its failure."""
     reported: FailedJob | None = None
     """The latest failure that the resource's current node reports."""
+    is_node_online: bool = True
+    """Whether the resource's node is online. Otherwise ``status`` only says what was true before."""
 
 
 def is_done(action: Action, target: str, progress: Progress) -> bool:
@@ -59,7 +61,7 @@ def _has_started(progress: Progress, status: Status) -> bool:
         raise KvorumError(f"{progress.sid} was not started, because somebody has asked HA to stop it")
     # A guest may switch itself off at once, again and again.
     return _has_succeeded(progress, Action.START) or (
-        _runs(progress, status) and status.state in _RUNNING_STATES
+        progress.is_node_online and _runs(progress, status) and status.state in _RUNNING_STATES
     )
 
 

@@ -78,7 +78,9 @@ class Api:
         match = self._router.match(verb, path if path.startswith("/") else f"/cluster/ha/{path}")
         assert isinstance(match, Match)
         pairs = [(name.replace("__", "-"), str(value)) for name, value in parameters.items()]
-        return await self._caller.call(match, Identity("root@pam"), pairs)
+        answer = await self._caller.answer(match, Identity("root@pam"), pairs)
+        self.warnings = answer.warnings
+        return answer.result
 
     def text(self, path: str) -> str:
         file = self.store.read(path)
@@ -372,6 +374,22 @@ async def test_an_order_that_disarmed_ha_would_drop_is_refused(
     with pytest.raises(KvorumError, match="while HA is disarmed"):
         await api("POST", path, **parameters)
     assert api.text("ha/crm_commands") == ""
+
+
+@pytest.mark.parametrize(("votes", "warns"), [((1, 1, 1), False), ((1, 1), True)])
+async def test_a_confirmation_says_if_ha_lacks_a_majority(
+    api: Api, votes: tuple[int, ...], warns: bool
+) -> None:
+    """After 'pvecm expected 1', the store is writable, but no node gets a lease."""
+    await daemons(api.store)
+    cluster = membership(*votes)
+    members = [replace(member, online=member.name != "n2") for member in cluster.members]
+    api.store.set_membership(replace(cluster, members=tuple(members)))
+    await api.store.write("corosync.conf", "}")  # the votes then come from the membership
+    record = {"service_status": {"vm:100": {"state": "started", "node": "n2"}}}
+    await api.store.write("ha/manager_status", json.dumps(record))
+    await api("POST", "/kvorum/cluster/ha/fence-confirm", node="n2")
+    assert any("no majority" in warning for warning in api.warnings) is warns
 
 
 async def test_a_confirmation_is_refused_while_ha_is_disarmed_unless_disarming_waits_for_it(api: Api) -> None:

@@ -54,3 +54,11 @@ def test_a_move_is_not_judged_by_an_earlier_attempt() -> None:
     assert done(Status(State.STARTED, "n2", "4"), (first, FAILED), (second, None))
     with pytest.raises(KvorumError, match="no space left"):
         done(Status(State.STARTED, "n1", "2"), (first, FAILED))
+
+
+@pytest.mark.parametrize("state", [State.STARTED, State.MIGRATE, State.FREEZE])
+@pytest.mark.parametrize("is_online", [True, False])
+def test_a_guest_on_an_offline_node_does_not_count_as_started(state: State, is_online: bool) -> None:
+    status = Status(state, "n2", running=True)
+    progress = Progress(SID, "n1", Request.STARTED, status, is_node_online=is_online)
+    assert is_done(Action.START, "", progress) is is_online
