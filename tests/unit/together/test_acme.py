@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import json
 import logging
 import shutil
@@ -82,9 +83,10 @@ async def problems(cluster: ThreeNodes) -> dict[str, str]:
 
 def helpers() -> list[str]:
     """Returns the command lines of the processes that orders have left."""
-    lines = (
-        " ".join(each.cmdline()) for each in psutil.Process().children(recursive=True) if each.is_running()
-    )
+    lines = []
+    for each in psutil.Process().children(recursive=True):
+        with contextlib.suppress(psutil.NoSuchProcess):  # also a zombie that an earlier test has left
+            lines.append(" ".join(each.cmdline()))
     return [line for line in lines if "kvorum.acme.worker" in line or "acme.sh" in line]
 
 
