@@ -230,8 +230,9 @@ def tidy(root: Path) -> None:
     for cache in [*home.rglob("__pycache__")]:
         shutil.rmtree(cache)
     for packages in home.glob("lib/python3.*/site-packages"):
-        for tests in (*packages.glob("*/tests"), *packages.glob("slapdtest")):  # slapdtest: from python-ldap
-            shutil.rmtree(tests)
+        for pattern in ("*/tests", "acme/_internal/tests", "slapdtest"):  # slapdtest: from python-ldap
+            for tests in list(packages.glob(pattern)):
+                shutil.rmtree(tests)
         for info in packages.glob("*.dist-info"):
             for name in ("direct_url.json", "REQUESTED", "RECORD"):
                 (info / name).unlink(missing_ok=True)
