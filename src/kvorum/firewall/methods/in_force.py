@@ -27,9 +27,11 @@ from kvorum.interface import (
     Parameters,
     Privilege,
     Requirement,
+    SchemaPattern,
     Where,
     method,
 )
+from kvorum.interface.formats import IP_ADDRESS
 
 if TYPE_CHECKING:
     from kvorum.firewall.loader import Loader
@@ -143,7 +145,7 @@ def _address(text: str) -> str:
         raise ValueError(f"'{text}' is not an IP address") from None
 
 
-_Address = Annotated[str, AfterValidator(_address)]
+_Address = Annotated[str, AfterValidator(_address), SchemaPattern(IP_ADDRESS)]
 
 
 class NodePath(Parameters):
