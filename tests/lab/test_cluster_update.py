@@ -131,7 +131,10 @@ class Site:
 
     def node_boots(self) -> list[int]:
         """Returns how often each node has booted."""
-        argv = ("journalctl", "--list-boots", "--output=json")
+        argv, deadline = ("journalctl", "--list-boots", "--output=json"), time.monotonic() + WAIT_S
+        while "booting" in self.cluster.lab.states().values():  # a node works before its boot has ended
+            assert time.monotonic() < deadline, self.cluster.lab.states()
+            time.sleep(1)
         return [len(json.loads(self.cluster.run_ok(node, *argv))) for node in self.nodes]
 
     def assert_guests_count(self, *, at_home: bool) -> None:

@@ -49,26 +49,24 @@ async def change(ctx: Context, target: Target, make: Callable[[Edit], None], gua
 
     await edit_files(ctx.store, guarded, who=ctx.identity.name)
     if fatal := [each for each in target.resolved(stored.reader(ctx.store)).problems if each.fatal]:
-        code, effect = await _effect_of_error(ctx, target)
-        cause = code.cause(file=target.path, line=fatal[0].line)
-        ctx.warnings.append(CodedWarning(f"{target.path} {fatal[0]}; {effect}", cause))
+        ctx.warnings.append(await _warning_of_error(ctx, target, fatal[0].line, f"{target.path} {fatal[0]}"))
 
 
-async def _effect_of_error(ctx: Context, target: Target) -> tuple[ErrorCode, str]:
+async def _warning_of_error(ctx: Context, target: Target, line: int, error: str) -> CodedWarning:
     """Returns which rules count while a file has an error, as far as this node knows."""
-    loader, code = ctx.service(Loader), ErrorCode.FIREWALL_FILE_STRICT
+    loader, cause = ctx.service(Loader), ErrorCode.FIREWALL_FILE_STRICT.cause(file=target.path, line=line)
     await loader.sync()
     files, name = loader.files, OWN_FILE if target.level is Level.HOST else target.path
     if files and target.level is Level.HOST and target.owner != ctx.store.node:
-        return code, f"'pve-firewall status' on {target.owner} says which rules count until that is mended"
-    if files and name in files.outdated:
-        return (
-            ErrorCode.FIREWALL_FILE_BROKEN,
-            "until that is mended, the nodes keep the file's last good rules",
-        )
-    if files and name in files.strict:
-        return code, "there are no last good rules, so a rule that can't be read may block traffic"
-    return code, "mend that before you switch the firewall on"
+        effect = f"'pve-firewall status' on {target.owner} says which rules count until that is mended"
+    elif files and name in files.outdated:
+        cause = ErrorCode.FIREWALL_FILE_BROKEN.cause(file=target.path, line=line)
+        effect = "until that is mended, the nodes keep the file's last good rules"
+    elif files and name in files.strict:
+        effect = "there are no last good rules, so a rule that can't be read may block traffic"
+    else:
+        effect = "mend that before you switch the firewall on"
+    return CodedWarning(f"{error}; {effect}", cause)
 
 
 def refuse_enabling_errors(edit: Edit, target: Target) -> None:
