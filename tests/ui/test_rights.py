@@ -121,6 +121,8 @@ def test_an_auditor_finds_no_button_that_would_be_refused(auditor: Page, guest: 
 
 
 def test_a_user_who_may_not_create_guests_gets_an_explanation(auditor: Page) -> None:
+    # The tooltip misses a focus that comes while the page is still being built.
+    expect(auditor.get_by_role("treeitem").get_by_text("web", exact=True)).to_be_visible()
     button = auditor.get_by_role("button", name="Create VM")
     expect(button).to_be_disabled()
     button.focus()
