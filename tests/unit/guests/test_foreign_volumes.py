@@ -91,7 +91,8 @@ def declared() -> dict[str, object]:
 
 def test_every_method_that_changes_a_guest_is_tried_or_touches_no_volumes() -> None:
     incoming = {name for name in declared() if "/incoming/" in name}
-    assert declared().keys() - incoming == CALLS.keys() | TOUCH_NO_VOLUMES
+    firewall = {name for name in declared() if "/firewall/" in name}  # these change only its own files
+    assert declared().keys() - incoming - firewall == CALLS.keys() | TOUCH_NO_VOLUMES
 
 
 class Guest:
