@@ -7,8 +7,10 @@ get the marker ``shared_lab``, and slow tests get ``slow`` (see ``lanes.py`` and
 
 import datetime
 import gc
+import logging
 import os
 import time
+import zlib
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -44,10 +46,34 @@ SLOW = {
 }
 """Modules below ``tests/unit`` that take about two seconds or more. Most start QEMU or servers."""
 _SLOW = {UNIT / folder / f"test_{name}.py" for folder, names in SLOW.items() for name in names.split()}
+MAX_COMPARED_BYTES = 1 << 16
+
+
+class _Loggers(dict):
+    """Pytest walks through all loggers between a test's phases, while a daemon's thread may add one."""
+
+    def values(self):
+        return list(self.copy().values())
+
+
+def pytest_assertrepr_compare(op: str, left: object, right: object) -> list[str] | None:
+    """Shows large contents as checksums. In CI, their whole difference would take minutes and megabytes."""
+    sides = [side if isinstance(side, list | tuple) else [side] for side in (left, right)]
+    contents = [each for side in sides for each in side if isinstance(each, bytes | bytearray)]
+    if sum(map(len, contents)) <= MAX_COMPARED_BYTES:
+        return None
+
+    def short(value: object) -> str:
+        if isinstance(value, bytes | bytearray):
+            return f"<{len(value)} bytes from {value[:4].hex()}, CRC {zlib.crc32(value):08x}>"
+        return repr(value)
+
+    return [f" {op} ".join(", ".join(map(short, side)) for side in sides)]
 
 
 def pytest_configure() -> None:
     """Puts ``tmp_path`` into memory, unless TMPDIR names a folder."""
+    logging.root.manager.loggerDict = _Loggers(logging.root.manager.loggerDict)
     if "TMPDIR" not in os.environ and memory_folder.is_usable():
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(memory_folder.PATH))
 

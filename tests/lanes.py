@@ -11,8 +11,8 @@ A marker from tests/conftest.py splits ``tests/lab`` between the last two lanes,
 
 The first lane's report is shown live. The report of a later lane is shown once all lanes before it have
 ended. Until then, you can read it in build/LANE.log. Failed lab and page tests run once more at the end,
-alone and on a fresh lab (``second_chance.py``). The last line is a summary in pytest's format. Each run
-leaves the duration of every test in a new file in build/durations.
+alone and on a fresh lab (``second_chance.py``). The report ends with the failed tests of all lanes, and a
+summary in pytest's format. Each run leaves the duration of every test in a new file in build/durations.
 
 The exit status is 0 only if all lanes passed, or if every failure was a lab or page test that passed the
 second time. SIGTERM is forwarded to the lanes, which take their labs down before they exit.
@@ -84,6 +84,10 @@ def main(folders: Sequence[str], build: Path) -> int:
             failed = []
     took_s = time.monotonic() - started
     endings = ", ".join(f"{run.name} with {status}" for run, status in zip(runs, statuses, strict=True))
+    if not failed:  # the lanes' reports are long, and a reader may have only the end
+        for run in runs:
+            for test in run.failed():
+                print(f"FAILED {test} - {run.cause(test)}", flush=True)
     print(f"--- the lanes ended: {endings}; together:", flush=True)
     print(_summary([_counts(run.result) for run in runs], took_s, len(failed)), flush=True)
     return 0 if failed else next((status for status in statuses if status), 0)

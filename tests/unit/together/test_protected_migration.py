@@ -30,6 +30,7 @@ from kvorum.guests.migration.target import Incoming
 from kvorum.guests.migration.transfer import MemoryTransfer
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.point_snapshots import expiring, removal
 from kvorum.replication.jobs.following import Follower
@@ -509,6 +510,23 @@ async def test_a_migration_fails_if_it_can_not_read_the_restore_points(three_nod
     with pytest.raises(TaskFailed, match="can't read the restore points of job 100-0"):
         await guest.migrate()
     assert three_nodes.runs_on(100) == "n1" and await history(three_nodes) == states
+
+
+async def test_a_restore_point_expires_although_another_clean_up_has_the_guest(
+    three_nodes: ThreeNodes,
+) -> None:
+    """The release of the replica that the guest has come to may still be under way."""
+    (guest, states), expire = await with_points_as_snapshots(three_nodes), point_snapshots.expire
+
+    async def behind_a_clean_up(manager: GuestManager, *arguments: Any) -> None:
+        async with manager.gate.hold(removal(100)):
+            expiry = asyncio.create_task(expire(manager, *arguments))
+            await asyncio.sleep(0)
+        await expiry
+
+    three_nodes.patch.setattr(point_snapshots, "expire", behind_a_clean_up)
+    newest = await new_point(guest, 4)
+    assert await history(three_nodes) == [states[1], newest]
 
 
 async def test_a_verification_without_findings_displaces_no_snapshot(three_nodes: ThreeNodes) -> None:

@@ -285,6 +285,8 @@ ONLY_NEW = {"guests/migration/preparation.py"}
 """This module removes only a volume that it has just created."""
 ONLY_SHARED = {"replication/copies/promotion.py"}
 """The table's disks are local, so this module has a test of its own."""
+ONLY_BASES = {"guests/vm/images/bases.py"}
+"""This module removes only images' bases, which guests/test_launch.py tries with and without clones."""
 
 
 # The claims
@@ -636,7 +638,7 @@ def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> N
         if callee.endswith("volumes.remove")
         or (callee.endswith(".operation") and any(keyword.arg == "volumes" for keyword in node.keywords))
     }
-    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_TEMPLATES, *ONLY_NEW, *ONLY_SHARED}
+    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_TEMPLATES, *ONLY_NEW, *ONLY_SHARED, *ONLY_BASES}
 
 
 async def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:

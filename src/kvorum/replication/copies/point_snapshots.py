@@ -229,8 +229,9 @@ async def expire(
         newer = len(kept) - 1 + sum(at >= kept[0].taken_at for at in times)
         return kept[0] if newer >= job.points else None
 
-    # A migration that has just renewed the replica would take this operation for a change of the disks.
-    if oldest() is None or manager.gate.busy(vmid) is not None:
+    # Another clean-up is worth waiting for. A migration or a backup may take hours, or wait for this run.
+    busy = manager.gate.busy(vmid)
+    if oldest() is None or (busy is not None and busy.kind is not Kind.CLEAN_UP):
         return
     async with manager.gate.hold(removal(vmid)):
         while (snapshot := oldest()) is not None:
