@@ -59,7 +59,7 @@ def localnet() -> str:
         f"network auto detect: {', '.join(status['networks']) or 'none'}",
         f"using local_network: {status.get('local-network', 'none')}",
         f"other nodes: {', '.join(status['peers']) or 'none'}",
-        f"storages, fence devices and QDevice: {', '.join(status['servers']) or 'none'}",
+        f"storages, fence devices, login servers and QDevice: {', '.join(status['servers']) or 'none'}",
     ]
     return "\n".join(lines)
 

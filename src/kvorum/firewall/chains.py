@@ -77,7 +77,7 @@ class Needs:
     networks: tuple[Span, ...] = ()
     """The networks of this node's Corosync links. Without a cluster, the network of its own address."""
     servers: tuple[Span, ...] = ()
-    """Storages, fence devices and the QDevice."""
+    """Storages, fence devices, the QDevice and the realms' login servers."""
     name_servers: tuple[Span, ...] = ()
     services: tuple[Service, ...] = ()
     """What storages and fence agents need from servers whose addresses no file names."""

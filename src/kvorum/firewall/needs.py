@@ -1,4 +1,4 @@
-"""Finds the traffic that must always pass on this node: to its peers, storages, fence devices and QDevice."""
+"""Finds the traffic that must always pass on this node: to its peers, and to the servers that it uses."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import psutil
 
+from kvorum.access.files import domains_cfg
 from kvorum.cluster import join_token
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
@@ -33,13 +34,14 @@ from kvorum.store import Edit, Store
 RESOLVE_EVERY_S = 60.0
 RESOLVE_WAIT_S = 0.5
 """How long new rules wait for the addresses of a new host name."""
-FILES = ("corosync.conf", storage_config.FILE, ha_config.FENCING, join_token.FILE)
+FILES = ("corosync.conf", storage_config.FILE, ha_config.FENCING, domains_cfg.FILE, join_token.FILE)
 
 _CEPH = ports(TCP, 3300, 6789, (6800, 7568))
 _ISCSI = ports(TCP, 3260)
 _HTTPS = ports(TCP, 443)
 _HOST = re.compile(r"(?:[^@/]*@)?(?:\[(?P<six>[^]]+)\]|(?P<other>[^:/]+))(?::(?P<port>\d{1,5})(?!\w))?")
 _FENCE_HOSTS = ("ip", "ipaddr", "auth_url", "auth-url")
+_REALM_HOSTS = ("server1", "server2", "issuer-url")
 _OWN_NAME = ipaddress.ip_address("127.0.1.1")
 """The address that Debian's /etc/hosts may give to the node's own name."""
 _RESOLVERS = (Path("/etc/resolv.conf"), Path("/run/systemd/resolve/resolv.conf"))
@@ -60,8 +62,10 @@ class Named:
     udp_ports: set[int] = field(default_factory=set)
 
 
-def named(node: str, corosync_texts: Iterable[str], storage_text: str, fence_text: str) -> Named:
-    """Returns the hosts and ports in corosync.conf, storage.cfg and ha/fence.cfg. No I/O."""
+def named(
+    node: str, corosync_texts: Iterable[str], storage_text: str, fence_text: str, realm_text: str
+) -> Named:
+    """Returns the hosts and ports in corosync.conf, storage.cfg, ha/fence.cfg and domains.cfg. No I/O."""
     found = Named()
     for text in filter(None, corosync_texts):
         with contextlib.suppress(DocumentError):
@@ -75,6 +79,8 @@ def named(node: str, corosync_texts: Iterable[str], storage_text: str, fence_tex
         hosts = [_host(device.options[key])[0] for key in _FENCE_HOSTS if key in device.options]
         found.servers.update(hosts)
         found.services += [] if hosts else [_HTTPS]  # the agent of a cloud knows the addresses itself
+    for realm in domains_cfg.RealmConfig.parse(realm_text).realms.values():
+        found.servers.update(_host(text)[0] for key in _REALM_HOSTS if (text := realm.options.get(key)))
     return found
 
 
@@ -184,7 +190,9 @@ class Surveyor:
 
     def __init__(self, store: Store, corosync_folder: Path) -> None:
         self._store, self._corosync_folder = store, corosync_folder
-        self._named: Memo[tuple[str, tuple[str, str], str, str], Named] = Memo(lambda texts: named(*texts))
+        self._named: Memo[tuple[str, tuple[str, str], str, str, str], Named] = Memo(
+            lambda texts: named(*texts)
+        )
         self._resolved_at: dict[str, float] = {}
         self._lookups: set[asyncio.Task[None]] = set()
         self.node_addresses: dict[str, tuple[str, ...]] = {}
@@ -196,7 +204,13 @@ class Surveyor:
         text = Edit(store).text
         corosync_texts = (text("corosync.conf"), host.corosync_text)
         found = self._named.of(
-            (store.node, corosync_texts, text(storage_config.FILE), text(ha_config.FENCING))
+            (
+                store.node,
+                corosync_texts,
+                text(storage_config.FILE),
+                text(ha_config.FENCING),
+                text(domains_cfg.FILE),
+            )
         )
         names = {name for name in (*found.peers, *found.own, *found.servers) if name and _span(name) is None}
         await self._resolve(names)

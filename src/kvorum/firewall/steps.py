@@ -33,7 +33,7 @@ class Why(enum.StrEnum):
     """Traffic between the nodes."""
     JOINING = "joining"
     SERVER = "server"
-    """A storage, a fence device, the QDevice, or a name server that finds them."""
+    """A storage, a fence device, the QDevice, a login server, or a name server that finds them."""
     ACME = "acme"
     LOOPBACK = "loopback"
     CONTROL = "control"

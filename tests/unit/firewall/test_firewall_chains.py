@@ -201,11 +201,15 @@ def test_the_files_name_the_servers_that_a_node_must_reach() -> None:
         "node {\nname: n2\nnodeid: 2\nring0_addr: 192.0.2.2\nring1_addr: n2.example\n}\n}\n"
         "quorum {\ndevice {\nmodel: net\nnet {\nhost: 192.0.2.50\n}\n}\n}\n"
     )
-    found = needs.named("n1", [corosync, "broken {"], storages, fence)
+    realms = (
+        "ldap: work\n\tserver1 ldap.example\n\tserver2 2001:db8::30\n\n"
+        "openid: sso\n\tissuer-url https://id.example:8443/realms/x\n"
+    )
+    found = needs.named("n1", [corosync, "broken {"], storages, fence, realms)
     assert (found.own, found.peers, found.udp_ports) == (["192.0.2.1"], {"192.0.2.2", "n2.example"}, {6000})
     assert found.servers == {
         *("nas.example", "2001:db8::5", "192.0.2.20", "2001:db8::20", "box.example", "s3.example"),
-        *("192.0.2.77", "192.0.2.50"),
+        *("192.0.2.77", "192.0.2.50", "ldap.example", "2001:db8::30", "id.example"),
     }
     assert [service.dest_ports[0][0] for service in found.services] == [3260, 3300, 9000]
 

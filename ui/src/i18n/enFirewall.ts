@@ -227,7 +227,7 @@ export const enFirewall = {
     radv: "the option for IPv6 routers",
     cluster: "the nodes always reach each other",
     joining: "a node must be able to join",
-    server: "a node always reaches its storages, name servers, fence devices and QDevice",
+    server: "a node always reaches its storages, name servers, login servers, fence devices and QDevice",
     acme: "a certificate is being ordered",
     loopback: "traffic within the node",
     control: "the network needs such packets",

@@ -18,7 +18,7 @@ _REASONS = {
     "radv": "the option 'radv' decides about router advertisements",
     "cluster": "the cluster's own traffic always passes",
     "joining": "a node must be able to join",
-    "server": "storages, fence devices and the QDevice are always reachable",
+    "server": "storages, fence devices, login servers and the QDevice are always reachable",
     "acme": "port 80 is open while a certificate is being ordered",
     "loopback": "a node always reaches itself",
     "control": "IGMP and ICMP's errors always pass",
