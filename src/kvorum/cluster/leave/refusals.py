@@ -63,14 +63,14 @@ def _guests_refusal(leaver: Leaver) -> str:
     if not leaver.online:
         replicated = {job.partition("-")[0]: target for job, target in leaver.replicas}
         lines += [
-            f"  VM {vmid} has a replica on node '{target}'; take its id from 'pvesr copies {vmid}', and run: "
-            f"pvesr recover {vmid} COPY --source-is-off 1"
+            f"  {named([vmid], leaver.containers)} has a replica on node '{target}'; take its id from "
+            f"'pvesr copies {vmid}', and run: pvesr recover {vmid} COPY --source-is-off 1"
             for vmid, target in replicated.items()
         ]
         rest = [vmid for vmid in leaver.guests if vmid not in replicated]
         lines += [
-            f"  VM {vmid} has no usable replica; 'pvesr copies {vmid}' lists the copies from which 'pvesr "
-            "recover' can start it"
+            f"  {named([vmid], leaver.containers)} has no usable replica; 'pvesr copies {vmid}' lists the "
+            "copies from which 'pvesr recover' can start it"
             for vmid in rest
             if vmid in leaver.replicated
         ]
@@ -83,7 +83,7 @@ def _guests_refusal(leaver: Leaver) -> str:
             )
     lines.append(
         f"'pvecm delnode {node} --force' deletes the guests' configurations, permissions, HA resources and "
-        "jobs; their replicas stay, and 'pvesr recover' can create these VMs again"
+        "jobs; their replicas stay, and 'pvesr recover' can create these guests again"
     )
     return "\n".join(lines)
 

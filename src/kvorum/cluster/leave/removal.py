@@ -11,6 +11,7 @@ from kvorum.cluster.leave import removed
 from kvorum.cluster.leave.removed import Removed
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.core.errors import Conflict
+from kvorum.core.guest_types import GuestType
 from kvorum.corosync import Configuration
 from kvorum.store import Delete, Edit, Store, edit_files
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest, RemovedNode
@@ -41,11 +42,15 @@ async def remove(
 def _remove(edit: Edit, files: ClusterFiles, node: str, who: str, guests: tuple[str, ...]) -> Removal | None:
     store = edit.store
     old = Configuration.read(edit.text(CONFIGURATION)) if edit.exists(CONFIGURATION) else None
+
+    def label(vmid: str) -> str:
+        return f"{GuestType.of_id(store.guests(), vmid).noun} {vmid}"
+
     new_guests = [vmid for vmid in guests_of(store, node) if vmid not in guests]
     if new_guests and (old is None or len(old.nodes) > 1):
         raise Conflict(
-            f"VM {', '.join(new_guests)} moved to node '{node}' in the meantime, so nothing was changed; "
-            "try again"
+            f"{', '.join(map(label, new_guests))} moved to node '{node}' in the meantime, so nothing was "
+            "changed; try again"
         )
     if old is None or (entry := old.node(node)) is None:
         return None
@@ -63,7 +68,8 @@ def _remove(edit: Edit, files: ClusterFiles, node: str, who: str, guests: tuple[
         for vmid in filter(str.isdecimal, guests_of(store, node)):
             files.remove_guest(edit, RemovedGuest(int(vmid), purge=True, with_node=True))
             gone.notes.append(
-                f"the configuration of VM {vmid} was deleted, with its jobs; its backups and replicas stay"
+                f"the configuration of {label(vmid)} was deleted, with its jobs; its backups and replicas "
+                "stay"
             )
         record = Removed(node, certificate, int(time.time()), who)
         edit.write(removed.FILE, removed.added(edit.text(removed.FILE) or "[]", record))

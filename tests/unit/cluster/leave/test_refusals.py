@@ -61,3 +61,10 @@ def test_guests_block_a_leave_unless_the_node_was_removed() -> None:
 
 def test_there_is_nothing_to_leave_without_a_cluster() -> None:
     assert "not in a cluster" in leave_refusals(None, Leaver("n1", True, ()), ["n1"])[0]
+
+
+def test_a_container_is_not_called_a_vm() -> None:
+    ids = ("100", "101")
+    dead = Leaver("n3", False, ids, replicas=(("100-0", "n2"),), replicated=ids, containers=ids)
+    (refusal,) = removal_refusals(cluster(3), dead, "n1")
+    assert "CT 100 has a replica" in refusal and "CT 101 has no usable" in refusal and "VM" not in refusal
