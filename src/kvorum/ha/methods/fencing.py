@@ -9,12 +9,11 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.cluster.current import present_shape
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.features import FENCE_SETTINGS
-from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import queue_order, read_file, read_status, require_armed
 from kvorum.ha.config import FENCING, HaFile, fence_devices
-from kvorum.ha.daemons.cluster import read_cluster
 from kvorum.ha.daemons.fence_agents import (
     MissingAgent,
     check_power_switch,
@@ -34,6 +33,7 @@ from kvorum.ha.fence_devices import (
 )
 from kvorum.ha.methods.models import AUDIT, CHANGE, ConfigId, OneLine, Row, row, settings
 from kvorum.ha.model import State
+from kvorum.ha.node_loss import has_majority
 from kvorum.ha.orders import OffOrder
 from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
@@ -288,8 +288,7 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
         # A disarmed HA starts no new fencing.
         require_armed(ctx.store, f"confirm that node '{p.node}' is off")
     await queue_order(ctx.store, OffOrder(p.node), who=ctx.identity.name)
-    ballots = Ballots([read_cluster(ctx.store).ballot])
-    if statuses and not ballots.majority(ctx.store.membership.online, device=True):
+    if statuses and not has_majority((await present_shape(ctx.store))[0], without={p.node}):
         ctx.warnings.append(
             "HA starts no guest, because the online nodes have no majority of all votes; take a guest out "
             "of HA with 'ha-manager remove', and start it with 'pvesr recover'"
