@@ -7,6 +7,7 @@ converted to a sequence of strings.
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -49,6 +50,17 @@ _GROUP = "[0-9a-fA-F]{1,4}"
 _GROUPS = f"{_GROUP}(?::{_GROUP})*"
 IP_ADDRESS = rf"(?:{_OCTET}\.){{3}}{_OCTET}|(?:{_GROUP}:){{7}}{_GROUP}|(?:{_GROUPS})?::(?:{_GROUPS})?"
 """A pattern for IPv4 and IPv6 addresses. It does not limit the number of groups in an address with ``::``."""
+
+
+def _ip_address(text: str) -> str:
+    try:
+        return str(ipaddress.ip_address(text))
+    except ValueError:
+        raise ValueError(f"'{text}' is not an IP address") from None
+
+
+IpAddress = Annotated[str, AfterValidator(_ip_address), SchemaPattern(IP_ADDRESS)]
+"""An IPv4 or IPv6 address. The handler gets its shortest form."""
 
 
 def list_of(pattern: str) -> str:

@@ -99,7 +99,9 @@ def test_what_loses_no_data_is_proposed_first() -> None:
     assert offered(FRESH) == ["sdb", "sdc", "vg0", "sdd"]
 
 
-@pytest.mark.parametrize("use", ["mounted", "swap", "LVM", "ZFS", "RAID", "iSCSI", "crypto_LUKS", "btrfs"])
+@pytest.mark.parametrize(
+    "use", ["mounted", "swap", "LVM", "ZFS", "RAID", "iSCSI", "SAN", "crypto_LUKS", "btrfs"]
+)
 def test_a_disk_that_may_be_in_use_is_never_offered(use: str) -> None:
     rows = [
         {"devpath": "/dev/sdb", "size": 9 * GIB, "used": "partitions"},

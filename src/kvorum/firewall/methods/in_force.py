@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NotRequired, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Literal, NotRequired, TypedDict, cast
 
-from pydantic import AfterValidator, Field
+from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
@@ -27,11 +27,10 @@ from kvorum.interface import (
     Parameters,
     Privilege,
     Requirement,
-    SchemaPattern,
     Where,
     method,
 )
-from kvorum.interface.formats import IP_ADDRESS
+from kvorum.interface.formats import IpAddress
 
 if TYPE_CHECKING:
     from kvorum.firewall.loader import Loader
@@ -138,24 +137,14 @@ class FirewallLine(TypedDict):
     t: str
 
 
-def _address(text: str) -> str:
-    try:
-        return str(ipaddress.ip_address(text.partition("%")[0]))
-    except ValueError:
-        raise ValueError(f"'{text}' is not an IP address") from None
-
-
-_Address = Annotated[str, AfterValidator(_address), SchemaPattern(IP_ADDRESS)]
-
-
 class NodePath(Parameters):
     node: NodeName = Field(description="The node's name.")
 
 
 class Question(NodePath):
     direction: Way = Field("in", description="The packet's way, seen from the node or the guest.")
-    source: _Address | None = Field(None, description="The sender's IP address.")
-    dest: _Address | None = Field(None, description="The receiver's IP address.")
+    source: IpAddress | None = Field(None, description="The sender's IP address.")
+    dest: IpAddress | None = Field(None, description="The receiver's IP address.")
     proto: str = Field("tcp", max_length=32, description="The protocol's name or number.")
     dport: str | None = Field(None, max_length=32, description="The receiver's port, as a number or a name.")
     sport: str | None = Field(None, max_length=32, description="The sender's port, as a number or a name.")
@@ -337,7 +326,8 @@ def _port(ctx: Context, vmid: int, key: str | None) -> Port | None:
 
 
 def _packet(p: Question, port: Port | None = None) -> Packet:
-    source, dest = (ipaddress.ip_address(text) if text else None for text in (p.source, p.dest))
+    texts = (p.source, p.dest)  # a rule knows no zone, such as %eth0
+    source, dest = (ipaddress.ip_address(text.partition("%")[0]) if text else None for text in texts)
     if source and dest and source.version != dest.version:
         raise ParameterError({"dest": f"'{dest}' and '{source}' have different IP versions"})
     protocol = _checked("proto", values.protocol, p.proto)

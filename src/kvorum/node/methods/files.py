@@ -3,28 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import time
-from typing import Annotated
 
-from pydantic import AfterValidator, Field
+from pydantic import Field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
-from kvorum.interface import Context, SchemaPattern, Where, method
-from kvorum.interface.formats import IP_ADDRESS
+from kvorum.interface import Context, Where, method
+from kvorum.interface.formats import IpAddress
 from kvorum.node.host_files import HostFiles
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, MODIFY, NodePath, Row
-
-
-def _address(text: str) -> str:
-    try:
-        return str(ipaddress.ip_address(text))
-    except ValueError:
-        raise ValueError(f"'{text}' is not an IP address") from None
-
-
-Address = Annotated[str, AfterValidator(_address), SchemaPattern(IP_ADDRESS)]
 
 
 class Dns(NodePath):
@@ -33,13 +21,13 @@ class Dns(NodePath):
         pattern=r"^[A-Za-z0-9._ -]+$",
         description="The domain that is appended to short host names. Separate several domains with spaces.",
     )
-    dns1: Address | None = Field(
+    dns1: IpAddress | None = Field(
         None, description="The IP address of the first name server in /etc/resolv.conf."
     )
-    dns2: Address | None = Field(
+    dns2: IpAddress | None = Field(
         None, description="The IP address of the second name server in /etc/resolv.conf."
     )
-    dns3: Address | None = Field(
+    dns3: IpAddress | None = Field(
         None, description="The IP address of the third name server in /etc/resolv.conf."
     )
 

@@ -14,11 +14,11 @@ from kvorum.cluster import local_addresses
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError
 from kvorum.core.features import DISCARD_DEFAULT
 from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method
+from kvorum.interface.formats import IpAddress
 from kvorum.node.disks import guard
 from kvorum.node.disks.changes import Changes
 from kvorum.node.host_files import HostFiles
 from kvorum.node.methods import disk_changes
-from kvorum.node.methods.files import Address
 from kvorum.node.methods.models import NodePath
 from kvorum.node.setup.facts import Pool, StorageType
 from kvorum.node.setup.hosts import with_address
@@ -41,7 +41,7 @@ class SetupState(TypedDict):
 
 
 class OwnAddress(NodePath):
-    address: Address = Field(description="One of the node's addresses.")
+    address: IpAddress = Field(description="One of the node's addresses.")
 
 
 class FirstStorage(NodePath):

@@ -14,8 +14,8 @@ MIN_BYTES = GIB
 STORAGE_NAMES: Mapping[StorageType, str] = {"lvmthin": "local-lvm", "zfspool": "local-zfs"}
 _WITH_SNAPSHOTS = frozenset({"lvmthin", "zfspool", "btrfs", "rbd"})
 _MAY_BE_ACTIVE = frozenset({
-    "mounted", "swap", "LVM", "ZFS", "RAID", "multipath", "iSCSI", "device mapper", "crypto_LUKS", "btrfs",
-    "bcache", "ceph_bluestore", "drbd", "isw_raid_member", "ddf_raid_member",
+    "mounted", "swap", "LVM", "ZFS", "RAID", "multipath", "iSCSI", "SAN", "device mapper", "crypto_LUKS",
+    "btrfs", "bcache", "ceph_bluestore", "drbd", "isw_raid_member", "ddf_raid_member",
 })  # fmt: skip
 """The contents with which a disk can be in use. The setup never offers to erase such a disk."""
 

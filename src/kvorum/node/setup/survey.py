@@ -148,7 +148,7 @@ def _present_disks(guests: Mapping[str, tuple[GuestType, str]]) -> list[Row]:
     """A container sees its host's disks in sysfs, but has no devices for them."""
     rows = guard.listing(guests)
     return [
-        row | ({"used": "iSCSI"} if guard.is_remote(str(row["devpath"])) else {})
+        row | ({"used": "SAN"} if guard.is_remote(str(row["devpath"])) else {})
         for row in rows
         if Path(str(row["devpath"])).exists()
     ]

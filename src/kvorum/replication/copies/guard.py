@@ -56,8 +56,8 @@ class PrimaryGuard(Participant):
     async def prepare(self, operation: Operation) -> None:
         vmid, store, kind = operation.vmid, self._store, operation.kind
         record = primary.stored(store, vmid)
-        may_write = kind.rules.needs_primary and kind.rules.disks is not Disks.READ
-        if may_write and record is not None and record.promotion and record.primary == store.node:
+        writes_primary = kind.rules.needs_primary and kind.rules.disks is not Disks.READ
+        if writes_primary and record is not None and record.promotion and record.primary == store.node:
             await primary.update(store, vmid, lambda record: record.using(store.node), operation.who)
         if refusal := self._refusal(operation):
             raise ReplicationError(refusal).meaning(Failure.NEVER)
@@ -68,7 +68,7 @@ class PrimaryGuard(Participant):
             await off_nodes.forget(store, [store.node])
         if kind in (Kind.CREATE, Kind.RESTORE) and self._registry.owner(vmid) is None:
             await self._disown_copies(vmid, operation.who)
-        config = self._away(vmid) if may_write or kind is Kind.CONFIGURE else None
+        config = self._away(vmid) if writes_primary or kind is Kind.CONFIGURE else None
         if config is not None and not self._local_volumes(config):
             await accept_disks(store, vmid, store.node, operation.who)  # there is nothing to lose
 
