@@ -244,7 +244,8 @@ export const deFirewall: FirewallText = {
     radv: "die Option für IPv6-Router",
     cluster: "die Knoten erreichen einander immer",
     joining: "ein Knoten muss beitreten können",
-    server: "ein Knoten erreicht immer seine Storages, Nameserver, Anmeldeserver, Fence-Geräte und das QDevice",
+    server:
+      "ein Knoten erreicht immer seine Storages, Nameserver, Anmeldeserver, Fence-Geräte und das QDevice",
     acme: "ein Zertifikat wird gerade bestellt",
     loopback: "Verkehr innerhalb des Knotens",
     control: "das Netz braucht solche Pakete",
