@@ -253,5 +253,6 @@ def test_one_fault_of_several_nodes_is_one_row_with_a_button_for_each(page: Page
     expect(panel).to_contain_text("2 problems need you")
     expect(panel.get_by_role("button", name="Create bridge")).to_have_text(["Create bridge (pve)"])
     panel.get_by_text("All 3 entries").click()
-    panel.get_by_role("listitem").last.get_by_role("button", name="Create bridge").click()
+    third = panel.get_by_role("listitem").filter(has_text="Node pve3 has no bridge.").last
+    third.get_by_role("button", name="Create bridge").click()
     expect(page.get_by_role("dialog")).to_contain_text("Create a bridge on pve3?")

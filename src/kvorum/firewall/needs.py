@@ -80,7 +80,7 @@ def named(
         found.servers.update(hosts)
         found.services += [] if hosts else [_HTTPS]  # the agent of a cloud knows the addresses itself
     for realm in domains_cfg.RealmConfig.parse(realm_text).realms.values():
-        found.servers.update(_host(text)[0] for key in _REALM_HOSTS if (text := realm.options.get(key)))
+        found.servers.update(_host(realm.options[key])[0] for key in _REALM_HOSTS if realm.options.get(key))
     return found
 
 
