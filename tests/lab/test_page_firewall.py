@@ -25,7 +25,6 @@ def add_drop(page: Page, port: int) -> None:
     rules.get_by_role("button", name="Add", exact=True).click()
     page.locator("#field-action").select_option("DROP")
     page.locator("#field-dport").fill(str(port))
-    page.locator("#field-log").select_option("info")
     press(page, "Add")
 
 
@@ -39,11 +38,14 @@ def test_the_page_shows_dropped_packets_and_comes_back_after_a_lock_out(make_lab
         until_status(cluster, "n1", "enabled/running")
         add_drop(page, 2222)
         cluster.until("n1", "nft list table inet kvorum | grep -q 2222")
-        with lab.socket() as connection:
-            connection.settimeout(0.5)
-            assert connection.connect_ex((address(lab, "n1", 0), 2222))
         go_to(page, "#/node/n1/firewall")
-        expect(page.get_by_role("region", name="Logged packets")).to_contain_text("2222")
+        page.get_by_role("button", name="Log dropped packets").click()
+        cluster.until("n1", "nft list table inet kvorum | grep -q 'log prefix'")
+        for port in (2222, 2223):
+            with lab.socket() as connection:
+                connection.settimeout(0.5)
+                assert connection.connect_ex((address(lab, "n1", 0), port))
+        expect(page.get_by_role("region", name="Logged packets")).to_contain_text("2223")
         save_screenshots(page, "firewall-node")
 
         go_to(page, "#/datacenter/firewall")
@@ -55,7 +57,7 @@ def test_the_page_shows_dropped_packets_and_comes_back_after_a_lock_out(make_lab
         cluster.until("n1", "nft list table inet kvorum | grep -q 'dport 8006.*drop'")
         assert not page_answers(cluster, "n1")
         page.get_by_role("button", name="Keep the change").click()
-        expect(main.locator(".kv-failure")).to_contain_text("does not answer")
+        expect(main).to_contain_text("Opening a new connection")
         save_screenshots(page, "firewall-locked-out")
         expect(main).to_contain_text("was undone.", timeout=UNDO_MS)
         cluster.until("n1", "! nft list table inet kvorum | grep -q 'dport 8006.*drop'")
