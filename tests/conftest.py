@@ -41,11 +41,11 @@ SLOW = {
     "server": "access_over_tls api downloads ending events faults join_over_tls page spiceproxy strangers "
     "uploads websockets weight",
     "storage": "directory_snapshots half_made kinds network ovf pbs_storage prune restic_storage",
-    "together": "damaged_disks open_volumes volume_claims crossing_walk features_meet on_ceph on_lvm on_pbs",
     "store": "store_filesystem store_journal store_stall",
 }
 """Modules below ``tests/unit`` that take about two seconds or more. Most start QEMU or servers."""
 _SLOW = {UNIT / folder / f"test_{name}.py" for folder, names in SLOW.items() for name in names.split()}
+_SLOW |= {*UNIT.glob("together/test_*.py")}  # each of these tests starts three nodes
 MAX_COMPARED_BYTES = 1 << 16
 
 
