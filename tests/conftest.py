@@ -27,12 +27,15 @@ SLOW = {
     "access": "access_methods directory_realms files openid_realms realms",
     "backup": "live_restore pbs restic restore restore_test vzdump windows",
     "cli": "documented_lines",
-    "corosync": "document",
+    "corosync": "document judgement",
     "described": "exporter schemathesis",
     "guests": "agent changes clone_cut cloudinit consoles contradictions disk_move every_command "
     "foreign_volumes hibernation late_removals lifecycle local_migration moved_by_hand point_in_time "
     "process_and_configuration snapshots_cut snapshots_running spice spice_methods tpm_setup unfinished "
-    "synchronous volume_ways waiting_volumes whole_blocks",
+    "synchronous volume_ways waiting_volumes whole_blocks launch interrupted_migration import_esxi "
+    "import_folder efi_disks layout tpm_states",
+    "metrics": "real_prometheus",
+    "node": "updates",
     "ha": "ha_daemons",
     "interface": "described_forms",
     "packaging": "lanes",
