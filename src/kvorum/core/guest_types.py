@@ -49,7 +49,7 @@ class GuestType(Enum):
         """The content that a storage must allow for a guest's volumes."""
         return "images" if self is GuestType.VM else "rootdir"
 
-    def label(self, vmid: int) -> str:
+    def label(self, vmid: int | str) -> str:
         """Returns a guest's name in messages, such as ``CT 100``."""
         return f"{self.noun} {vmid}"
 

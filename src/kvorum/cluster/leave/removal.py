@@ -44,7 +44,7 @@ def _remove(edit: Edit, files: ClusterFiles, node: str, who: str, guests: tuple[
     old = Configuration.read(edit.text(CONFIGURATION)) if edit.exists(CONFIGURATION) else None
 
     def label(vmid: str) -> str:
-        return f"{GuestType.of_id(store.guests(), vmid).noun} {vmid}"
+        return GuestType.of_id(store.guests(), vmid).label(vmid)
 
     new_guests = [vmid for vmid in guests_of(store, node) if vmid not in guests]
     if new_guests and (old is None or len(old.nodes) > 1):
