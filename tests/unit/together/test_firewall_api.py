@@ -16,7 +16,7 @@ from three_nodes import ThreeNodes, until
 from kvorum.core import features
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.firewall import lockout, stored, trial
-from kvorum.firewall.loader import Loader
+from kvorum.firewall.loader import Loader, State
 from kvorum.firewall.methods import trial as trial_methods
 from kvorum.firewall.model import CLUSTER_FILE
 from kvorum.interface import Identity
@@ -295,6 +295,25 @@ async def test_only_its_author_or_an_administrator_ends_a_trial(
     await three_nodes["n1"].service(Loader).sync()
     await call("POST", TRIAL, user=ann)
     assert await call("GET", TRIAL) is None and "IN DROP" in text(three_nodes, "nodes/n2/host.fw")
+
+
+@pytest.mark.parametrize("state", [State.FAILED, State.STOPPED])
+async def test_rules_that_no_connection_has_passed_are_not_confirmed(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch, state: State
+) -> None:
+    """The node would load them later, and lock the administrator out."""
+    loader = three_nodes["n1"].service(Loader)
+
+    async def do_not_load() -> None:
+        loader.state = state
+
+    monkeypatch.setattr(loader, "_load", do_not_load)
+    monkeypatch.setattr(trial_methods, "LOADED_S", -60.0)
+    await three_nodes.call("PUT", f"{DC}/options", {"enable": 1, **UNDO})
+    await loader.sync()
+    with pytest.raises(KvorumError, match="node 'n1' has not loaded them"):
+        await three_nodes.call("POST", TRIAL)
+    assert await three_nodes.call("GET", TRIAL)
 
 
 async def test_rules_go_into_a_clone_and_away_with_their_guest(three_nodes: ThreeNodes) -> None:

@@ -10,7 +10,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.firewall import stored, trial
 from kvorum.firewall.changes import end_trial
-from kvorum.firewall.loader import Loader
+from kvorum.firewall.loader import Loader, State
 from kvorum.interface import Context, LoggedIn, NoParameters, method
 from kvorum.interface.declare import NEW_CONNECTION_S
 
@@ -56,12 +56,17 @@ async def confirm_trial(ctx: Context, p: NoParameters) -> None:
 
     The request must come over a connection that has passed the new rules.
     """
-    pending = _current(ctx)
+    pending, loader = _current(ctx), ctx.service(Loader)
     file = ctx.store.read(trial.FILE)
-    is_loaded = file is not None and ctx.service(Loader).version >= file.version
+    is_loaded = file is not None and loader.version >= file.version
     if not is_loaded or time.time() < pending.changed + LOADED_S + NEW_CONNECTION_S:
         message = "this connection may be older than the new rules; try again in a second"
         raise Conflict(message).because(ErrorCode.OLD_CONNECTION)
+    if loader.state in (State.FAILED, State.STOPPED):
+        cause = loader.error or "its firewall is stopped; run 'pve-firewall start' there"
+        raise Conflict(
+            f"the new rules can't be confirmed, because node '{ctx.store.node}' has not loaded them: {cause}"
+        )
     if not await end_trial(ctx.store, pending, keep=True, who=ctx.identity.name):
         raise _over()
 
