@@ -33,7 +33,7 @@ SLOW = {
     "foreign_volumes hibernation late_removals lifecycle local_migration moved_by_hand point_in_time "
     "process_and_configuration snapshots_cut snapshots_running spice spice_methods tpm_setup unfinished "
     "synchronous volume_ways waiting_volumes whole_blocks launch interrupted_migration import_esxi "
-    "import_folder efi_disks layout tpm_states",
+    "import_folder efi_disks layout tpm_states first_connection",
     "metrics": "real_prometheus",
     "node": "updates",
     "ha": "ha_daemons",

@@ -12,6 +12,7 @@ import contextlib
 import ctypes
 import errno
 import os
+import re
 import select
 import shutil
 import signal
@@ -27,6 +28,13 @@ from kvorum.guests.errors import GuestError, StartFailed
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 """The value of QEMU's ``-sandbox``."""
+AWAIT_DAEMON = "server=on,wait=on"
+"""The options of the listening QMP socket that the daemon connects to right after the start.
+
+QEMU accepts this first connection before it goes on. Otherwise, its main thread and its monitor's thread may
+both try to accept it. Then one of them blocks for good, or the handshake is garbled.
+"""
+_AWAITING = re.compile(r"^.*: info: QEMU waiting for connection on: .*\n?", re.MULTILINE)
 LAST_OUTPUT_BYTES = 4096
 TERM_DEADLINE_S = 3.0
 _PR_SET_IO_FLUSHER = 57
@@ -259,11 +267,11 @@ def end(pid: int) -> None:
 
 
 def last_output(log: Path, max_bytes: int = LAST_OUTPUT_BYTES) -> str:
-    """Returns the last lines of a log file, by default at most 4 KiB."""
+    """Returns the last lines of a log file, by default at most 4 KiB, without ``AWAIT_DAEMON``'s note."""
     try:
         with log.open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - max_bytes))
-            return file.read().decode(errors="replace").strip()
+            return _AWAITING.sub("", file.read().decode(errors="replace")).strip()
     except OSError:
         return ""
 

@@ -21,7 +21,7 @@ from kvorum.guests import storage_daemon
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.qemu import secret
 from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources
-from kvorum.guests.qemu.process import Process, start_time
+from kvorum.guests.qemu.process import AWAIT_DAEMON, Process, start_time
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.synchronous.nodes import Endpoint, export_name
 from kvorum.storage import Source, has_file, supports_guest_direct_io
@@ -183,7 +183,7 @@ def _arguments(
             name, through = export_name(endpoint.session, key, seed=seed), "on" if seed else "off"
             options = f"writable=on,allow-inactive=on,writethrough={through}"
             exports.append(f"id=e{name},name={name},node-name={key},{options}")
-    credentials, monitor = "tls" if endpoint.key else "", f"fd={control},server=on,wait=off"
+    credentials, monitor = "tls" if endpoint.key else "", f"fd={control},{AWAIT_DAEMON}"
     return storage_daemon.arguments(listener, nodes, exports, objects, credentials, monitor)
 
 

@@ -19,7 +19,7 @@ from kvorum.guests.qemu import descriptors, nbd_server
 from kvorum.guests.qemu.disk_host import Command
 from kvorum.guests.qemu.disks import Drive, node_name
 from kvorum.guests.qemu.heartbeat import NoMonitor
-from kvorum.guests.qemu.process import SANDBOX, Identity, Process
+from kvorum.guests.qemu.process import AWAIT_DAEMON, SANDBOX, Identity, Process
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunFiles
 
@@ -72,7 +72,7 @@ class Server:
             arguments = [
                 binary, "-name", f"CT {vmid},process={PROCESS_NAME}", "-machine", "none", "-no-user-config",
                 "-nodefaults", "-display", "none", "-sandbox", SANDBOX,
-                "-chardev", f"socket,id=qmp,fd={control.fileno()},server=on,wait=off",
+                "-chardev", f"socket,id=qmp,fd={control.fileno()},{AWAIT_DAEMON}",
                 "-mon", "chardev=qmp,mode=control",
             ]  # fmt: skip
             log = files.path(vmid, "log")

@@ -20,7 +20,7 @@ from kvorum.guests.processor import Processor
 from kvorum.guests.qemu import descriptors
 from kvorum.guests.qemu.disks import Drive, blockdev
 from kvorum.guests.qemu.host_resources import Link
-from kvorum.guests.qemu.process import SANDBOX
+from kvorum.guests.qemu.process import AWAIT_DAEMON, SANDBOX
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.options import unsupported
 from kvorum.guests.vm.machine import cards as cards
@@ -98,6 +98,8 @@ class Wiring:
     """Whether another process must be able to map the guest's memory."""
     synchronous: bool = False
     """Whether the guest has a synchronous replica."""
+    awaits_daemon: bool = False
+    """Whether the daemon connects to the first monitor. A command line that is only shown must not wait."""
 
 
 def socket_names(config: VmConfig) -> tuple[str, ...]:
@@ -241,7 +243,8 @@ def refuse_unsupported(config: VmConfig) -> None:
 
 
 def _socket(wiring: Wiring, name: str) -> list[str]:
-    return ["-chardev", f"socket,id={name},fd={wiring.sockets[name]},server=on,wait=off"]
+    options = AWAIT_DAEMON if wiring.awaits_daemon and name == MONITORS[0] else "server=on,wait=off"
+    return ["-chardev", f"socket,id={name},fd={wiring.sockets[name]},{options}"]
 
 
 def _uefi_variables(config: VmConfig, wiring: Wiring) -> dict[str, object] | None:

@@ -277,7 +277,7 @@ class QemuStarter:
             announcer.hold(config.nics, launch.links)
         wiring = Wiring(
             socket_fds, launch.drives, launch.links, launch.tpm_fd, launch.usb_fds, launch.drive_fds,
-            launch.extras.arguments, launch.extras.shares_memory, launch.synchronous,
+            launch.extras.arguments, launch.extras.shares_memory, launch.synchronous, awaits_daemon=True,
         )  # fmt: skip
         arguments = command_line(config, self.facts, wiring, **options)
         for key, start_helper in launch.helpers.items():
