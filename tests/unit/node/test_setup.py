@@ -42,6 +42,7 @@ DONE = Facts(
     installed=["lvmthin"],
     targets=["ntfy"],
 )
+MEMBER = replace(DONE, members=["n1", "n2"], identifiers=["192.0.2.1", "192.0.2.2"])
 ALL = """
 root-password = "correct horse"
 name = "n1"
@@ -77,8 +78,9 @@ def test_a_fresh_server_gets_all_steps_under_its_new_name() -> None:
 
 def test_the_same_answers_do_nothing_the_second_time() -> None:
     assert steps(DONE, ALL) == []
-    member = replace(DONE, members=["n1", "n2"])
-    assert steps(member, f'[cluster]\ntoken = "{TOKEN}"') == []
+    for mark in ("192.0.2.9", ":".join(["ab"] * 32)):
+        assert steps(replace(MEMBER, identifiers=[mark]), f'[cluster]\ntoken = "{TOKEN}"') == []
+    assert steps(MEMBER, '[cluster]\njoin = "N2.example.com"') == []
     in_group = Pool("lvmthin", "local-lvm", "vg0")
     made = replace(DONE, pools=[in_group], storages=[replace(THIN, options=in_group.options)])
     assert steps(made, '[storage]\nvolume-group = "vg0"') == []
@@ -183,6 +185,8 @@ def test_the_hosts_file_keeps_all_other_names(before: str, after: str) -> None:
     ("facts", "text", "sentence"),
     [
         (DONE, 'name = "n2"', "member of the cluster 'home', so the setup does not rename it"),
+        (MEMBER, f'[cluster]\ntoken = "{TOKEN}"', "already has the cluster 'home'"),
+        (MEMBER, '[cluster]\njoin = "192.0.2.9"', "already has the cluster 'home'"),
         (DONE, '[cluster]\ncreate = "other"', "already has the cluster 'home'"),
         (DONE, f'[cluster]\ntoken = "{TOKEN}"', "already has the cluster 'home'"),
         (DONE, '[storage]\ndisks = ["SYS"]\nerase = true', "no unused disk has the serial number 'SYS'"),

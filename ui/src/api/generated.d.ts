@@ -2262,6 +2262,7 @@ export interface Answers {
         obstacle: string;
         cluster: string;
         members: Array<string>;
+        identifiers: Array<string>;
         storages: Array<{ storage: string; type: string; group: string }>;
         sources: Array<{
           name: string;

@@ -95,6 +95,7 @@ class Facts:
     network: Network = Network()
     cluster: str = ""
     members: Sequence[str] = ()
+    identifiers: Sequence[str] = ()
     disks: Sequence[Disk] = ()
     groups: Sequence[Group] = ()
     pools: Sequence[Pool] = ()

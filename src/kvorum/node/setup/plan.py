@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from kvorum.cluster.join_token import parse_token
+from kvorum.cluster.join_token import JoinToken, parse_token
 from kvorum.core import ids
 from kvorum.core.errors import ParameterError
 from kvorum.core.plain_text import visible
@@ -152,11 +152,28 @@ def _bridge(proposal: Proposal, own: str, wanted: bool | str | None) -> Iterator
         raise SetupError(f"no bridge can be proposed; 'pvenode network bridge' says: {proposal['obstacle']}")
 
 
+def _token(wanted: ClusterAnswers) -> JoinToken:
+    try:
+        return parse_token(wanted.token)
+    except ParameterError as error:
+        raise SetupError(f"the token {error.errors['token']}") from None
+
+
+def _has_joined(proposal: Proposal, wanted: ClusterAnswers) -> bool:
+    """Returns whether the answers name a member of this server's cluster. Any one of its marks will do."""
+    marks = [wanted.join, wanted.join.partition(".")[0], wanted.fingerprint]
+    if wanted.token:
+        token = _token(wanted)
+        marks += [token.fingerprint, token.address, *token.links.values()]
+    known = {text.lower() for text in (*proposal["members"], *proposal["identifiers"])}
+    return len(proposal["members"]) > 1 and any(mark.lower() in known for mark in marks)
+
+
 def _cluster(proposal: Proposal, wanted: ClusterAnswers) -> Iterator[Step]:
     current, joins = proposal["cluster"], bool(wanted.token or wanted.join)
     if joins == bool(wanted.create):
         raise SetupError("[cluster] needs either 'create', or else 'token' or 'join'")
-    if current and (wanted.create == current or (joins and len(proposal["members"]) > 1)):
+    if current and (wanted.create == current or (joins and _has_joined(proposal, wanted))):
         return
     if current:
         raise SetupError(f"this server already has the cluster '{current}'; 'pvecm leave' ends that")
@@ -170,11 +187,7 @@ def _cluster(proposal: Proposal, wanted: ClusterAnswers) -> Iterator[Step]:
         )
         return
     if wanted.token:
-        try:
-            address = parse_token(wanted.token).address
-        except ParameterError as error:
-            raise SetupError(f"the token {error.errors['token']}") from None
-        login = {"hostname": wanted.join or address, "token": wanted.token}
+        login = {"hostname": wanted.join or _token(wanted).address, "token": wanted.token}
     elif wanted.password and re.fullmatch(r"([0-9a-fA-F]{2}:){31}[0-9a-fA-F]{2}", wanted.fingerprint):
         login = {"hostname": wanted.join, "password": wanted.password, "fingerprint": wanted.fingerprint}
     else:

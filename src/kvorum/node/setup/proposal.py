@@ -57,6 +57,8 @@ class Proposal(TypedDict):
     obstacle: str
     cluster: str
     members: list[str]
+    identifiers: list[str]
+    """The members' addresses, and the fingerprints of their certificates."""
     storages: list[SetupStorage]
     sources: list[SetupSource]
     """The places for a storage, the proposed one first."""
@@ -84,6 +86,7 @@ def propose(facts: Facts) -> Proposal:
         obstacle="" if network.bridge else network.obstacle,
         cluster=facts.cluster,
         members=list(facts.members),
+        identifiers=list(facts.identifiers),
         storages=list(_storages(facts)),
         sources=_sources(facts),
         pooled=[text for disk in pooled for text in (disk.serial, disk.wwn) if text],

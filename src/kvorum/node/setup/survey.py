@@ -11,6 +11,7 @@ from pathlib import Path
 
 from kvorum.cluster import local_addresses
 from kvorum.cluster.current import configuration_of
+from kvorum.cluster.node_files import node_fingerprint
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.node import network_bridge
@@ -51,13 +52,19 @@ class Survey:
         store, cluster = self.store, configuration_of(self.store)
         rows = await asyncio.to_thread(_present_disks, guard.guest_devices(store))
         groups, pools = await self._groups_and_pools()
-        targets = configuration(store).targets.values()
+        targets, members = configuration(store).targets.values(), cluster.nodes if cluster else ()
         return Facts(
             node=store.node,
             has_password=await asyncio.to_thread(root_has_password, self.files),
             network=await self._network(),
             cluster=cluster.cluster_name if cluster else "",
-            members=[node.name for node in cluster.nodes] if cluster else (),
+            members=[node.name for node in members],
+            identifiers=[
+                text
+                for node in members
+                for text in (*node.addresses.values(), node_fingerprint(store, node.name))
+                if text
+            ],
             disks=disks_of(rows),
             groups=groups,
             pools=pools,
