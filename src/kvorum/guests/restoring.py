@@ -10,10 +10,12 @@ from pathlib import Path
 
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
+from kvorum.guests.errors import GuestError
 from kvorum.interface import Context, Work
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.host import programs
+from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.kinds.directory.attributes import identity_path
 from kvorum.storage.names import content
 from kvorum.storage.prune import parse_backup_name
@@ -86,6 +88,12 @@ async def locate_archive(ctx: Context, archive: str, parameter: str = "archive")
         return volume
     path = kind.file(volume)
     await kind.activate()
+    is_local = len(ctx.store.membership.nodes) > 1 and not kind.entry.shared
+    if is_local and not await in_own_thread(path.exists):
+        raise GuestError(
+            f"node '{ctx.store.node}' has no backup '{volume}'; check its name, or give the node that has it "
+            "with --archive-node"
+        )
     return path
 
 

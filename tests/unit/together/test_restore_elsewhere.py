@@ -71,6 +71,18 @@ async def test_a_vm_is_restored_over_itself_and_as_a_new_one(three_nodes: ThreeN
         await nodes.call("POST", "/nodes/n1/qemu", {**backup, "vmid": 101})
 
 
+async def test_a_restore_names_the_missing_option(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, "n3", scsi0="shared:0.01,format=raw", net0="virtio")
+    backup = {"archive": await backed_up(nodes, 100, "0")}
+    with pytest.raises(KvorumError, match=r"node 'n1' has no backup .* with --archive-node"):
+        await nodes.call("POST", "/nodes/n1/qemu", {**backup, "vmid": 101})
+    for options in ({"vmid": 100, "force": 1}, {"vmid": 101, "unique": 1}):
+        assert "same MAC" not in (await nodes.run("POST", "/nodes/n3/qemu", {**backup, **options})).log
+    twin = await nodes.run("POST", "/nodes/n3/qemu", {**backup, "vmid": 102})
+    assert twin.status == "OK" and "Note: net0: VM 100 has the same MAC address" in twin.log
+
+
 async def test_the_loss_of_either_node_leaves_the_vm_unchanged_and_no_export(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,3 +122,11 @@ async def test_a_container_is_restored_on_another_node(cluster: ThreeNodes) -> N
         await cluster.call(
             "POST", "/nodes/n2/qemu", {"vmid": 201, "archive": backup["ostemplate"], "archive-node": "n3"}
         )
+
+
+@needs_mounts
+async def test_a_containers_restore_names_a_guest_with_its_mac(cluster: ThreeNodes) -> None:  # noqa: F811
+    await create(cluster, node="n3", net0="name=eth0,bridge=vmbr0")
+    backup = {"ostemplate": await backed_up(cluster, 200, "0"), "restore": 1}
+    twin = await cluster.run("POST", "/nodes/n3/lxc", {**backup, "vmid": 201})
+    assert "Note: net0: CT 200 has the same MAC address" in twin.log

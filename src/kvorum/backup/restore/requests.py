@@ -16,6 +16,7 @@ from kvorum.guests.gate import Kind
 from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
 from kvorum.guests.rights import Request, check_rights, check_target, kept_for_root
+from kvorum.guests.same_macs import same_macs
 from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import Storages, identities
@@ -58,8 +59,11 @@ class RestoreWork(Restoring):
             ctx, replace(request, source=source, inherited=prepared.plan.settings, storages=prepared.storages)
         )
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
+        cards = VmConfig.parse(vmid, "").edit(prepared.plan.settings).nics
 
         async def run(log: TaskLog) -> None:
+            for sentence in await same_macs(ctx, vmid, cards):
+                log.line(f"Note: {sentence}")  # a warning would change the task's status
             await self._restores.restore(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
 
         return Work("qmrestore", str(options.vmid), run)

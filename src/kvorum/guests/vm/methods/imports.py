@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal, NotRequired, TypedDict
@@ -22,8 +21,8 @@ from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import VmPath, WithSettings, settings_of, with_settings
 from kvorum.guests.rate import import_rates_kib_s, rate_kib_s
-from kvorum.guests.registry import config_path, owners
 from kvorum.guests.rights import Request, check_rights, check_target
+from kvorum.guests.same_macs import same_macs
 from kvorum.guests.vm.cloudinit import given_passwords
 from kvorum.guests.vm.cloudinit.settings import MASK
 from kvorum.guests.vm.config import VmConfig
@@ -403,7 +402,7 @@ def _settings(
 
 
 async def _network_warnings(ctx: Context, vmid: int, settings: Mapping[str, str]) -> list[str]:
-    """Returns a sentence for each missing bridge, and for each MAC address that another VM has."""
+    """Returns a sentence for each missing bridge, and for each MAC address that another guest has."""
     resources, cards = (
         ctx.service(GuestManager).starter.resources,
         VmConfig.parse(vmid, "").edit(settings).nics,
@@ -414,15 +413,7 @@ async def _network_warnings(ctx: Context, vmid: int, settings: Mapping[str, str]
         for key, card in cards.items()
         if card.bridge and not resources.bridge_exists(card.bridge)
     ]
-    for other, node in owners(ctx.store.guests()).items():
-        await asyncio.sleep(0)  # there may be thousands of guests
-        if ctx.allowed(f"/vms/{other}", "VM.Audit") and (file := ctx.store.read(config_path(node, other))):
-            warnings += [
-                f"{key}: VM {other} has the same MAC address {card.mac}; run only one, or use --unique"
-                for key, card in cards.items()
-                if card.mac and card.mac.lower() in file.text.lower()
-            ]
-    return warnings
+    return warnings + await same_macs(ctx, vmid, cards)
 
 
 async def _appliance_work(ctx: Context, p: ImportBase) -> Work:

@@ -1,0 +1,26 @@
+"""Finds the guests that have the MAC addresses which an import or a restore is about to keep."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from kvorum.core.guest_types import GuestType
+from kvorum.guests.config import Nic
+from kvorum.interface import Context
+
+
+async def same_macs(ctx: Context, vmid: int, cards: Mapping[str, Nic]) -> list[str]:
+    """Returns a sentence for each card whose address another guest has, if the caller may see that guest."""
+    macs = {key: card.mac for key, card in cards.items() if card.mac}
+    sentences: list[str] = []
+    for other, path in sorted(ctx.store.guests().items()) if macs else ():
+        await asyncio.sleep(0)  # there may be thousands of guests
+        file, label = ctx.store.read(path), GuestType.of_path(path).label(other)
+        if other != str(vmid) and file and ctx.allowed(f"/vms/{other}", "VM.Audit"):
+            sentences += [
+                f"{key}: {label} has the same MAC address {mac}; run only one, or use --unique"
+                for key, mac in macs.items()
+                if mac.lower() in file.text.lower()
+            ]
+    return sentences
