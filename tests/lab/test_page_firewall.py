@@ -7,17 +7,13 @@ from depth import soak_only
 from lab_browser import save_screenshots, signed_in
 from lab_cluster import Cluster, address
 from lab_firewall import page_answers, until_status
-from page_steps import go_to
+from page_steps import go_to, press
 from playwright.sync_api import Page, expect
 
 from kvorum.lab.plan import Plan
 
 pytestmark = [pytest.mark.timeout(600), soak_only("needs a lab of its own, and waits for a whole trial")]
 UNDO_MS = 120_000
-
-
-def press(page: Page, name: str) -> None:
-    page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
 def add_drop(page: Page, port: int) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from lab_browser import signed_in
 from lab_cluster import Cluster
-from page_steps import click_tab, open_wizard
+from page_steps import click_tab, open_wizard, press
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(360)
@@ -23,10 +23,6 @@ def page(cluster: Cluster) -> Iterator[Page]:
     with signed_in(cluster.lab, "n1") as page:
         yield page
     cluster.remove(int(VMID))
-
-
-def press(page: Page, name: str) -> None:
-    page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
 def row(page: Page, name: str) -> Locator:

@@ -96,3 +96,8 @@ class Interception:
     def end(self) -> None:
         """Lets all further requests reach the server."""
         self._is_active = False
+
+
+def press(page: Page, name: str) -> None:
+    """Presses a button of the open dialog."""
+    page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()

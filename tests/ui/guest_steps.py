@@ -39,10 +39,6 @@ def add(page: Page, item: str) -> None:
     page.get_by_role("menuitem", name=item, exact=True).click()
 
 
-def press(page: Page, name: str) -> None:
-    page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
-
-
 def wait_until(page: Page, condition: Any, deadline_ms: int = 10_000) -> None:
     """Lets the browser run until a condition holds at the server."""
     for _ in range(deadline_ms // 50):

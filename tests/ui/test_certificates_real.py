@@ -11,8 +11,7 @@ import pytest
 import served_cluster
 from acme_world import EAB, Pebble, dns_provider, pebble, use_acme_sh
 from depth import soak_only
-from guest_steps import press
-from page_steps import open_section
+from page_steps import open_section, press
 from playwright.sync_api import Browser, Page, expect
 from three_nodes import DEADLINE_S
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 from fake_containers import CARD, DEBIAN, add_container
-from guest_steps import choose, last_request, press, row, visit
-from page_steps import click_tab, go_to
+from guest_steps import choose, last_request, row, visit
+from page_steps import click_tab, go_to, press
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(120)

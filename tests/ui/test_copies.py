@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from guest_steps import last_request, press, visit
+from guest_steps import last_request, visit
+from page_steps import press
 from playwright.sync_api import Locator, Page, expect
 
 POINT, STATE = f"{1:016x}", "last-state-20300131-235959"

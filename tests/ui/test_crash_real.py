@@ -14,8 +14,7 @@ from typing import Any
 import pytest
 import served_cluster
 from chat_services import ChatServices, chat_services
-from guest_steps import press
-from page_steps import go_to
+from page_steps import go_to, press
 from playwright.sync_api import Browser, expect
 from served_cluster import ServedCluster
 from three_nodes import DEADLINE_S, until

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from guest_steps import press
-from page_steps import open_wizard
+from page_steps import open_wizard, press
 from playwright.sync_api import Page, expect
 
 

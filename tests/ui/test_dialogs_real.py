@@ -15,9 +15,9 @@ import pytest
 import served_cluster
 from aiohttp import web
 from fake_hardware import Hardware
-from guest_steps import press, visit, wait_until
+from guest_steps import visit, wait_until
 from metrics_world import http_server
-from page_steps import go_to, open_section
+from page_steps import go_to, open_section, press
 from playwright.sync_api import Browser, Page, expect
 from served_cluster import ServedCluster
 from three_nodes import DEADLINE_S

@@ -6,8 +6,8 @@ import re
 from typing import Any
 
 import pytest
-from guest_steps import press, visit
-from page_steps import go_to
+from guest_steps import visit
+from page_steps import go_to, press
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(90)

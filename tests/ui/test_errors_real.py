@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 import served_cluster
-from guest_steps import press, visit
+from guest_steps import visit
+from page_steps import press
 from playwright import sync_api
 from playwright.sync_api import Browser, Page
 from served_cluster import ServedCluster

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 from fake_problems import problem
-from guest_steps import last_request, press, visit
-from page_steps import Interception, go_to, task_notice
+from guest_steps import last_request, visit
+from page_steps import Interception, go_to, press, task_notice
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)

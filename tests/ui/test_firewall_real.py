@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 import served_cluster
 import served_node
-from guest_steps import choose, press, row, visit
-from page_steps import go_to
+from guest_steps import choose, row, visit
+from page_steps import go_to, press
 from playwright import sync_api
 from playwright.sync_api import Browser, Locator, Page
 from served_cluster import ServedCluster

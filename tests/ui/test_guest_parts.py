@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from guest_steps import add, choose, details, last_request, press, row, visit
+from guest_steps import add, choose, details, last_request, row, visit
+from page_steps import press
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(60)

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 from fake_guests import COLOUR, HEIGHT, WIDTH
-from guest_steps import add, choose, details, last_request, press, row, visit, wait_until
-from page_steps import go_to
+from guest_steps import add, choose, details, last_request, row, visit, wait_until
+from page_steps import go_to, press
 from playwright.sync_api import Page, expect
 
 PIXEL = f"""() => {{

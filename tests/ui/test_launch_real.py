@@ -13,8 +13,8 @@ from typing import Any
 import publishers
 import pytest
 import served_cluster
-from guest_steps import press
 from image_servers import new_signer
+from page_steps import press
 from playwright.sync_api import Browser, Page, expect
 from publishers import DEBIAN, Publishers
 from served_cluster import ServedCluster

@@ -8,8 +8,8 @@ from typing import Any
 
 from fake_containers import add_container
 from fake_rights import VM_USER
-from guest_steps import choose, press, visit, wait_until
-from page_steps import Interception, open_section
+from guest_steps import choose, visit, wait_until
+from page_steps import Interception, open_section, press
 from playwright.sync_api import Page, Route, expect
 
 

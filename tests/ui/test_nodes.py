@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 from fake_containers import add_container
-from guest_steps import last_request, press, visit, wait_until
-from page_steps import go_to
+from guest_steps import last_request, visit, wait_until
+from page_steps import go_to, press
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(120)

@@ -6,8 +6,8 @@ import time
 from typing import Any
 
 import pytest
-from guest_steps import details, last_request, press, visit
-from page_steps import open_section, task_notice
+from guest_steps import details, last_request, visit
+from page_steps import open_section, press, task_notice
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 import served_cluster
-from guest_steps import press, visit
-from page_steps import open_section
+from guest_steps import visit
+from page_steps import open_section, press
 from playwright.sync_api import Browser, Page, expect
 from served_cluster import ServedCluster
 from three_nodes import DEADLINE_S, ThreeNodes, until

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from guest_steps import last_request, press
-from page_steps import open_section
+from guest_steps import last_request
+from page_steps import open_section, press
 from playwright.sync_api import Page, expect
 
 PATH = "/kvorum/cluster/update"

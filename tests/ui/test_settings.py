@@ -14,8 +14,8 @@ import pytest
 import served_node
 import slapd
 from chromium import DEADLINE_MS
-from guest_steps import choose, press
-from page_steps import click_tab, go_to, open_section, task_notice
+from guest_steps import choose
+from page_steps import click_tab, go_to, open_section, press, task_notice
 from playwright.sync_api import Browser, Locator, Page, expect
 from sample_appliance import write_ova
 from served_node import Served

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
-from page_steps import Interception, go_to
+from page_steps import Interception, go_to, press
 from playwright.sync_api import Page, Route, expect
 
 from kvorum.storage.descriptions import describe
@@ -29,10 +29,6 @@ def content(page: Page, server: Any) -> Any:
     panel = page.get_by_role("region", name="Content")
     expect(panel.get_by_role("row", name="debian-13.iso")).to_contain_text("ISO image")
     return panel
-
-
-def press(page: Page, name: str) -> None:
-    page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
 def test_a_dropped_disk_image_is_recognised_like_a_chosen_one(page: Page, content: Any) -> None:

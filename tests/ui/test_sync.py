@@ -7,8 +7,8 @@ import time
 from typing import Any
 
 import pytest
-from guest_steps import details, last_request, press, row, visit
-from page_steps import go_to, open_section
+from guest_steps import details, last_request, row, visit
+from page_steps import go_to, open_section, press
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(90)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from guest_steps import details, last_request, press
-from page_steps import go_to
+from guest_steps import details, last_request
+from page_steps import go_to, press
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(120)

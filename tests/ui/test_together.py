@@ -6,8 +6,8 @@ import re
 from typing import Any
 
 import pytest
-from guest_steps import choose, details, press, visit, wait_until
-from page_steps import Interception
+from guest_steps import choose, details, visit, wait_until
+from page_steps import Interception, press
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(60)

@@ -12,8 +12,7 @@ import pytest
 import served_cluster
 from depth import soak_only
 from esxi_host import Esxi
-from guest_steps import press
-from page_steps import go_to
+from page_steps import go_to, press
 from playwright.sync_api import Browser, Page, expect
 from sample_vmware import WINDOWS, write_vm
 from served_cluster import ServedCluster
