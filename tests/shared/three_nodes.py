@@ -35,6 +35,7 @@ import msgspec
 import psutil
 import pytest
 from built import daemon_in
+from child_processes import children_with
 from fake_lvm import FakeLvm
 from guests_world import QEMU, NodeView, qemu_facts
 from stream_server import unix_server
@@ -289,10 +290,7 @@ class Node(Peers):
             for pid, started in (record.server, *(entry.helper for entry in record.entries)):
                 with contextlib.suppress(OSError):
                     pids |= {pid} if pid and start_time(pid) == started else set()
-        for child in psutil.Process().children(recursive=True):
-            with contextlib.suppress(psutil.Error):
-                if f"{self.root}/" in " ".join(child.cmdline()):
-                    pids.add(child.pid)
+        pids |= {child.pid for child in children_with(f"{self.root}/")}
         for pid in pids:
             with contextlib.suppress(psutil.Error):
                 psutil.Process(pid).kill()

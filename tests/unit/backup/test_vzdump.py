@@ -19,6 +19,7 @@ from typing import IO, Any
 import guests_world
 import psutil
 import pytest
+from child_processes import children_with
 from file_server import FileServer
 from guests_world import QEMU, World
 from saved_guest import Saved, needs_qemu
@@ -250,10 +251,9 @@ async def test_an_interrupted_backup_leaves_nothing_and_affects_neither_the_gues
     while not list(saved.dump.glob("*.part")):
         assert not backup.done(), saved.log.text
         await asyncio.sleep(0.01)
-    for process in psutil.Process().children():
+    for process in children_with("kvorum.backup.worker"):
         with contextlib.suppress(psutil.NoSuchProcess):
-            if "kvorum.backup.worker" in process.cmdline():
-                inject_fault(process)
+            inject_fault(process)
     with pytest.raises(BackupError, match="job errors"):
         await backup
     assert any(message in line for line in saved.log.lines) and not saved.backups

@@ -8,8 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-import psutil
 import pytest
+from child_processes import children_with
 
 from kvorum.core.sandbox_launcher import SERVERS, may_confine
 from kvorum.guests import storage_daemon
@@ -63,7 +63,7 @@ async def test_the_daemon_is_unprivileged_and_sees_only_its_disk_and_that_disks_
     with storage_daemon.listening(tmp_path / "nbd") as server:
         async with storage_daemon.serving(server, nodes):
             await asyncio.to_thread(use)
-            (process,) = (each for each in psutil.Process().children() if str(clone) in str(each.cmdline()))
+            (process,) = children_with(str(clone))
             root = Path(f"/proc/{process.pid}/root")
             assert set(process.uids()) == {SERVERS + process.pid}
             assert not Path(f"{root}{other}").exists() and not (root / "etc/shadow").exists()

@@ -20,6 +20,7 @@ from pathlib import Path
 import guests_world
 import psutil
 import pytest
+from child_processes import children_with
 from guests_world import QEMU, World
 from replication_world import KEYS, MIB, DirectPeers, Replication
 
@@ -99,10 +100,9 @@ class Faults:
 
     def kill(self, part: str, number: int = signal.SIGKILL) -> None:
         """Send the signal ``number`` to each child process whose command line contains ``part``."""
-        for process in psutil.Process().children(recursive=True):
+        for process in children_with(part):
             with contextlib.suppress(psutil.Error):
-                if part in " ".join(process.cmdline()):
-                    process.send_signal(number)
+                process.send_signal(number)
 
     async def no_fault(self) -> None:
         """Nothing fails."""

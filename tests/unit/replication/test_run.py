@@ -18,6 +18,7 @@ import fake_zfs
 import guests_world
 import psutil
 import pytest
+from child_processes import children_with
 from guests_world import QEMU, World
 from replication_world import KEYS, MIB, Replication
 
@@ -151,10 +152,9 @@ async def test_data_that_were_lost_with_their_server_are_in_no_restore_point(
     complete = replication.receiver.complete
 
     async def delayed(*arguments: object, **values: object) -> object:
-        for process in psutil.Process().children():
+        for process in children_with(f"{replication.world.root}/n2/run/replication/"):
             with contextlib.suppress(psutil.NoSuchProcess):
-                if f"{replication.world.root}/n2/run/replication/" in " ".join(process.cmdline()):
-                    process.kill()
+                process.kill()
         async with replication.receiver.exclusive("100-0"):  # something else uses the replica in between
             pass
         return await complete(*arguments, **values)  # type: ignore[arg-type]

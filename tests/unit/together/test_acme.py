@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import contextlib
 import json
 import logging
 import shutil
@@ -28,6 +27,7 @@ from acme_world import (
     pebble,
     use_acme_sh,
 )
+from child_processes import children_with
 from cryptography.hazmat.primitives import serialization
 from depth import soak_only
 from three_nodes import TaskFailed, ThreeNodes, until
@@ -81,13 +81,9 @@ async def problems(cluster: ThreeNodes) -> dict[str, str]:
     return {each.code: each.message for each in await cluster["n2"].service(Renewals).problems()}
 
 
-def helpers() -> list[str]:
-    """Returns the command lines of the processes that orders have left."""
-    lines = []
-    for each in psutil.Process().children(recursive=True):
-        with contextlib.suppress(psutil.NoSuchProcess):  # also a zombie that an earlier test has left
-            lines.append(" ".join(each.cmdline()))
-    return [line for line in lines if "kvorum.acme.worker" in line or "acme.sh" in line]
+def helpers() -> list[psutil.Process]:
+    """Returns the processes that orders have left."""
+    return children_with("kvorum.acme.worker") + children_with("acme.sh")
 
 
 @pytest.mark.parametrize("ca", [{"refused_nonces": 50}], indirect=True)

@@ -20,6 +20,7 @@ from unittest.mock import Mock
 import psutil
 import pytest
 from built import daemon_in
+from child_processes import children_with
 from depth import soak_only
 from guests_world import Lines
 from tenants import Rights
@@ -32,6 +33,7 @@ from kvorum.guests.container.upkeep import Upkeep
 from kvorum.guests.container.volumes import ContainerVolumes, attachment
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.container.volumes.problems import VolumeProblems
+from kvorum.guests.container.volumes.server import PROCESS_NAME
 from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.lifecycle import stray_qemus
 from kvorum.guests.status.statistics import encode_records
@@ -103,10 +105,10 @@ class Node:
         for file in Path("/sys/block").glob("loop*/loop/backing_file"):  # losetup would ask others' files
             with contextlib.suppress(OSError):
                 lines.append(file.read_text())
-        children = [child.name() for child in psutil.Process().children() if child.status() != "zombie"]
+        children = children_with(f"process={PROCESS_NAME}") + children_with("nbdfuse")
         return [
             *(line for line in lines if f"{self.root}/" in line),
-            *(name for name in children if name in ("ct-volumes", "nbdfuse")),
+            *children,
             *self.volumes.directory.glob("*"),
             *self.storages.volumes.opened.all(),
         ]
