@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from kvorum.lab import Lab, image
+from kvorum.lab import Lab, image, templates
 from kvorum.lab.guest.disk import BOOT_OFFSET_BYTES
 from kvorum.lab.guest.ring import address_of
 
@@ -98,6 +99,12 @@ class Server:
             f"install -m 644 /media/guest/vmlinuz /media/guest/initrd {GUEST_FILES}\n"
             "umount /media/guest; sync"
         )
+
+    def offer_template(self) -> str:
+        """Puts a small container template on the storage ``local``, and returns its volume."""
+        shutil.copyfile(templates.busybox(), self.lab.places.shared / templates.BUSYBOX)
+        self.run("cp", f"/mnt/shared/{templates.BUSYBOX}", "/var/lib/vz/template/cache/")
+        return f"local:vztmpl/{templates.BUSYBOX}"
 
     def create_guest(self, vmid: int, *settings: str, disk: str = "local:0.0157,format=qcow2") -> Guest:
         """Creates the test guest, with a card on vmbr0 and a small disk for its numbers."""

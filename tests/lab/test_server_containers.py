@@ -9,7 +9,6 @@ import pytest
 from depth import soak_only
 from lab_servers import Server, add_thin_pools, form_cluster
 
-from kvorum.lab import templates
 from kvorum.lab.commands import find_deb
 from kvorum.lab.plan import Plan
 from kvorum.lab.vm import PYTHON
@@ -50,16 +49,9 @@ LEAVE_LITTLE_MEMORY = (
 )
 
 
-def offered(server: Server) -> str:
-    """Puts the template on the server's storage ``local``, and returns its volume."""
-    shutil.copyfile(templates.busybox(), server.lab.places.shared / templates.BUSYBOX)
-    server.run("cp", f"/mnt/shared/{templates.BUSYBOX}", "/var/lib/vz/template/cache/")
-    return f"local:vztmpl/{templates.BUSYBOX}"
-
-
 def start_twenty(server: Server) -> None:
     assert "lxcbr0" not in server.run("ip", "-brief", "link")
-    assert "WARN" not in server.run(PYTHON, "-", offered(server), input=CREATE_TWENTY)
+    assert "WARN" not in server.run(PYTHON, "-", server.offer_template(), input=CREATE_TWENTY)
 
 
 def reboot_with_twenty(server: Server) -> None:
@@ -94,7 +86,7 @@ def reclaimed_pages(server: Server) -> int:
 
 def back_up_a_direct_mount(server: Server) -> None:
     settings = ("--rootfs", "thin:0.125", "--memory", "16", "--swap", "0", "--start", "1")
-    server.run("pct", "create", "300", offered(server), *settings)
+    server.run("pct", "create", "300", server.offer_template(), *settings)
     inside(server, "grep '^/dev/[dm].* / ' /proc/mounts; cat >/bin/writer; chmod +x /bin/writer", WRITER)
     log = server.run("vzdump", "300", "--storage", "local", "--compress", "0")
     assert server.run("tar", "-xOf", re.search(r"/\S+\.tar", log)[0], "./bin/writer") == WRITER
