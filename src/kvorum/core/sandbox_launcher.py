@@ -132,11 +132,16 @@ def continue_in_child(drop_privileges: Callable[[], None]) -> None:
     """
     call("unshare", _NEW_PIDS)
     parent_is_alive, kept_open = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # until the parent knows its child
     if child := os.fork():
         signal.signal(signal.SIGTERM, lambda *_: os.kill(child, signal.SIGKILL))
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+    if child:
         os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)  # the pid stays taken for the handler
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
         if status < 0:
             os.kill(os.getpid(), -status)
         os._exit(status if status >= 0 else 128 - status)

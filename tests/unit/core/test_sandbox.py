@@ -137,3 +137,23 @@ def test_a_programs_file_system_cant_be_unmounted(tmp_path: Path, is_server: boo
         check=True,
     )
     assert "busy" in done.stdout
+
+
+@as_root
+@pytest.mark.parametrize(
+    "call",
+    ["launcher.continue_in_child(lambda: None)", "jail_main._user_namespace([[0, 9, 1]], [[0, 9, 1]])"],
+)
+@pytest.mark.parametrize("moment", ["after the fork", "before the wait"])
+def test_a_stop_leaves_no_orphan(call: str, moment: str) -> None:
+    """An orphan may still have its mounts when the caller goes on to release them."""
+    code = f"""import os, signal
+from kvorum.core import sandbox_launcher as launcher
+from kvorum.guests.container.inside import jail_main
+waitpid = os.waitpid
+stop = lambda now: now == {moment!r} and os.kill(os.getpid(), signal.SIGTERM)
+os.waitpid = lambda *arguments: (stop("before the wait"), waitpid(*arguments), os.write(1, b"waited"))[1]
+os.register_at_fork(after_in_parent=lambda: stop("after the fork"))
+{call}"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("waited", "")

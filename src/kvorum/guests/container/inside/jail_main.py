@@ -45,6 +45,7 @@ _Ranges = list[list[int]]
 def _user_namespace(uids: _Ranges, gids: _Ranges) -> int:
     """Returns the descriptor of a new user namespace. A range is a line of /proc/PID/uid_map."""
     (is_ready, ready), (is_done, done) = os.pipe(), os.pipe()
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # until the child has ended
     if not (child := os.fork()):
         try:
             os.close(done)
@@ -65,6 +66,7 @@ def _user_namespace(uids: _Ranges, gids: _Ranges) -> int:
         for descriptor in (done, is_done, is_ready):
             os.close(descriptor)
         os.waitpid(child, 0)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
 
 
 def _mounts(volumes: list[dict[str, Any]], is_read_only: bool) -> tuple[int, dict[str, int]]:
