@@ -51,6 +51,7 @@ export function readShared(
   onChunk: OnChunk,
   read: Read = readStream,
 ): Promise<number | undefined> {
+  if (signal.aborted) return Promise.resolve(undefined);
   if (!("locks" in navigator)) return read(path, lastId, signal, onChunk);
   return new Promise((resolve) => {
     const windowId = crypto.randomUUID();
