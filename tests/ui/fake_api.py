@@ -86,7 +86,8 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
 
 
 async def tasks(request: web.Request) -> web.Response:
-    return data([task.row() for task in reversed(request.app[WORLD].tasks)])
+    world = request.app[WORLD]
+    return data([task.row() for task in reversed(world.tasks) if world.lists_tasks])
 
 
 async def node_tasks(request: web.Request) -> web.Response:

@@ -26,7 +26,7 @@ def current_state(world: World) -> State:
     state = {("resource", row["id"]): row for row in rows}
     for row in state.values():
         row.pop("uptime", None)
-    state |= {("task", task.upid): task.row() for task in reversed(world.tasks)}
+    state |= {("task", task.upid): task.row() for task in reversed(world.tasks) if world.lists_tasks}
     for vmid, guest in world.guests.items():
         path = f"nodes/{guest['node']}/{guest.get('type', 'qemu-server')}/{vmid}.conf"
         details = world.details_of(vmid, guest)

@@ -198,6 +198,8 @@ class World:
     """The volumes on the local storages of other nodes."""
     listed_on: dict[int, str] = field(default_factory=dict)
     """Guests that the cluster's list still shows on their former node."""
+    lists_tasks: bool = True
+    """Whether the cluster's list has the tasks. Their own nodes always know them."""
     hold_at: int | None = None
     """Tasks pause once their log has this many lines."""
     expired: bool = False

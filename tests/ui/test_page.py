@@ -293,7 +293,11 @@ class TestGuest:
         choose_guest(page, "database")
         expect(status).to_contain_text("the guest agent does not answer")
 
-    def test_a_success_is_a_notice_that_covers_nothing_and_goes_at_the_next_click(self, page: Page) -> None:
+    @pytest.mark.parametrize("is_listed", [True, False])
+    def test_a_success_is_a_notice_that_covers_nothing_and_goes_at_the_next_click(
+        self, page: Page, server: Any, is_listed: bool
+    ) -> None:
+        server.world.lists_tasks = is_listed
         choose_guest(page, "mail")
         room = page.get_by_role("main").bounding_box()
         press(page, "Start")

@@ -29,18 +29,6 @@ export function TaskDrawer() {
   useEffect(() => {
     if (endedTask) ended(endedTask.upid, needsAttention(endedTask));
   }, [endedTask, ended]);
-  const hasSucceeded =
-    (size === "notice" || size === "brief") && focusedTask !== undefined && taskState(focusedTask) === "ok";
-  // A success gives way as soon as the user turns to something else. The log of a failure stays.
-  useEffect(() => {
-    if (!hasSucceeded) return;
-    const fold = ({ target }: MouseEvent) => {
-      if (target instanceof Element && target.closest(".kv-main, .kv-side, .kv-masthead, .kv-bottom"))
-        setSize("closed");
-    };
-    window.addEventListener("click", fold, { capture: true });
-    return () => window.removeEventListener("click", fold, { capture: true });
-  }, [hasSucceeded, setSize]);
   return (
     <section className="kv-tasks" data-open={open} data-brief={size === "brief"} aria-label={t.tasks.title}>
       <header onClick={() => setSize(open ? "closed" : "full")}>

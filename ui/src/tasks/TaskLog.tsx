@@ -13,6 +13,7 @@ import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
 import { lineTone } from "./model";
 import { StateMark } from "./StateMark";
+import { useGivingWay } from "./useGivingWay";
 import { useTaskProgress } from "./useTaskProgress";
 import { useTaskTitle } from "./useTaskTitle";
 
@@ -26,6 +27,7 @@ export function TaskLog({ task }: { task: TaskRow }) {
   const isOwnTask = session.state === "in" && session.user === task.user;
   const mayStop = useRights()(`/nodes/${task.node}`, "Sys.Modify") || isOwnTask;
   const { report, percent: progress, result: outcome } = useTaskProgress(task);
+  useGivingWay(outcome);
   const { lines, error: failure } = report;
   const running = outcome === undefined;
   const [notice, setNotice] = useState<string>();

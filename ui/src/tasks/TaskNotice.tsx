@@ -7,6 +7,7 @@ import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
 import { needsAttention } from "./model";
 import { StateMark } from "./StateMark";
+import { useGivingWay } from "./useGivingWay";
 import { useTaskProgress } from "./useTaskProgress";
 import { useTaskTitle } from "./useTaskTitle";
 
@@ -15,6 +16,7 @@ export function TaskNotice({ task }: { task: TaskRow }) {
   const titleOf = useTaskTitle();
   const { ended, setSize } = useTaskFocus();
   const { report, percent, result } = useTaskProgress(task);
+  useGivingWay(result);
   // The task's own node knows of a failure even if the cluster's list of tasks does not, as without quorum.
   const hasFailed = result !== undefined && needsAttention(result);
   useEffect(() => {
