@@ -213,6 +213,7 @@ def test_the_hosts_file_keeps_all_other_names(before: str, after: str) -> None:
         (FRESH, 'root-password-hash = "secret-1"', "is not a hash"),
         (FRESH, '[cluster]\njoin = "n9"\npassword = "secret-1"', "its 'fingerprint'"),
         (FRESH, '[cluster]\ntoken = "secret-1"', "not a complete join token"),
+        (FRESH, '[cluster]\ntoken = "secret-1"\njoin = "n9"', "not a complete join token"),
         (FRESH, '[notifications]\nservice = "slack"\nurl = "secret-1"', "'url' for notifications is not"),
         (replace(FRESH, network=Network(obstacle="Wi-Fi")), "bridge = true", "says: Wi-Fi"),
     ],

@@ -187,7 +187,8 @@ def _cluster(proposal: Proposal, wanted: ClusterAnswers) -> Iterator[Step]:
         )
         return
     if wanted.token:
-        login = {"hostname": wanted.join or _token(wanted).address, "token": wanted.token}
+        token = _token(wanted)
+        login = {"hostname": wanted.join or token.address, "token": wanted.token}
     elif wanted.password and re.fullmatch(r"([0-9a-fA-F]{2}:){31}[0-9a-fA-F]{2}", wanted.fingerprint):
         login = {"hostname": wanted.join, "password": wanted.password, "fingerprint": wanted.fingerprint}
     else:
