@@ -16,7 +16,7 @@ from kvorum.guests.gate import Kind
 from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
 from kvorum.guests.rights import Request, check_rights, check_target, kept_for_root
-from kvorum.guests.same_macs import same_macs
+from kvorum.guests.same_macs import note_same_macs
 from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import Storages, identities
@@ -62,8 +62,7 @@ class RestoreWork(Restoring):
         cards = VmConfig.parse(vmid, "").edit(prepared.plan.settings).nics
 
         async def run(log: TaskLog) -> None:
-            for sentence in await same_macs(ctx, vmid, cards):
-                log.line(f"Note: {sentence}")  # a warning would change the task's status
+            await note_same_macs(ctx, vmid, cards, log)
             await self._restores.restore(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
 
         return Work("qmrestore", str(options.vmid), run)

@@ -20,7 +20,7 @@ from kvorum.guests.rate import RateLimiter, rate_kib_s
 from kvorum.guests.registry import Registry
 from kvorum.guests.restoring import RestoreOptions, identity_of_backup, locate_archive
 from kvorum.guests.rights import Request, check_target, kept_for_root
-from kvorum.guests.same_macs import same_macs
+from kvorum.guests.same_macs import note_same_macs
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.storage import StorageEntry, Storages, identities
 
@@ -106,8 +106,7 @@ async def work(
     async def fill(tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
         for warning in warnings:
             log.warn(warning)
-        for sentence in await same_macs(ctx, vmid, {key: card.nic for key, card in config.cards.items()}):
-            log.line(f"Note: {sentence}")  # a warning would change the task's status
+        await note_same_macs(ctx, vmid, {key: card.nic for key, card in config.cards.items()}, log)
         without, pace = (backups.FOLDER, *restored.untouched.values()), RateLimiter(rate * 1024).wait
         await backup.unpack(tree, log, inside.Selection(".", without, ignore_errors, pace if rate else None))
         if password or ssh_keys:
