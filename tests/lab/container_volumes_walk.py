@@ -171,6 +171,22 @@ async def qcow2() -> None:
         await volumes.release(CT)
 
 
+async def held(storage: str = "dir: s1\n\tpath /var/lib/vz", format: str = "qcow2") -> None:
+    """A release writes out a file system that another mount namespace has, and ends all writing."""
+    async with daemon() as volumes:
+        config = await started(volumes, storage, format)
+        command = ["unshare", "--mount", "sh", "-ec", f"mount --bind {ROOT} /srv; echo; exec cat"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+            assert holder.stdout is not None and holder.stdout.readline()
+            (ROOT / "last").write_bytes(DATA)
+            assert await volumes.release(CT) == ""
+            assert sh(f"touch /proc/{holder.pid}/root/srv/late || echo refused") == "refused\n"
+        await volumes.attach(config, print)
+        check_files("last")
+        assert await volumes.release(CT) == ""
+        check_nothing_is_left()
+
+
 async def points() -> None:
     """A point in time has what was in the page cache, and nothing later. Its view leaves no device."""
     for format in ("raw", "qcow2"):
@@ -201,6 +217,7 @@ async def points() -> None:
 
 
 async def direct(storage: str) -> None:
+    await held(storage, "raw")
     async with daemon() as volumes:
         config = await started(volumes, storage, "raw")
         assert attachment_of(volumes).server is None

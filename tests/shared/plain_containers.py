@@ -6,10 +6,11 @@ A test writes into ``root_of(…)`` in place of the container's programs.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import shutil
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -70,7 +71,7 @@ class PlainRunner(ContainerRunner):
         await guest.ended.wait()
 
     async def release(self, guest):
-        await self._volumes.release(guest.vmid)
+        return await self._volumes.release(guest.vmid)
 
     def record(self, guest, stopped):
         return msgspec.structs.replace(stopped, status="running", qmpstatus=guest.status)
@@ -115,3 +116,12 @@ def mounted(cluster: ThreeNodes, node: str, vmid: int = 200) -> Mapping[str, Mou
 def root_of(cluster: ThreeNodes, node: str, vmid: int = 200, key: str = "rootfs") -> Path:
     """Returns where a running container's volume is mounted."""
     return mounted(cluster, node, vmid)[key].path
+
+
+@contextlib.contextmanager
+def held_elsewhere(mount: Path) -> Iterator[Path]:
+    """Keeps a file system in another mount namespace, as a service with PrivateTmp can. Yields its path."""
+    command = ["unshare", "--mount", "sh", "-ec", 'mount --bind "$0" /mnt; echo; exec cat', mount]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout.readline()
+        yield Path(f"/proc/{holder.pid}/root/mnt")

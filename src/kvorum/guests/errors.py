@@ -6,6 +6,7 @@ KvorumError
     ├── GuestLocked       500, another operation holds the guest: ``VM is locked (migrate)``
     ├── DiskLocked        500, somebody else has locked a disk on a file server
     ├── DiskDamaged       500, a start failed, because a local disk is missing or damaged
+    ├── WritesLost        500, a guest is off, but its volumes could not be flushed
     ├── AgentAbsent       500, no guest agent answers
     ├── QmpError          500, a QMP command failed, in one of three ways:
     │   ├── QmpRefused    500, QEMU refused the command
@@ -50,6 +51,15 @@ class DiskLocked(GuestError):
 
 class DiskDamaged(GuestError):
     """A guest's local disk is missing or damaged, although its storage works."""
+
+
+class WritesLost(GuestError):
+    """A guest is off, but its volumes could not be flushed. They are as after a power cut."""
+
+    def __init__(self, label: str, reason: str) -> None:
+        super().__init__(
+            f"{label} may have lost its last writes: {reason}; check its storage and its newest files"
+        )
 
 
 class AgentAbsent(GuestError):

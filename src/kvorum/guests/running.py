@@ -79,8 +79,11 @@ class Runner(Protocol[C, R]):
     async def until_ended(self, guest: R) -> Crash | None:
         """Wait until the guest has ended. Returns its crash, or ``None`` after an orderly end."""
 
-    async def release(self, guest: R) -> None:
-        """Give back all that an ended guest had, such as its volumes. It counts as running until then."""
+    async def release(self, guest: R) -> str:
+        """Give back all that an ended guest had, such as its volumes. It counts as running until then.
+
+        Returns why the volumes may lack the guest's last writes, or "".
+        """
 
     def in_use(self) -> Collection[int]:
         """Returns the guests whose volumes this node has mounted. Running ones may be left out."""

@@ -11,13 +11,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 from guests_world import Lines
-from plain_containers import cluster, create, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
+from plain_containers import cluster, create, held_elsewhere, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.volumes import ContainerVolumes, freezer
+from kvorum.guests.container.volumes import ContainerVolumes, attachment, freezer
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.gate import Origin
 from kvorum.guests.migration.restarts import Restarts
@@ -296,3 +296,30 @@ async def test_a_container_keeps_running_if_the_target_lacks_its_folder(cluster:
     with pytest.raises(KvorumError, match=r"would not start on node 'n2': mp0: .* does not exist"):
         await cluster.run("POST", f"{CT}/migrate", {"target": "n2", "restart": 1})
     assert cluster["n1"].service(GuestManager).running(200) is before
+
+
+ENDINGS = {"status/shutdown": {}, "status/reboot": {}, "migrate": {"target": "n2", "restart": 1}}
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+async def test_an_orderly_end_keeps_the_last_write_whoever_holds_the_volume(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    monkeypatch.setattr(attachment, "LET_GO_S", 0.3)
+    await create(cluster, start=1)
+    await cluster.replicate(200, "n2")
+    with held_elsewhere(root_of(cluster, "n1")):
+        await write(cluster, "last")
+        await cluster.run("POST", f"{CT}/{ending}", ENDINGS[ending])
+        assert await note(cluster, cluster.node_of(200)) == "last"
+
+
+@pytest.mark.parametrize("ending", [*ENDINGS, "status/stop"])
+async def test_an_end_that_may_have_lost_writes_says_so(cluster: ThreeNodes, ending: str) -> None:
+    await create(cluster, start=1)
+    await write(cluster, "last")
+    await cluster["n1"].service(ContainerVolumes).attachment(200).cut("its storage did not answer")
+    task = await cluster.wait(await cluster.call("POST", f"{CT}/{ending}", ENDINGS.get(ending)))
+    assert "CT 200 may have lost its last writes: its storage did not answer" in task.log
+    assert task.succeeded == (ending == "status/stop") and task.status != "OK"
+    assert cluster.runs_on(200) == ("n1" if ending in ("status/reboot", "migrate") else "")

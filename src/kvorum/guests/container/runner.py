@@ -178,8 +178,8 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
             log.info("CT %d: ended: %s", guest.vmid, guest.end_reason or "shut down")
         return crash
 
-    async def release(self, guest: RunningContainer) -> None:
-        await guest.release()
+    async def release(self, guest: RunningContainer) -> str:
+        return await guest.release()
 
     def in_use(self) -> Collection[int]:
         return self._volumes.attachments().keys()

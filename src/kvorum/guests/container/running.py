@@ -337,16 +337,17 @@ class RunningContainer(Running):
         await self._unit.remove()
         await self.detach()
 
-    async def release(self) -> None:
-        """Remove all that the container had on this node. Never raises."""
+    async def release(self) -> str:
+        """Remove all that the container had on this node. See ``Runner.release``. Never raises."""
         await self._end_processes()
         for step in (veth.remove(self.vmid), durable.in_thread(staging.clear, self._files.stage)):
             try:
                 await step
             except KvorumError as error:
                 log.error("%s: %s", self._config.label, error)
-        await self._volumes.release(self.vmid, force=bool(self.end_reason))
+        loss = await self._volumes.release(self.vmid, force=bool(self.end_reason))
         await durable.in_thread(self._files.remove)
+        return loss
 
     async def detach(self) -> None:
         if self._monitor is not None:

@@ -17,7 +17,7 @@ from kvorum.guests.container.config import ROOT, ContainerConfig
 from kvorum.guests.container.volumes import ContainerVolumes, ext4, programs
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.container.volumes.model import Purpose, Way, check_is_disk
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, WritesLost
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.registry import MOUNTED
@@ -136,10 +136,17 @@ class Upkeep:
         """Undo ``mount``. After the node's reboot, only the lock is left."""
         self.check_unmount()
         async with self._manager.gate.hold(Operation(Kind.CLEAN_UP, self._vmid, Origin.USER, "unmount")):
-            await self._volumes.unmount(self._vmid)
-            if link:
-                await asyncio.to_thread(_unlink, link)
-            await self._unlock()
+            try:
+                await self._volumes.unmount(self._vmid)
+            except WritesLost:
+                await self._forget_mount(link)
+                raise
+            await self._forget_mount(link)
+
+    async def _forget_mount(self, link: Path | None) -> None:
+        if link:
+            await asyncio.to_thread(_unlink, link)
+        await self._unlock()
 
     async def _lock(self) -> None:
         await self._registry.edit(self._vmid, {"lock": MOUNTED}, frozenset(), who=self._who)

@@ -21,7 +21,7 @@ import msgspec
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import DeadlineExceeded, Failure, KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, WritesLost
 from kvorum.guests.gate import Gate, Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
@@ -73,7 +73,7 @@ class GuestManager:
         self.crashes = crashes
         self.registry = Registry(store)
         self._running: dict[int, Running] = {}
-        self._watchers: dict[int, asyncio.Task[None]] = {}
+        self._watchers: dict[int, asyncio.Task[WritesLost | None]] = {}
         self.gate = Gate(self.registry, participants)
         self._records = Records(self.registry, self._running, crashes, self.runner, self._is_migrating_away)
         self._strays = StrayQemus(store)
@@ -205,8 +205,8 @@ class GuestManager:
     async def stop(
         self, vmid: int, *, origin: Origin = Origin.USER, skiplock: bool = False,
         without_quorum: bool = False, log_line: LogLine = lambda text: None,
-    ) -> None:  # fmt: skip
-        """Switch the guest off at once. Does nothing if it is not running.
+    ) -> WritesLost | None:  # fmt: skip
+        """Switch the guest off at once, if it is running. Lost writes are returned, since a stop risks them.
 
         ``without_quorum`` skips the check for quorum. It also ignores the guest's lock, because nobody can
         remove a lock without quorum. Raises ``GuestError`` if the guest runs on another node.
@@ -217,21 +217,24 @@ class GuestManager:
         hold = self.gate.hold if self.type_of(vmid) is GuestType.VM else self.gate.hold_or_pass_reader
         async with hold(operation):
             if guest := self._running.get(vmid):
+                watcher = self._watchers.get(vmid)
                 await hooks.run_or_warn(self.storages, guest.config, Phase.PRE_STOP, log_line)
                 await guest.stop("stopped by request")
-                await self._wait_for_cleanup(vmid)
-            elif refusal := self._strays.refusal(vmid):
+                return await _cleaned_up(watcher)
+            if refusal := self._strays.refusal(vmid):
                 raise GuestError(refusal)
+        return None
 
     async def shutdown(self, operation: Operation, log_line: LogLine = lambda text: None) -> None:
         """Ask the guest to shut down, and wait until it is off. ``operation`` is a shutdown or a reboot.
 
         If the guest is still running after the timeout, the result depends on ``operation.force``. If it is
-        set, this method stops the guest. Otherwise, the method raises ``GuestError``.
+        set, this method stops the guest. Otherwise, the method raises ``GuestError``. After ``WritesLost``,
+        the guest is off.
         """
         vmid, force = operation.vmid, operation.force
         async with self.gate.hold(operation):
-            guest = self.require_running(vmid)
+            guest, watcher = self.require_running(vmid), self._watchers.get(vmid)
             timeout_s = SHUTDOWN_TIMEOUT_S if operation.timeout is None else operation.timeout
             await hooks.run_or_warn(self.storages, guest.config, Phase.PRE_STOP, log_line)
             type = guest.config.type
@@ -249,7 +252,8 @@ class GuestManager:
                         f"'{type.command} stop {vmid}' to stop the {type.noun} at once"
                     ).because(ErrorCode.SHUTDOWN_TIMED_OUT, vmid=vmid, seconds=f"{timeout_s:g}")
                 await guest.stop("stopped by request")
-            await self._wait_for_cleanup(vmid)
+            if loss := await _cleaned_up(watcher):
+                raise loss
 
     async def suspend(self, vmid: int, *, origin: Origin = Origin.USER, skiplock: bool = False) -> None:
         """Pause the guest and keep its memory. Does nothing if it is paused."""
@@ -308,7 +312,7 @@ class GuestManager:
         """Switch a guest off at once, if it is running. The caller must hold the guest (``Gate.hold``)."""
         if guest := self._running.get(vmid):
             await guest.stop(reason)
-            await self._wait_for_cleanup(vmid)
+            await _cleaned_up(self._watchers.get(vmid))
 
     def notify_change(self) -> None:
         """Publish the guests' status records right away, because a guest's state has changed."""
@@ -318,15 +322,17 @@ class GuestManager:
         """Yields at once, and whenever a guest here has started, ended, paused, resumed or had a hotplug."""
         return self._publisher.changes()
 
-    async def _watch(self, guest: Running) -> None:
-        """Wait until a guest ends, report a crash, and clean up."""
+    async def _watch(self, guest: Running) -> WritesLost | None:
+        """Wait until a guest ends, and clean up. A crash and lost writes go to the cluster's log."""
         runner = self.runner(guest.config.type)
         if crash := await runner.until_ended(guest):
             log.error("%s", crash.message)
             self._report_crash(crash.message)
             if not guest.is_incoming and self.registry.exists(guest.vmid):
                 self.crashes.add(guest.config, crash, time.time())
-        await runner.release(guest)
+        reason = await runner.release(guest)
+        if loss := WritesLost(guest.config.label, reason) if reason else None:
+            self._report_crash(str(loss))
         if self._running.get(guest.vmid) is guest:
             del self._running[guest.vmid]
             self._agents.pop(guest.vmid, None)
@@ -335,14 +341,8 @@ class GuestManager:
         if not guest.is_incoming and self.registry.owner(guest.vmid) == self.store.node:
             await hooks.run_or_warn(self.storages, guest.config, Phase.POST_STOP, lambda text: None)
         if self._watchers.get(guest.vmid) is asyncio.current_task():
-            # Do this last, because ``_wait_for_cleanup`` uses the entry to wait for this task.
-            del self._watchers[guest.vmid]
-
-    async def _wait_for_cleanup(self, vmid: int) -> None:
-        """Wait until ``_watch`` has cleaned up after an ended guest."""
-        if task := self._watchers.get(vmid):
-            async with asyncio.timeout(10.0 + hooks.DEADLINE_S):
-                await asyncio.shield(task)
+            del self._watchers[guest.vmid]  # last, because ``end`` finds this task by the entry
+        return loss
 
     # VMs
 
@@ -410,3 +410,9 @@ class GuestManager:
             guest = self.require_qemu(vmid)
             self.starter.update_record(guest, msgspec.structs.replace(guest.record, prelaunch_allowed=True))
             await guest.monitor.execute("system_reset")
+
+
+async def _cleaned_up(watcher: asyncio.Task[WritesLost | None] | None) -> WritesLost | None:
+    """Wait until a guest's watcher has cleaned up after it, and return the watcher's result."""
+    async with asyncio.timeout(10.0 + hooks.DEADLINE_S):
+        return None if watcher is None else await asyncio.shield(watcher)

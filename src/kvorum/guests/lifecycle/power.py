@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from kvorum.core.errors import Failure
-from kvorum.guests.errors import GuestConfigError
+from kvorum.guests.errors import GuestConfigError, WritesLost
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.registry import SUSPENDED
@@ -91,9 +91,11 @@ async def _start(manager: GuestManager, op: Operation, log: TaskLog) -> None:
 
 
 async def _stop(manager: GuestManager, op: Operation, log: TaskLog) -> None:
-    await manager.stop(
+    loss = await manager.stop(
         op.vmid, origin=op.origin, skiplock=op.skiplock, without_quorum=op.without_quorum, log_line=log.line
     )
+    if loss:
+        log.warn(str(loss))
 
 
 async def _shut_down(manager: GuestManager, op: Operation, log: TaskLog) -> None:
@@ -101,8 +103,14 @@ async def _shut_down(manager: GuestManager, op: Operation, log: TaskLog) -> None
 
 
 async def _reboot(manager: GuestManager, op: Operation, log: TaskLog) -> None:
-    await manager.shutdown(op, log.line)
-    await submit(manager, Operation(Kind.START, op.vmid, op.origin, who=op.who, ends_reboot=True)).run(log)
+    start = Operation(Kind.START, op.vmid, op.origin, who=op.who, ends_reboot=True)
+    try:
+        await manager.shutdown(op, log.line)
+    except WritesLost as loss:
+        log.line(str(loss))  # the start may fail with an error of its own
+        await submit(manager, start).run(log)
+        raise
+    await submit(manager, start).run(log)
 
 
 async def _reset(manager: GuestManager, op: Operation, log: TaskLog) -> None:

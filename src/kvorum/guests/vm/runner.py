@@ -152,11 +152,12 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
         log.info("VM %d: ended: %s", guest.vmid, guest.end_reason)
         return None
 
-    async def release(self, guest: RunningGuest) -> None:
+    async def release(self, guest: RunningGuest) -> str:
         await guest.end_helpers()
         await self._starter.release(guest.vmid)
         if self._manager.running(guest.vmid) is guest:
             self._starter.files.remove(guest.vmid)
+        return ""  # a VM flushes its disks itself
 
     def in_use(self) -> Collection[int]:
         return ()

@@ -66,7 +66,7 @@ async def test_a_container_whose_init_is_killed_counts_as_crashed(
     node.unit.monitor = lambda: None
     monkeypatch.setattr(RunningContainer, "release", AsyncMock())
     node.manager.adopt(node.found())
-    await node.manager._wait_for_cleanup(200)
+    await asyncio.gather(*node.manager._watchers.values())
     row = guest_row(node.manager.record(200))
     assert (row["type"], row["status"]) == ("lxc", "stopped") and row["kvorum-crashed"]
     [problem] = await node.manager.crashes.problems()

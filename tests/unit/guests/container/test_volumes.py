@@ -23,14 +23,16 @@ from built import daemon_in
 from child_processes import children_with
 from depth import soak_only
 from guests_world import Lines
+from plain_containers import held_elsewhere
 from tenants import Rights
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container.lxc import staging
 from kvorum.guests.container.upkeep import Upkeep
-from kvorum.guests.container.volumes import ContainerVolumes, attachment
+from kvorum.guests.container.volumes import ContainerVolumes, attachment, model
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.container.volumes.problems import VolumeProblems
 from kvorum.guests.container.volumes.server import PROCESS_NAME
@@ -305,6 +307,37 @@ async def test_a_release_ends_all_writing(node: Node, monkeypatch: pytest.Monkey
             file.write(b"more")
     async with node.volumes.tree(config, print) as tree:
         assert (tree.root / "file").read_bytes() == DATA
+
+
+@pytest.mark.parametrize("way", ["raw", "qcow2", "direct"])
+@pytest.mark.parametrize("force", [False, True])
+async def test_a_release_writes_out_a_file_system_that_another_namespace_holds(
+    node: Node, monkeypatch: pytest.MonkeyPatch, way: str, force: bool
+) -> None:
+    monkeypatch.setattr(attachment, "LET_GO_S", 0.3)
+    if way == "direct":
+        monkeypatch.setattr(model, "way_for", lambda *_, **__: model.Way.LOOP)
+    root = (await node.volumes.attach(await node.create(way.replace("direct", "raw")), print))["rootfs"].path
+    with held_elsewhere(root) as held:
+        (root / "file").write_text("the last write")
+        loss = await node.volumes.release(CT, force=force)
+        sh("qemu-img", "convert", "-U", "-O", "raw", node.file(), node.root / "copy")
+        assert sh("debugfs", "-R", "cat /file", node.root / "copy") == "the last write"
+        assert loss == ""
+        with pytest.raises(OSError, match=r"Input/output error|Read-only"):
+            (held / "late").write_text("it would be lost")
+    sh("e2fsck", "-fn", node.root / "copy")
+
+
+async def test_a_namespace_that_is_made_during_a_start_does_not_keep_the_volume(node: Node) -> None:
+    config = (await node.create()).edit({"unprivileged": "0"})
+    mounted = await node.volumes.attach(config, print)
+    async with staging.staged(node.root / "stage", config, mounted):
+        command = ["unshare", "--mount", "sh", "-c", "echo; exec cat"]
+        service = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        service.stdout.readline()
+    with service:
+        assert f"{node.root}/stage" not in Path(f"/proc/{service.pid}/mounts").read_text()
 
 
 @pytest.mark.parametrize("format", ["raw", "qcow2"])

@@ -112,7 +112,7 @@ class Files:
         for path in (*own, *self.settings.parent.glob("*.new")):  # a folder that stays counts as a container
             with contextlib.suppress(OSError):
                 path.unlink()
-        for folder in (self.stage, self.settings.parent, self.config.parent):
+        for folder in (self.settings.parent, self.config.parent):
             with contextlib.suppress(OSError):
                 folder.rmdir()
 

@@ -1,7 +1,7 @@
 """Prepares a container's mounts and devices in one folder, from which LXC binds them.
 
 LXC mounts as the container's root, who can neither reach the sources nor map their owners. The folder is a
-tmpfs that only root and the container's root can enter. It is unmounted as soon as the container runs.
+tmpfs that only root and the container's root can enter. It is removed as soon as the container runs.
 """
 
 from __future__ import annotations
@@ -75,9 +75,11 @@ async def staged(folder: Path, config: ContainerConfig, volumes: Mapping[str, Vo
 
 
 def clear(folder: Path) -> None:
-    """Unmount a stage if it exists. The container keeps its own mounts. This call blocks briefly."""
+    """Remove a stage if it exists. The container keeps its own mounts. This call blocks briefly."""
     if os.path.ismount(folder):
         programs.run(["umount", "--lazy", "--no-canonicalize", str(folder)], DEADLINE_S)
+    with contextlib.suppress(OSError):
+        folder.rmdir()  # only this ends the stage in the mount namespaces that were made meanwhile
 
 
 class _Stage:

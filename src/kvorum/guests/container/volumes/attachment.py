@@ -73,6 +73,8 @@ class Attachment:
         self.lock = asyncio.Lock()
         """Is held while the server is replaced, or a volume grows."""
         self.closing = asyncio.Lock()
+        self.loss: str | None = None
+        """Why the volumes may lack their last writes, or "". It is ``None`` until ``unmount`` has flushed."""
         self._node = node
         self._loops = contextlib.ExitStack()
         """Keeps the loop devices until they are mounted."""
@@ -287,15 +289,6 @@ class Attachment:
             process.signal(signal.SIGKILL)
         await self._disconnect()
 
-    async def flush(self) -> None:
-        """Write the mounted file systems to their volumes. Unlike an unmount, this reports a failure."""
-        for key, entry in self.entries.items():
-            with self.explaining(key, entry.volume):
-                if (self.folder / key).exists():
-                    await self._or_cut(
-                        programs.run("sync", "--file-system", str(self.folder / key)), PATIENCE_S
-                    )
-
     async def until_thawed(self, patience_s: float) -> None:
         """Wait for a freeze, which holds ``closing``. Volumes that hang meanwhile are cut off."""
 
@@ -308,17 +301,24 @@ class Attachment:
                 await self._or_cut(wait(), patience_s)
 
     async def unmount(self, patience_s: float, *, by_force: bool) -> None:
-        """End the volumes' file systems. After an error, the call can be repeated.
+        """Flush and end the volumes' file systems. After an error, the call can be repeated.
 
         A volume that completes no request for ``patience_s`` is cut off. A file system that is still in use
         is an error. With ``by_force``, it is shut down instead, so that nothing more is written to it.
         """
         with self._releasing():
+            await self._flush(patience_s)
             await self._unmount(patience_s, by_force=by_force)
             self._loops.close()
-            if await self._patiently(self._until_let_go(), patience_s, idle_s=LET_GO_S):
-                return
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(patience_s + LET_GO_S):  # a holder may write for ever
+                    if await self._patiently(self._until_let_go(), patience_s, idle_s=LET_GO_S):
+                        return
             if by_force:
+                for key in await self._in_use(served=not self.record.lost):
+                    with self._noting_loss(key):
+                        await self._or_cut(self._shut_down_held(self.entries[key]), patience_s)
+                await self._unmount(patience_s, by_force=True)
                 await self.cut("they were still in use")
             if busy := await self._in_use(served=not by_force):
                 raise GuestError(f"{busy[0]} is still in use; end the programs that have its files open")
@@ -341,6 +341,34 @@ class Attachment:
             yield
         except (GuestError, OSError) as error:
             raise GuestError(f"CT {self.vmid}: its volumes can't be released: {error}") from error
+
+    async def _flush(self, patience_s: float) -> None:
+        """An unmount reports no failure, and writes nothing while another namespace has the file system."""
+        mounted = mounts.below(self.folder)
+        if self.loss or (self.loss is not None and not mounted):
+            return
+        for key in self.entries:
+            if (path := str(self.folder / key)) in mounted:
+                with self._noting_loss(key):
+                    await self._or_cut(programs.run("sync", "--file-system", path), patience_s)
+        self.loss = self.record.lost or self.loss or ""
+
+    @contextlib.contextmanager
+    def _noting_loss(self, key: str) -> Iterator[None]:
+        try:
+            yield
+        except (GuestError, OSError) as error:
+            self.loss = self.loss or f"{key} can't be flushed ({str(error).rpartition(': ')[2]})"
+
+    async def _shut_down_held(self, entry: Entry) -> None:
+        """Flush and shut down a file system that lives on elsewhere. A new mount leads to the same one."""
+        # While it is open, a loop device can't become somebody else's.
+        with await in_own_thread(partial(Path(entry.device).open, "rb", buffering=0)):
+            is_held = await in_own_thread(lambda: self._is_in_use(entry) and devices.is_claimed(entry.device))
+            if is_held and not entry.read_only:
+                (path := self.folder / entry.key).mkdir(mode=0o700)
+                await mounts.mount(entry.device, path, "nosuid,nodev,noexec")
+                await in_own_thread(partial(mounts.shut_down, str(path)))
 
     async def _unmount(self, patience_s: float, *, by_force: bool) -> None:
         try:
@@ -396,16 +424,15 @@ class Attachment:
 
     async def _in_use(self, *, served: bool) -> list[str]:
         """Returns the keys of the file systems that live on. Served ones count only if ``served``."""
-
-        def is_in_use(entry: Entry) -> bool:
-            if entry.way in (Way.LOOP, Way.FUSE):
-                return devices.sequence(entry.device) == entry.sequence
-            if entry.way is Way.NBD and not kernel_nbd.device_of(self._backend(entry)):
-                return False
-            return devices.is_claimed(entry.device)
-
         entries = [e for e in self.record.entries if e.device and (served or not e.way.is_served)]
-        return await in_own_thread(lambda: [entry.key for entry in entries if is_in_use(entry)])
+        return await in_own_thread(lambda: [entry.key for entry in entries if self._is_in_use(entry)])
+
+    def _is_in_use(self, entry: Entry) -> bool:
+        if entry.way in (Way.LOOP, Way.FUSE):
+            return devices.sequence(entry.device) == entry.sequence
+        if entry.way is Way.NBD and not kernel_nbd.device_of(self._backend(entry)):
+            return False
+        return devices.is_claimed(entry.device)
 
     async def _disconnect(self) -> None:
         for entry in self._served():

@@ -24,7 +24,7 @@ from kvorum.guests.container.config import ROOT, ContainerConfig
 from kvorum.guests.container.volumes import ext4, freezing, model
 from kvorum.guests.container.volumes.attachment import PATIENCE_S, RECORD, Attachment, Node
 from kvorum.guests.container.volumes.model import Mounted, Purpose, Record, Tree
-from kvorum.guests.errors import GuestError
+from kvorum.guests.errors import GuestError, WritesLost
 from kvorum.guests.qemu.drives import Drives
 from kvorum.guests.qemu.host_resources import HostResources
 from kvorum.guests.qemu.open_volumes import GuestVolumes
@@ -126,24 +126,25 @@ class ContainerVolumes:
         await freezing.thaw(attachment)
         return attachment.mounted
 
-    async def release(self, vmid: int, *, force: bool = False) -> None:
+    async def release(self, vmid: int, *, force: bool = False) -> str:
         """Release the volumes of a container that has ended. Never raises; the finisher does what is left.
 
-        ``force`` gives up on a hanging storage sooner.
+        Returns why they may lack their last writes, or "". ``force`` gives up on a hanging storage sooner.
         """
         if (attachment := self.attachment(vmid)) is None or attachment.record.purpose is Purpose.ADMIN:
-            return
+            return ""
         if vmid in self._lingering and not force and attachment.server is not None:
             with contextlib.suppress(GuestError):
                 async with attachment.closing:
                     await attachment.unmount(PATIENCE_S, by_force=False)
-                if vmid in self._lingering:  # the block may have ended meanwhile
+                if vmid in self._lingering and not attachment.loss:  # the block may have ended meanwhile
                     self._lingering[vmid] = True
-                    return
+                    return ""
         try:
             await self._close(vmid, FORCED_PATIENCE_S if force else PATIENCE_S, by_force=True)
         except GuestError as error:
             log.error("%s", error)
+        return "its storage did not answer" if attachment.loss is None else attachment.loss
 
     @contextlib.asynccontextmanager
     async def lingering(self, vmid: int) -> AsyncIterator[None]:
@@ -208,10 +209,7 @@ class ContainerVolumes:
         """Give block devices to a stopped container's volumes, or to those in ``keys``. Mounts nothing."""
         async with self._attaching(config, Purpose.TASK, keys) as attachment:
             yield attachment
-            await attachment.flush()
-        await self._close(config.vmid, PATIENCE_S, by_force=True)
-        if attachment.record.lost:
-            raise GuestError(f"CT {config.vmid}: its volumes may be incomplete: {attachment.record.lost}")
+        await self._close_whole(attachment, by_force=True)
 
     async def mount(self, config: ContainerConfig, log_line: LogLine) -> Tree:
         """Like ``tree``, but the volumes stay mounted until ``unmount``, also after the daemon's restart."""
@@ -224,7 +222,7 @@ class ContainerVolumes:
     async def unmount(self, vmid: int) -> None:
         """Undo ``mount``. Refuses while a program uses the files."""
         if (attachment := self.attachment(vmid)) is not None and attachment.record.purpose is not Purpose.RUN:
-            await self._close(vmid, PATIENCE_S, by_force=False)
+            await self._close_whole(attachment, by_force=False)
 
     async def unmount_all(self, log_line: LogLine) -> None:
         """Undo every ``mount``, also of files that are in use. This needs no gate, and never raises.
@@ -234,7 +232,7 @@ class ContainerVolumes:
         for vmid, attachment in list(self.attachments().items()):
             if attachment.record.purpose is Purpose.ADMIN:
                 try:
-                    await self._close(vmid, PATIENCE_S, by_force=True)
+                    await self._close_whole(attachment, by_force=True)
                     log_line(f"CT {vmid}: unmounted its volumes; 'pct unmount {vmid}' unlocks it")
                 except KvorumError as error:
                     log_line(f"WARN: {error}")
@@ -311,6 +309,12 @@ class ContainerVolumes:
         except BaseException:
             await asyncio.shield(self.release(vmid, force=True))
             raise
+
+    async def _close_whole(self, attachment: Attachment, *, by_force: bool) -> None:
+        """Release the volumes, and then raise ``WritesLost`` unless they have all their data."""
+        await self._close(attachment.vmid, PATIENCE_S, by_force=by_force)
+        if attachment.loss:
+            raise WritesLost(f"CT {attachment.vmid}", attachment.loss)
 
     async def _close(self, vmid: int, patience_s: float, *, by_force: bool) -> None:
         if (attachment := self.attachment(vmid)) is None:
