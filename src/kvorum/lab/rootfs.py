@@ -1,4 +1,4 @@
-"""Builds and caches Debian root file systems ("roots"), for lab machines and for building Kvorum's .deb.
+"""Builds and caches Debian root file systems ("roots") for lab machines.
 
 A root is built in two layers. The base layer has Debian's packages, including the dependencies of Kvorum's
 .deb, and takes half a minute to build. The second layer is a copy of the base with the .deb installed, and
@@ -38,31 +38,6 @@ FORMAT = 1
 """A version number in every cache key. Increase it when this module builds file systems differently."""
 BUILD_S = 1800
 """The longest time for one step of a build, including downloads, in seconds."""
-BUILD_PACKAGES = (
-    "binutils",
-    "ca-certificates",
-    "dpkg-dev",
-    "gcc",
-    "libc6-dev",
-    "libcfg-dev",
-    "libcmap-dev",
-    "libcpg-dev",
-    "libfuse3-dev",
-    "libldap-dev",
-    "libquorum-dev",
-    "librrd-dev",
-    "libsasl2-dev",
-    "libsystemd-dev",
-    "libvotequorum-dev",
-    "pkg-config",
-    "python3",
-    "python3-dev",
-    "python3-venv",
-)
-"""The packages of the root file system ``build``.
-
-Kvorum's dependencies are compiled in that file system, for Debian 13's Python.
-"""
 
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -86,7 +61,7 @@ def cached_root(
     The root is built if needed, and stays in the cache at least until this process ends. A build removes the
     least recently used roots (see ``_remove_old``).
 
-    ``variant`` names the kind of root, such as ``node`` or ``build``.
+    ``variant`` names the kind of root, such as ``node`` or ``plain``.
 
     ``offered`` lists packages that a lab machine can install later, without a Debian mirror. They and their
     dependencies are stored in ``REPOSITORY``.
@@ -248,6 +223,8 @@ def _bootstrap(
             "--aptopt=Acquire::Retries 3",
             "--dpkgopt=path-exclude=/usr/share/man/*",
             "--dpkgopt=path-exclude=/usr/share/locale/*",
+            "--dpkgopt=force-unsafe-io",  # only during the build: the machines have power cuts
+            '--customize-hook=sed -i /force-unsafe-io/d "$1"/etc/dpkg/dpkg.cfg.d/99mmdebstrap',
             f"--include={','.join(packages)}",
             *_download_options(offered),
             *options,
@@ -293,7 +270,7 @@ def _install(base: Path, root: Path, variant: str, deb: Path, log: Callable[[str
     log(f"installing {deb.name} into the root '{variant}'")
     _run(["cp", "--archive", "--reflink=auto", str(base), str(root)], "The base root can't be copied")
     shutil.copyfile(deb, root / "kvorum.deb")
-    in_root(root, ["dpkg", "--install", "/kvorum.deb"], f"{deb.name} can't be installed")
+    in_root(root, ["dpkg", "--force-unsafe-io", "--install", "/kvorum.deb"], f"{deb.name} can't be installed")
     (root / "kvorum.deb").unlink()
 
 

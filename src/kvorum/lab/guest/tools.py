@@ -5,6 +5,7 @@ The loader and the libraries also come from these packages. No root privileges, 
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 from kvorum.lab.guest.packages import run
@@ -12,6 +13,12 @@ from kvorum.lab.guest.packages import run
 TIMEOUT_S = 120.0
 _LIBRARIES = "usr/lib/x86_64-linux-gnu"
 _LOADER = f"{_LIBRARIES}/ld-linux-x86-64.so.2"
+
+
+def unpacked_command(root: Path, program: str, *loader_options: str) -> list[str]:
+    """Returns the command that runs a program, such as ``usr/bin/mtools``, that is unpacked in ``root``."""
+    libraries = ("--library-path", str(root / _LIBRARIES))
+    return [str(root / _LOADER), *loader_options, *libraries, str(root / program)]
 
 
 class Tools:
@@ -31,8 +38,7 @@ class Tools:
         mtools uses argv[0] to decide which of its commands to run.
         """
         script = self._bin / name
-        loader, libraries = self._root / _LOADER, self._root / _LIBRARIES
-        command = f"'{loader}' --argv0 {name} --library-path '{libraries}' '{self._root / program}'"
+        command = shlex.join(unpacked_command(self._root, program, "--argv0", name))
         script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         script.chmod(0o755)
 
@@ -47,8 +53,7 @@ class Tools:
         The result maps each path in the guest to the file on the host.
         """
         loader = str(self._root / _LOADER)
-        library_path = str(self._root / _LIBRARIES)
-        text = run([loader, "--library-path", library_path, "--list", str(self._root / program)], TIMEOUT_S)
+        text = run(unpacked_command(self._root, program, "--list"), TIMEOUT_S)
         files = {program: self._root / program, "lib64/ld-linux-x86-64.so.2": self._root / _LOADER}
         for line in text.splitlines():
             words = line.split()
