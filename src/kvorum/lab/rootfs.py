@@ -268,7 +268,11 @@ def _write_index(folder: Path) -> None:
 
 def _install(base: Path, root: Path, variant: str, deb: Path, log: Callable[[str], None]) -> None:
     log(f"installing {deb.name} into the root '{variant}'")
-    _run(["cp", "--archive", "--reflink=auto", str(base), str(root)], "The base root can't be copied")
+    cause, others = "The base root can't be copied", [str(p) for p in base.iterdir() if p.name != "usr"]
+    root.mkdir()
+    shutil.copymode(base, root)
+    _run(["cp", "--archive", "--link", str(base / "usr"), str(root)], cause)  # dpkg changes no file in place
+    _run(["cp", "--archive", "--reflink=auto", *others, str(root)], cause)
     shutil.copyfile(deb, root / "kvorum.deb")
     in_root(root, ["dpkg", "--force-unsafe-io", "--install", "/kvorum.deb"], f"{deb.name} can't be installed")
     (root / "kvorum.deb").unlink()

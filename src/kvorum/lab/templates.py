@@ -9,6 +9,7 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
+from kvorum.lab.cache import cache_dir
 from kvorum.lab.guest.packages import run
 from kvorum.lab.rootfs import RootError, cached_root
 from kvorum.lab.vm_image import cached_folder
@@ -42,7 +43,8 @@ def debian(log: Log = lambda line: None, *more: str) -> Path:
     The first build downloads packages and takes a minute. Raises ``RootError`` or ``FetchFailed``.
     """
     kind = "_".join(("container", *more[:1]))
-    root = cached_root(kind, (*DEBIAN_PACKAGES, *more), on_progress=log)
+    cache = cache_dir() / "containers"  # it has its own lock, so the nodes' root can be built meanwhile
+    root = cached_root(kind, (*DEBIAN_PACKAGES, *more), cache=cache, on_progress=log)
 
     def pack(folder: Path) -> None:
         options = ("--numeric-owner", "--xattrs", "--zstd", "--exclude=./dev/*", "--exclude=./etc/machine-id")
