@@ -116,6 +116,15 @@ def _read_or_read_copy(path: Path) -> Stored:
 def _connect(path: Path) -> sqlite3.Connection:
     path.touch(mode=0o600)
     connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False, timeout=5)
+    try:
+        _configure(connection, path)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _configure(connection: sqlite3.Connection, path: Path) -> None:
     if folder.copies_on_write(path.parent):
         # Don't use WAL on this file system. The WAL index is a mapped file, and writing to it causes SIGBUS
         # on a full disk. Exclusive locking lets SQLite switch out of WAL mode without mapping the index.
@@ -127,7 +136,6 @@ def _connect(path: Path) -> sqlite3.Connection:
     connection.execute("PRAGMA synchronous=FULL")
     connection.execute("PRAGMA cache_size=-1024")
     connection.execute("PRAGMA journal_size_limit=4194304")
-    return connection
 
 
 def _read(path: Path) -> Stored:

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from xml.parsers.expat import ExpatError
 
@@ -54,10 +55,14 @@ class Inventory:
 class _PlainConnection(http.client.HTTPSConnection):
     """Refuses a compressed answer, which pyVmomi would unpack to any size."""
 
+    def __init__(self, responses: contextlib.ExitStack, *arguments: Any, **options: Any) -> None:
+        """``responses`` gets each answer. pyVmomi does not close one that it has failed to read."""
+        super().__init__(*arguments, **options)
+        self._responses = responses
+
     def getresponse(self) -> http.client.HTTPResponse:
-        response = super().getresponse()
+        response = self._responses.enter_context(super().getresponse())
         if response.getheader("Content-Encoding", "identity").lower() != "identity":
-            response.close()
             raise http.client.HTTPException
         return response
 
@@ -70,6 +75,7 @@ class Host:
         self.login = (address, user, password)
         self._lock, self._status_lock = threading.Lock(), threading.Lock()
         self._allowance = Allowance()
+        self._responses = contextlib.ExitStack()
         self._stub: Any = None
         self._content: Any = None
         self._refused_until = 0.0
@@ -130,6 +136,7 @@ class Host:
 
     def _disconnect(self) -> None:
         """Close the connection, which the host would drop when it is idle. The session goes on."""
+        self._responses.close()
         if self._stub is not None:
             self._stub.DropConnections()
 
@@ -172,7 +179,7 @@ class Host:
             address.server, address.port, sslContext=address.context(self._allowance),
             httpConnectionTimeout=TIMEOUT_S, acceptCompressedResponses=False,
         )  # fmt: skip
-        stub.scheme = _PlainConnection
+        stub.scheme = partial(_PlainConnection, self._responses)
         content = vim.ServiceInstance("ServiceInstance", stub).RetrieveContent()
         if content.about.apiType != "HostAgent":
             raise self._not_esxi("is a vCenter")
