@@ -16,7 +16,7 @@ from pathlib import Path
 from figures import median, show
 from storage import measure
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "lab"))
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 
 import counting_guest

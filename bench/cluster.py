@@ -14,7 +14,7 @@
   (``qdevice_death.py``).
 
 The first two use three real corosync processes in network namespaces. For the edit, each of these nodes also
-runs our store, mounts /etc/pve, and applies changes of corosync.conf (``tests/lab/followed_ring.py``).
+runs our store, mounts /etc/pve, and applies changes of corosync.conf (``tests/shared/lab/followed_ring.py``).
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from pathlib import Path
 from figures import median, ratio, show
 from forming import forming
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "lab"))
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 from corosync_ring import Ring, corosync_ring, unavailable
 from followed_ring import followed_ring

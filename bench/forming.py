@@ -18,7 +18,7 @@ from pathlib import Path
 
 from figures import median, ratio
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "lab"))
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 from corosync_ring import corosync_ring
 from lab_cluster import Cluster, address

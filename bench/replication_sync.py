@@ -35,12 +35,12 @@ import pytest
 from figures import median, ratio, show
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "lab"))
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 import node_qemu
 from guests_world import qemu_facts
 from lab_cluster import Cluster
-from test_sync_replication import Pair, settings
+from lab_sync import Pair, settings
 from three_nodes import ThreeNodes, running_cluster, until
 
 from kvorum.guests import GuestManager

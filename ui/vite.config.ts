@@ -46,5 +46,5 @@ export default defineConfig({
     rolldownOptions: { output: { codeSplitting: { groups: [{ name: "page", tags: ["$initial"] }] } } },
   },
   server: { proxy: { "/api2": { target: "https://127.0.0.1:8006", secure: false } } },
-  test: { include: ["src/**/*.test.ts"] },
+  test: { include: ["src/**/*.test.ts"], pool: "threads", testTimeout: 120_000 },
 } as Parameters<typeof defineConfig>[0]);

@@ -1,6 +1,5 @@
 """Runs a parser on foreign bytes in a child process, under a cap on processor time and memory.
 
-    @soak_only("reads inputs of the largest size")
     def test_a_vmx_file_of_the_largest_size_is_read_quickly() -> None:
         check(vmx.parse, stretched(SAMPLE, vmx.MAX_BYTES), refusals=(StorageError,))
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import functools
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
+from unittest import mock
 from unittest.mock import AsyncMock
 
 import pytest
@@ -19,9 +21,9 @@ from kvorum.guests.gate import Participant
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.vm.machine.accelerator import Accelerator
 from kvorum.guests.vm.machine.commandline import NodeFacts
-from kvorum.interface import Peers, Services
+from kvorum.interface import Method, Peers, Router, Services
 from kvorum.node.host_files import HostFiles
-from kvorum.server import pvedaemon
+from kvorum.server import packages, pvedaemon
 from kvorum.server.build import Daemon, build
 from kvorum.server.machine import Machine
 from kvorum.store import Store
@@ -38,6 +40,12 @@ class Nobody(Peers):
         *, timeout: float = 10.0,
     ) -> object:  # fmt: skip
         raise Unreachable(f"node '{node}' can't be reached")
+
+
+@functools.lru_cache(2)
+def _router(methods: Callable[[], Iterable[Method]]) -> Router:
+    """All daemons share their router, which never changes and is most of the cost of building one."""
+    return Router(methods())
 
 
 def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None) -> Daemon:
@@ -58,7 +66,12 @@ def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers |
         find_accelerator=find_accelerator,
         root=root / "host",
     )
-    daemon = build(store, Paths.under(root), machine, lambda authentication: peers or Nobody())
+    router = _router(packages.methods)
+    with (
+        mock.patch("kvorum.server.build.Router", lambda methods: router),
+        mock.patch.object(packages, "methods", tuple),
+    ):
+        daemon = build(store, Paths.under(root), machine, lambda authentication: peers or Nobody())
     return daemon
 
 

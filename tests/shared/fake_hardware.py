@@ -1,6 +1,6 @@
 """A fake sysfs with PCI and USB devices, whose drivers react to writes as the kernel's do.
 
-tests/lab/test_passthrough.py checks the same behaviour on a real kernel.
+tests/soak/hardware/test_passthrough.py checks the same behaviour on a real kernel.
 """
 
 from __future__ import annotations

@@ -13,6 +13,7 @@ import pytest
 import stand_ins
 from built import Nobody, daemon_in
 from command_lines import FACTS
+from skips import require_qemu
 
 from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
@@ -39,16 +40,21 @@ QEMU = os.environ.get("KVORUM_TEST_QEMU", "qemu-system-x86_64")
 """The QEMU program for the tests. KVORUM_TEST_QEMU selects another one."""
 
 
+_features: dict[str | None, tuple[str, dict[str, str], frozenset[str], bool]] = {}
+"""Each QEMU is asked only once, so that a test which starts no guest starts no QEMU."""
+
+
 async def qemu_facts() -> NodeFacts:
     """Returns the installed QEMU's capabilities. The accelerator is always TCG."""
-    version, machines, types, has_spice = await query_features(QEMU)
+    if (program := shutil.which(QEMU)) not in _features:
+        _features[program] = await query_features(QEMU)
+    version, machines, types, has_spice = _features[program]
     return NodeFacts(QEMU, version, "tcg", machines, "a test", types, has_spice)
 
 
 async def spice_facts() -> NodeFacts:
     """Like ``qemu_facts``, but skips the test unless QEMU is installed and supports SPICE."""
-    if not shutil.which(QEMU):
-        pytest.skip("no qemu-system-x86_64 here")
+    require_qemu()
     facts = await qemu_facts()
     if not facts.has_spice:
         pytest.skip("this host's QEMU has no SPICE (qemu-system-modules-spice)")

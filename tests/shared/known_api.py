@@ -14,7 +14,7 @@ import pytest
 Facts = dict[str, Any]
 NAME = "shared/pve-apidoc.json"
 SCHEMA = next((parent / NAME for parent in Path(__file__).parents if (parent / NAME).exists()), None)
-needs_schema = pytest.mark.skipif(SCHEMA is None, reason=f"there is no {NAME} beside the repository")
+needs_schema = pytest.mark.skipif(SCHEMA is None, reason=f"../{NAME} is missing")
 _AS_OBSERVED = re.compile(
     r"GET /cluster/nextid is no integer: '\d+'|.*/pending\[\]\.(value|pending) is no string: \d"
 )

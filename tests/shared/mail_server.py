@@ -9,9 +9,7 @@ from email import message_from_bytes, policy
 from email.message import EmailMessage
 from typing import Any
 
-import pytest
-
-smtp = pytest.importorskip("aiosmtpd.smtp")
+from aiosmtpd import smtp
 
 
 class Mailbox:

@@ -1,14 +1,14 @@
 """Extracts the shell commands from the documentation.
 
-In a ``console`` block, a prompt may name a node, as in ``n1# qm list``. ``tests/lab/test_manual.py`` runs
-these commands on real nodes.
+In a ``console`` block, a prompt may name a node, as in ``n1# qm list``. ``tests/soak/lab/test_manual.py``
+runs these commands on real nodes.
 """
 
 from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -91,3 +91,15 @@ def simple_commands(text: str) -> Iterator[list[str]]:
         else:
             words.append(word)
     yield words
+
+
+def missing_line(expected: Iterable[str], printed: Iterable[str]) -> str:
+    """Returns the first expected line that is missing or out of order in the output, or an empty string."""
+    rest = iter(printed)
+    for line in expected:
+        pattern = re.escape(line.strip()).replace("…", ".*")
+        if line.strip() not in ("", "…") and not any(
+            re.fullmatch(pattern, actual.strip()) for actual in rest
+        ):
+            return line
+    return ""

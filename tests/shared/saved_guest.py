@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
-from guests_world import QEMU, Lines, Node, World
+from guests_world import Lines, Node, World
 from images_world import image_io
 
 from kvorum.backup.restore.restore import Restores
@@ -21,7 +20,6 @@ from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.vm.config import VmConfig
 
 MIB = 1 << 20
-needs_qemu = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 
 
 class News:

@@ -37,7 +37,8 @@ import pytest
 from built import daemon_in
 from child_processes import children_with
 from fake_lvm import FakeLvm
-from guests_world import QEMU, NodeView, qemu_facts
+from guests_world import NodeView, qemu_facts
+from skips import require_qemu
 from stream_server import unix_server
 
 import kvorum
@@ -83,7 +84,6 @@ NAMES = ("n1", "n2", "n3")
 DEADLINE_S = 90.0
 TIMING = Timing(interval=0.2, lease=2.0, watchdog=1.0, margin=0.5, silence=1.0, qdevice=0.5)
 _STORAGES = "storage.cfg"
-_facts: list[NodeFacts] = []
 
 
 async def until(condition: Callable[[], object]) -> None:
@@ -557,11 +557,8 @@ async def _end_leftovers(earlier: set[asyncio.Task[Any]]) -> None:
 @contextlib.asynccontextmanager
 async def running_cluster(root: Path, facts: NodeFacts | None = None) -> AsyncIterator[ThreeNodes]:
     """Yields a cluster in the folder ``root``, whose path must be short enough for sockets."""
-    if not shutil.which(QEMU):
-        pytest.skip("no qemu-system-x86_64 here")
-    if not (facts or _facts):
-        _facts.append(await qemu_facts())
-    cluster = ThreeNodes(root, facts or _facts[0])
+    require_qemu()
+    cluster = ThreeNodes(root, facts or await qemu_facts())
     async with contextlib.AsyncExitStack() as stack:
         patch = cluster.patch
         stack.callback(patch.undo)

@@ -6,19 +6,8 @@ outcome differs on purpose.
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Mapping
-from pathlib import Path
-from typing import Any
-
 import pytest
 from ha_world import all_on, run
-
-from kvorum.ha.simulate import scenario
-from kvorum.ha.simulate.cluster import Cluster
-
-ROOT = Path(__file__).parents[2]
-SHARED = ROOT.parent / "shared" / "ha-scenarios.json"
 
 
 def test_a_guest_starts_elsewhere_when_its_node_is_cut_off() -> None:
@@ -114,52 +103,6 @@ def test_a_guest_that_ha_did_not_protect_waits_until_its_node_is_known_to_be_off
 def test_a_guest_that_was_being_created_when_its_node_died_is_not_recovered() -> None:
     lock = "lock vm:1 create"
     assert run({"vm:1": {"node": "n3"}}, [lock], ["network n3 off"])[:2] == ({"vm:1": "error n3"}, [])
-
-
-def outcome(events: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
-    """Returns a scenario's result.
-
-    It has each resource's final state and moves, the fenced nodes, and the resources that had an error.
-    """
-    result: dict[str, Any] = {"final": {}, "route": {}, "fenced": [], "error": set()}
-    for event in events:
-        match event["kind"]:
-            case "recovery_target":
-                route = ["recovery", event["from"], event["to"]]
-                result["route"].setdefault(event["service"], []).append(route)
-            case "service_state" if event["to"] in ("migrate", "relocate"):
-                route = [event["to"], event["node"], event["target"]]
-                result["route"].setdefault(event["service"], []).append(route)
-            case "service_state" if event["to"] == "error":
-                result["error"].add(event["service"])
-            case "fence_ack":
-                result["fenced"].append(event["node"])
-            case "final":
-                result["final"] = event["services"]
-    return result | {"error": sorted(result["error"])}
-
-
-def with_one_move(result: dict[str, Any]) -> dict[str, Any]:
-    """A container's migration is a restart too, but sends its data first. So HA never relocates it."""
-    routes = {
-        sid: route
-        if sid.startswith("vm:")
-        else [[way.replace("relocate", "migrate"), *nodes] for way, *nodes in route]
-        for sid, route in result["route"].items()
-    }
-    return result | {"route": routes}
-
-
-@pytest.mark.skipif(not SHARED.exists(), reason=f"the known scenarios are not here ({SHARED})")
-def test_known_scenarios_have_their_known_outcome() -> None:
-    deviations = json.loads((Path(__file__).parent / "ha_deviations.json").read_text())
-    scenarios = json.loads(SHARED.read_text())["scenarios"]
-    differing = {
-        case["name"]
-        for case in scenarios
-        if with_one_move(outcome(Cluster(scenario.read(case)).run())) != with_one_move(case["outcome"])
-    }
-    assert differing == deviations.keys() & {case["name"] for case in scenarios}
 
 
 @pytest.mark.parametrize(("strict", "last_resort"), [(False, ["vm:100 n3>n2"]), (True, [])])

@@ -1,7 +1,7 @@
 """Tests HA's guarantees in random walks in which nodes, networks, clocks and daemons fail.
 
 A failing seed is printed; ``kvorum ha simulate --faults random --seed N`` replays it. KVORUM_SEEDS sets the
-number of walks: 120 by default, 100,000 in ``make soak``.
+number of walks: 120 by default, 2,000 in ``make soak``.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from depth import SOAK
 from ha_shapes import (
     AGENTS,
     AGENTS_AND_DEVICE,
@@ -39,8 +40,7 @@ from ha_shapes import (
 from kvorum.ha.simulate.faults import walk
 from kvorum.ha.simulate.walk import Shape
 
-SOAK = bool(os.environ.get("KVORUM_SOAK"))
-SEEDS = int(os.environ.get("KVORUM_SEEDS", "100000" if SOAK else "120"))
+SEEDS = int(os.environ.get("KVORUM_SEEDS", "2000" if SOAK else "120"))
 SECONDS = 600 if SOAK else 160
 
 

@@ -17,13 +17,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+from depth import SOAK
 
 from kvorum.core import durable
 from kvorum.replication.transfer.replica import Point, Replica, Send, send_mode
 from kvorum.replication.transfer.replicas import Disk, Replicas
 from kvorum.replication.transfer.volumes import Volumes
 
-SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if os.environ.get("KVORUM_SOAK") else "40"))
+SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if SOAK else "40"))
 STEPS = 40
 
 

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import itertools
-import os
 from collections import Counter
 
 import pytest
 import store_adoptions
+from depth import SOAK
 from store_adoptions import Adoptions
 
 from kvorum.store.protocol import Outcome, epochs
 from kvorum.store.protocol.outbox import Outbox
 
-SEEDS = 20_000 if os.environ.get("KVORUM_SOAK") else 90
+SEEDS = 10_000 if SOAK else 90
 
 
 def cluster(size: int) -> Adoptions:

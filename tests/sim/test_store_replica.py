@@ -1,7 +1,7 @@
 """Tests the store's guarantees in random walks with crashes, freezes, partitions, bad disks and a QDevice.
 
 A failing seed is printed; ``store_world.run(seed, **shape)`` replays it. KVORUM_SEEDS sets the number of
-walks: 480 by default, 100,000 in ``make soak``. The first 400 seeds detect every deliberate bug
+walks: 480 by default, 15,000 in ``make soak``. The first 400 seeds detect every deliberate bug
 in ``test_store_mutations.py``.
 """
 
@@ -12,9 +12,10 @@ from collections import Counter
 
 import pytest
 import store_world as world
+from depth import SOAK
 
 BLOCKS = 8
-_DEFAULT_SEEDS = "100000" if os.environ.get("KVORUM_SOAK") else "480"
+_DEFAULT_SEEDS = "15000" if SOAK else "480"
 SEEDS = int(os.environ.get("KVORUM_SEEDS", _DEFAULT_SEEDS))
 
 

@@ -5,14 +5,12 @@ The simulated store counts the QDevice's vote as soon as Corosync reports it for
 
 from __future__ import annotations
 
-import os
-
 import pytest
 import store_ring_votes as votes
 import store_world as world
-from depth import thorough
+from depth import SOAK
 
-SEEDS = 6000 if os.environ.get("KVORUM_SOAK") else 150
+SEEDS = 6000 if SOAK else 150
 
 
 def walk(seed: int) -> None:
@@ -28,7 +26,6 @@ def test_no_acknowledged_write_is_lost(part: int) -> None:
         walk(seed)
 
 
-@thorough
 def test_the_simulation_catches_a_qnetd_that_reassigns_the_vote_too_early(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

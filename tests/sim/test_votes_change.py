@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from itertools import combinations
 
 import pytest
+from depth import SOAK
 
 from kvorum.cluster.config_rollback import (
     ROLLBACK_AFTER_S,
@@ -38,7 +39,6 @@ CHANGES = [
     ((1, 1, 1, 1), (2, 1, 1, 1)),
     ((1, 1, 1, 1, 1), (1, 1, 1, 1, 0)),
 ]
-SOAK = bool(os.environ.get("KVORUM_SOAK"))
 WALKS = 60
 """The number of walks for each change in CI."""
 SEEDS = range(20)

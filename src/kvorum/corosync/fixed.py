@@ -5,7 +5,7 @@ most, it logs "Modified entry 'totem.transport' in corosync.conf cannot be chang
 change takes effect later, when a node restarts, and may then cut that node off from the cluster.
 
 The tables below were made by trying each key of corosync.conf(5) and votequorum(5).
-``tests/lab/test_corosync_keys.py`` checks them against the installed Corosync.
+``tests/soak/corosync/test_corosync_keys.py`` checks them against the installed Corosync.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from kvorum.core.errors import KvorumError, ParameterError
 
 if TYPE_CHECKING:
-    from systemd.journal import Reader  # type: ignore[import-untyped]  # it ships no types
+    from systemd.journal import Reader
 
 MAX_LINES = 5000
 """The maximum number of lines that one call returns. A client needs further calls to get more."""

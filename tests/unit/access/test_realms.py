@@ -10,8 +10,6 @@ from kvorum.access.realms import is_usable_hash, pam_service, verify_password
 from kvorum.core.errors import AuthenticationError, DeadlineExceeded, KvorumError
 from kvorum.store.memory import MemoryStore
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_password_is_made_once_and_kept_for_its_owner_alone(tmp_path: Path) -> None:
     file = tmp_path / "state" / "login-password"

@@ -13,7 +13,7 @@ OWNERS = {104: "n1", 105: "n2"}
 
 
 def at(text: str) -> float:
-    return datetime.datetime.strptime(text, "%d %H:%M").replace(year=2026, month=3).timestamp()
+    return datetime.datetime.strptime(f"2026-03-{text}", "%Y-%m-%d %H:%M").timestamp()
 
 
 def find(schedule: str, saved: BackupState, now: str, more: str = "") -> set[int]:

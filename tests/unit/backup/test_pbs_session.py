@@ -7,8 +7,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from backup_server import MANIFEST, SECRET, STORE, TOKEN, backup_server, go_front
-from depth import soak_only
+from backup_server import MANIFEST, SECRET, STORE, TOKEN, backup_server
 
 from kvorum.backup.pbs import session as sessions
 from kvorum.backup.pbs.session import Session
@@ -121,17 +120,6 @@ def test_a_request_in_a_session_ends_at_the_deadline_although_the_server_answers
         pytest.raises(StorageError, match="no answer in time"),
     ):
         session.wait(session.upload("/blob", {}, bytes(1 << 20 if upload else 1)))
-
-
-@soak_only("builds a Go program")
-def test_every_session_with_the_http2_server_of_go_begins(server):
-    with go_front(server) as port, ThreadPoolExecutor(10) as pool:
-
-        def download(_):
-            with reader(server, port) as session:
-                return session.get("/download", {"file-name": MANIFEST})
-
-        assert set(pool.map(download, range(50))) == {server.snapshots[KEY].files[MANIFEST]}
 
 
 def test_a_session_ends_in_order_and_the_snapshot_is_free_afterwards(server):

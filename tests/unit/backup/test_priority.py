@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import platform
-import re
 import subprocess
 import sys
 
@@ -26,7 +24,6 @@ def tell():
 yield_to_guests(int(sys.argv[1]))
 threading.Thread(target=tell).start()
 """
-LINUX = tuple(int(part) for part in re.findall(r"\d+", platform.release())[:2])
 
 
 def worker_priority(ionice: int) -> str:
@@ -46,8 +43,3 @@ def test_guests_have_priority_for_disks_and_processors(ionice: int, expected: tu
     assert answer.splitlines()[0].split() == [str(int(value)) for value in (nice, *expected)]
     if "autogroup" in answer:  # the kernel shares the processors among sessions
         assert f" nice {priority.NICE}\n" in answer
-
-
-@pytest.mark.skipif(LINUX < (6, 12), reason="this kernel does not let processes choose their time slice")
-def test_a_guest_that_wakes_up_need_not_wait_for_a_backup() -> None:
-    assert re.search(rf"se\.slice\s*:\s*{priority.SLICE_NS}\n", worker_priority(7))

@@ -86,7 +86,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
 def test_a_paused_worker_ends_with_its_daemon(tmp_path):
     # The worker has the same standard error, so this returns only when both have ended.
     ended = subprocess.run(

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -67,15 +65,3 @@ def test_a_page_has_all_sections_and_refers_to_pages_that_exist(program: str) ->
     assert "EXIT STATUS" in sections and sections[-1] == "SEE ALSO"
     assert set(PROGRAMS[program].related) <= PAGES.keys() - {program}
     assert (REPOSITORY / "docs" / PROGRAMS[program].manual).is_file()
-
-
-@pytest.mark.skipif(not shutil.which("groff"), reason="no groff here")
-@pytest.mark.parametrize("program", PAGES)
-def test_groff_renders_a_page_without_warnings(program: str, tmp_path: Path) -> None:
-    source = tmp_path / "page.1"
-    source.write_text(PAGES[program])
-    command = ["groff", "-Kutf8", "-man", "-ww", "-Tutf8", "-P-c", source]
-    groff = subprocess.run(command, capture_output=True, text=True, check=True)
-    assert groff.stderr == ""
-    rendered = re.sub(r".\x08", "", groff.stdout)
-    assert f"{program} - {PROGRAMS[program].summary}"[:60] in " ".join(rendered.split())

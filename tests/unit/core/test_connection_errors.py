@@ -111,9 +111,8 @@ async def errors_that_know_a_secret() -> list[BaseException]:
     for answer, scheme in ((b"HTTP/1.1 403 MARK\r\n\r\n", "https"), (b"MARK\r\n\r\n", "http")):
         async with answering(answer) as port, aiohttp.ClientSession() as session:
             with pytest.raises(aiohttp.ClientError) as caught:
-                await session.get(
-                    f"{scheme}://127.0.0.1:{port}/MARK", proxy=f"http://u:MARK@127.0.0.1:{port}"
-                )
+                url, proxy = f"{scheme}://127.0.0.1:{port}/MARK", f"http://u:MARK@127.0.0.1:{port}"
+                await session.get(url, proxy=proxy)  # a traceback quotes this line
             errors.append(caught.value)
     mark = "MARK"
     with pytest.raises(ValueError, match=mark) as invalid:

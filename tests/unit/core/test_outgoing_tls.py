@@ -1,4 +1,4 @@
-"""Tests the TLS context of outgoing connections. tests/lab/test_outgoing.py tries it on the nodes' Python."""
+"""Tests the TLS context of outgoing connections. test_outgoing.py tries it on the nodes' Python."""
 
 from __future__ import annotations
 

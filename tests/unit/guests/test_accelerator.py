@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import shutil
 import struct
 from pathlib import Path
 
 import pytest
+from skips import needs_qemu
 
 from kvorum.guests.processor import Processor
 from kvorum.guests.qemu import kvm_host
@@ -17,7 +17,6 @@ from kvorum.guests.vm.machine import accelerator
 from kvorum.guests.vm.machine.accelerator import Accelerator, KvmTest
 
 QEMU = "qemu-system-x86_64"
-needs_qemu = pytest.mark.skipif(not shutil.which(QEMU), reason="no qemu-system-x86_64 here")
 
 
 @needs_qemu
@@ -115,25 +114,6 @@ async def test_guests_that_start_together_share_one_failing_test(host: Host) -> 
     daemon, host.result = host.daemon(), HANGS
     assert await asyncio.gather(*(daemon.find() for _ in range(20))) == [HANGS] * 20
     assert len(host.deadlines) == 1
-
-
-@pytest.mark.skipif(os.getuid() != 0, reason="needs root, to become somebody else")
-def test_a_folder_that_may_not_be_searched_does_not_stop_the_search(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    closed = tmp_path / "closed"
-    closed.mkdir(mode=0o700)
-    monkeypatch.setenv("PATH", f"{closed}:/usr/bin:/bin")
-    child = os.fork()
-    if child == 0:
-        try:
-            os.setgroups([])
-            os.setuid(65534)
-            _, binary = accelerator._boot_and_binary("sh")
-            os._exit(0 if binary.startswith(("/usr/bin/sh:", "/bin/sh:")) else 1)
-        finally:
-            os._exit(2)
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 
 
 @pytest.mark.parametrize(

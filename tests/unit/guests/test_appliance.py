@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
 from guests_world import Lines, MemoryStore, Node
 from sample_appliance import DISK, OVF, write_ova
+from skips import needs_qemu
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
@@ -17,7 +17,7 @@ from kvorum.interface import Context, Identity
 from kvorum.storage import NotAnAppliance
 from kvorum.storage.methods import appliance as content
 
-pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+pytestmark = needs_qemu
 
 FACTS: Any = None
 """A placeholder for the host's facts, which are not needed because these tests start no guest."""

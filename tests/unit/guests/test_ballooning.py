@@ -9,6 +9,7 @@ from pathlib import Path
 import guests_world
 import pytest
 from guests_world import MemoryStore, Node
+from skips import needs_qemu
 
 from kvorum.guests.vm.ballooning import CALM_ROUNDS, Ballooning
 from kvorum.guests.vm.change import Changes, ConfigChange
@@ -80,6 +81,7 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
     await node.close()
 
 
+@needs_qemu
 async def test_a_guest_grows_while_there_is_room_and_shrinks_above_the_target(node: Node) -> None:
     used, guest = 1000, node.manager.require_running(100)
     ballooning = Ballooning(node.manager, lambda: (used, 10000))
@@ -98,6 +100,7 @@ async def test_a_guest_grows_while_there_is_room_and_shrinks_above_the_target(no
     assert await after(1) == 384
 
 
+@needs_qemu
 async def test_a_guest_that_the_daemon_finds_running_keeps_its_size(node: Node) -> None:
     guest = node.manager.require_running(100)
     guest.balloon_mib = 0
@@ -105,6 +108,7 @@ async def test_a_guest_that_the_daemon_finds_running_keeps_its_size(node: Node) 
     assert guest.balloon_mib == await guest.usable_mib() == 512  # it has no driver
 
 
+@needs_qemu
 async def test_new_limits_change_the_size_only_if_it_is_outside_of_them(node: Node) -> None:
     guest, sizes = node.manager.require_running(100), []
     for settings in ({"balloon": "400"}, {"balloon": "128"}, {"shares": "5"}, {"shares": "0"}):

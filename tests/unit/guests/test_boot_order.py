@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import pytest
 from method_world import World
+from skips import needs_qemu
 
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.config.boot import boot_order_for_new_disk
@@ -50,7 +50,7 @@ def test_a_further_disk_never_takes_the_place_of_the_one_that_the_guest_boots_fr
     assert edited.boot_devices == config.boot_devices == ("scsi1", "ide2", "net0")
 
 
-@pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+@needs_qemu
 @pytest.mark.parametrize("operation", ["import with a target", "import, then attach", "import-from"])
 @pytest.mark.parametrize(
     ("order", "expected_order", "message"),

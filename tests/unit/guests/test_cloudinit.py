@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import io
 import json
-import shutil
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -17,6 +16,7 @@ import pytest
 from guests_world import MemoryStore, Node
 from hypothesis import given
 from hypothesis import strategies as st
+from skips import require_qemu
 
 from kvorum.core.resolver import Resolver
 from kvorum.guests import node_dns
@@ -325,8 +325,7 @@ def test_data_that_is_too_large_for_the_drive_is_reported() -> None:
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Node]:
-    if not shutil.which(guests_world.QEMU):
-        pytest.skip("no qemu-system-x86_64 here")
+    require_qemu()
     node = Node("n1", tmp_path, MemoryStore("n1"), await guests_world.qemu_facts())
     await node.store.write("nodes/n1/qemu-server/100.conf", "memory: 32\nvga: none\nname: web\n")
     yield node

@@ -9,6 +9,7 @@ import pytest
 from built import add_participant
 from guests_world import MemoryStore
 from method_world import World
+from skips import needs_qemu
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.guests.config import Disk
@@ -111,6 +112,7 @@ async def test_a_concurrent_change_is_detected_by_the_files_version(text: str) -
         await registry.replace(now, now.edit({"cores": "4"}), who="b")
 
 
+@needs_qemu
 async def test_a_missing_cd_is_refused_at_once(tmp_path: Path) -> None:
     world = World(tmp_path)
     await world.setup()
@@ -144,12 +146,14 @@ async def replicated(tmp_path: Path) -> World:
     return world
 
 
+@needs_qemu
 async def test_a_disk_that_is_not_replicated_may_move_to_any_storage(replicated: World) -> None:
     await replicated.do(disks.move, {"disk": "scsi0", "storage": "local", "format": "qcow2", "delete": True})
     assert "vm-100-disk-0.raw" not in replicated.images
 
 
 @pytest.mark.parametrize("operation", ["set", "import", "reassign"])
+@needs_qemu
 async def test_every_disk_that_joins_a_replication_is_checked(replicated: World, operation: str) -> None:
     image = replicated.root / "vz/images/101/vm-101-disk-0.raw"
     with pytest.raises(ParameterError, match="VM 100 can't replicate it"):
@@ -164,6 +168,7 @@ async def test_every_disk_that_joins_a_replication_is_checked(replicated: World,
 
 
 @pytest.mark.parametrize("key", ["scsi99", "scsi31", "ide4", "sata6", "virtio16", "scsi01"])
+@needs_qemu
 async def test_a_target_disk_that_no_vm_can_have_is_refused(replicated: World, key: str) -> None:
     image, before = replicated.root / "vz/images/101/vm-101-disk-0.raw", replicated.images
     params: dict[str, object] = {
@@ -180,6 +185,7 @@ async def test_a_target_disk_that_no_vm_can_have_is_refused(replicated: World, k
 
 
 @pytest.mark.parametrize("operation", ["delete", "import", "move", "rollback"])
+@needs_qemu
 async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Path, operation: str) -> None:
     world, invalid = World(tmp_path), "local:100/vm-100-disk-7.raw,colour=red"
     await world.setup()
@@ -200,6 +206,7 @@ async def test_a_new_unused_disk_does_not_overwrite_an_invalid_line(tmp_path: Pa
     assert after.ignored == {"unused0": invalid} and list(after.unused) == ["unused1"]
 
 
+@needs_qemu
 async def test_a_reassigned_disk_does_not_overwrite_an_invalid_line(replicated: World) -> None:
     await replicated.store.write("nodes/n1/qemu-server/101.conf", "unused0: local:101/a.raw,colour=red\n")
     with pytest.raises(GuestError, match="VM 101 already has 'unused0'"):

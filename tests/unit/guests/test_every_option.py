@@ -7,12 +7,12 @@ that names the option, the value and the allowed values.
 from __future__ import annotations
 
 import re
-import shutil
 from pathlib import Path
 
 import guests_world
 import pytest
 from command_lines import build
+from skips import needs_qemu
 
 from kvorum.guests.errors import GuestConfigError
 from kvorum.guests.vm.config import VmConfig, options
@@ -292,8 +292,7 @@ def test_every_option_is_printed_back_unchanged() -> None:
             assert VmConfig.parse(100, lines).document.render() == lines
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
+@needs_qemu
 async def test_a_real_qemu_accepts_the_generated_arguments(tmp_path: Path) -> None:
     world = guests_world.World(tmp_path, await guests_world.qemu_facts())
     await world.setup()

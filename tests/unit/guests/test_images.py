@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import subprocess
 from ipaddress import ip_address
-from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -19,17 +17,6 @@ OWN = "image: own\n\turl https://192.0.2.5/own.qcow2\n\tchecksums SHA256SUMS\n"
 SUM = "ab" * 32
 MAC = "BC:24:11:00:00:01"
 CARD, OTHER = bytes.fromhex("bc2411000001"), bytes.fromhex("bc2411000002")
-
-
-def test_the_shipped_entries_are_valid_and_ubuntus_key_is_the_published_one(tmp_path: Path) -> None:
-    images = catalogue.images(catalogue.SHIPPED.read_text())
-    assert [each.error for each in images.values()] == [""] * 6
-    assert all((each.source.url or each.source.list).startswith("https://") for each in images.values())
-    key = images["ubuntu"].source.key_file
-    command = ["gpg", "--no-autostart", "--homedir", str(tmp_path), "--with-colons", "--show-keys", str(key)]
-    lines = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
-    fingerprints = [line.split(":")[9] for line in lines if line.startswith("fpr:")]
-    assert fingerprints == ["D2EB44626FDDC30B513D5BB71A5D6C4C7DB87C81"]
 
 
 def test_own_entries_add_replace_and_hide_images() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -82,14 +81,3 @@ async def test_the_module_is_loaded_if_udev_is_late(host: Host, flag: str, modul
 async def test_a_missing_device_is_explained(host: Host, script: str, text: str) -> None:
     host.set_program("modprobe", script)
     assert text in await obstacle_text()
-
-
-@pytest.mark.skipif(os.getuid() != 0, reason="needs root, to change a file's group")
-async def test_guests_need_the_permissions_that_udev_sets(host: Host) -> None:
-    host.device.touch(0o600)
-    assert "guests may not open /dev/kvm" in await obstacle_text()
-    (host.root / "udev").touch()
-    host.set_program("udevadm", "chgrp 993 kvm; chmod 660 kvm")
-    assert (await obstacle_text(), kvm_host.device_groups()) == ("", (993,))
-    os.chown(host.device, 0, 0)
-    assert kvm_host.device_groups() == (), "no guest gets root's group"

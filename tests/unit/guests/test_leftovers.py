@@ -5,12 +5,12 @@ These leftovers are listed with a remedy, and are removed on request. Nothing el
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
 from guests_world import Lines, MemoryStore, Node
+from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
@@ -22,7 +22,7 @@ from kvorum.replication.transfer.replicas import KEPT, name_suffix
 from kvorum.storage import IncompleteVolumes, StorageError, Volume
 from kvorum.storage.images import disk_files
 
-pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+pytestmark = needs_qemu
 FACTS: Any = None
 CONF = "nodes/n1/qemu-server/100.conf"
 NOTE = Note(vmid=100, purpose="clone", volumes=("local:100/vm-100-disk-1.raw",))

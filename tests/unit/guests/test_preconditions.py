@@ -139,17 +139,20 @@ def test_every_method_that_starts_a_task_is_covered() -> None:
     assert BEGIN_TASKS.keys() == CALLS.keys()
 
 
-@pytest.mark.parametrize("state", STATES)
 @pytest.mark.parametrize(
-    ("name", "values"),
-    [(name, values) for name, variants in CALLS.items() for values in variants],
+    ("state", "name", "values"),
+    [
+        (state, name, values)
+        for name, variants in CALLS.items()
+        for values in variants
+        for state in STATES
+        if (name, state) != COPIES_A_RUNNING_DISK  # the stand-in for QEMU copies no disks
+    ],
     ids=(f"{number}" for number in itertools.count()),
 )
 async def test_predictable_errors_are_raised_before_a_task_starts(
     world: World, state: str, name: str, values: dict[str, object]
 ) -> None:
-    if (name, state) == COPIES_A_RUNNING_DISK:
-        pytest.skip("the stand-in for QEMU copies no disks")
     await enter_state(world, state)
     method: Method = BEGIN_TASKS[name]
     params = {"node": "n1", "vmid": 100, **values}

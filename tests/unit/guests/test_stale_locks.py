@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from command_lines import FACTS
 from guests_world import World
+from skips import needs_qemu
 
 from kvorum.core.errors import Conflict
 from kvorum.guests.errors import GuestError
@@ -120,7 +120,7 @@ def test_a_generation_follows_its_disk_and_ends_with_it(disk: Path) -> None:
     assert not new.parent.exists()
 
 
-@pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+@needs_qemu
 @pytest.mark.parametrize(("format", "begin"), [("raw", b"new"), ("qcow2", b"QFI")])
 async def test_a_cloudinit_drive_on_smb_is_not_replaced_under_a_dead_nodes_qemu(
     tmp_path: Path, format: str, begin: bytes, monkeypatch: pytest.MonkeyPatch

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from skips import needs_qemu
 from tenants import MINE, Tenants
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
@@ -113,6 +114,7 @@ def add_second_node(tenants: Tenants) -> None:
     tenants.store.set_membership(msgspec.structs.replace(membership, members=(*membership.members, second)))
 
 
+@needs_qemu
 async def test_own_and_already_attached_volumes_need_no_further_right(tenants: Tenants) -> None:
     await tenants.call(f"PUT {_VM}/config", OWNER, scsi0="local:100/vm-100-disk-0.raw,cache=unsafe")
     image = tenants.root / "vz/template/iso/debian.iso"
@@ -134,6 +136,7 @@ async def test_a_volume_that_was_only_read_is_not_written_without_a_right(tenant
         await tenants.call(f"PUT {_VM}/config", OWNER, scsi1="local:200/vm-200-disk-0.raw")
 
 
+@needs_qemu
 async def test_a_foreign_disk_is_neither_resized_nor_cloned_without_a_right(tenants: Tenants) -> None:
     text = "scsi1: local:200/vm-200-disk-0.raw,size=12K\n"
     await tenants.store.write("nodes/n1/qemu-server/100.conf", text)
@@ -277,6 +280,7 @@ async def test_a_user_lists_and_creates_only_volumes_of_own_guests(tenants: Tena
         (f"POST {_VM}/clone", {"newid": 101, "vmid": 102}),
     ],
 )
+@needs_qemu
 async def test_space_on_a_storage_is_only_taken_with_the_right_to_it(
     tenants: Tenants, name: str, params: dict[str, object]
 ) -> None:

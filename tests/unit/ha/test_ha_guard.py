@@ -1,6 +1,6 @@
 """Tests how pve-ha-lrm chooses, arms and feeds watchdogs, on a model of the kernel's watchdog core.
 
-``tests/lab/test_watchdog.py`` and ``test_watchdog_drivers.py`` test the same on real drivers.
+``tests/soak/hardware/test_watchdog.py`` and ``test_watchdog_drivers.py`` test the same on real drivers.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ import pytest
 from built import services_in
 from command_lines import FACTS
 from guests_world import Node, NodeView
+from skips import needs_qemu
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import Conflict, KvorumError
@@ -181,6 +182,7 @@ async def test_the_start_after_a_rollback_is_left_to_ha(
     assert ("state started" in text(store, "ha/resources.cfg")) is managed
 
 
+@needs_qemu
 async def test_a_rollback_with_memory_does_not_start_a_managed_guest(
     store: MemoryStore, tmp_path: Path
 ) -> None:

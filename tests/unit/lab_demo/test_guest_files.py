@@ -1,8 +1,5 @@
 import io
 import lzma
-import shutil
-import stat
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -58,19 +55,6 @@ def test_the_address_comes_from_the_mac() -> None:
     assert ring.address_of("52:54:00:00:12:34") == "198.19.18.52"
     with pytest.raises(ValueError, match="no usable address"):
         ring.address_of("52:54:00:00:ff:ff")
-
-
-@pytest.mark.skipif(shutil.which("busybox") is None, reason="busybox is not installed")
-def test_the_archive_is_one_that_others_read(tmp_path: Path) -> None:
-    content = initramfs.archive(
-        {"a/b/run": initramfs.file(b"odd", executable=True), "l": initramfs.link("a/b/run")}
-    )
-    done = subprocess.run(
-        ["busybox", "cpio", "-idm"], input=content, cwd=tmp_path, capture_output=True, timeout=30, check=True
-    )
-    assert b"TRAILER" not in done.stderr
-    assert (tmp_path / "l").read_bytes() == b"odd"
-    assert stat.S_IMODE((tmp_path / "a/b/run").stat().st_mode) == 0o755
 
 
 def test_modules_come_after_what_they_depend_on(tmp_path: Path) -> None:

@@ -243,7 +243,6 @@ async def test_a_hanging_server_loses_readings_and_holds_up_no_other(
         await hanging
 
 
-@pytest.mark.slow
 async def test_the_list_of_problems_names_the_nodes_whose_readings_are_lost(three_nodes: ThreeNodes) -> None:
     async def failing() -> list[list[str]]:
         entries = await three_nodes.call("GET", "/cluster/problems")

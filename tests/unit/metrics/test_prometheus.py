@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import json
 import re
-import subprocess
 import threading
 import time
 from pathlib import Path
 
 import msgspec
 import pytest
-from metrics_world import ODD_NAMES, WEB, World, eventually, samples
+from metrics_world import WEB, World, eventually, samples
 from msgspec.structs import replace
 from three_nodes import ThreeNodes
 
@@ -34,7 +32,6 @@ from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.server.pveproxy import proxy_services
-from kvorum.store import Rename
 from kvorum.store.memory import MemoryStore
 
 RULES = Path(__file__).parents[3] / "packaging/prometheus-alerts.yml"
@@ -43,24 +40,6 @@ FAILED = Problem("backup-failed", Severity.ERROR, Object.guest(100), "It failed.
 
 async def scrape(world: World, user: str = "root@pam") -> dict[tuple[str, ...], float]:
     return samples(await world.call("GET", "/kvorum/metrics", user=user))
-
-
-def promtool(*arguments: object, input: str | None = None) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["promtool", *map(str, arguments)], input=input, capture_output=True, text=True)
-
-
-async def test_a_node_exports_its_load_and_its_guests_in_a_valid_format(world: World) -> None:
-    await world.store.write("nodes/n2/qemu-server/200.conf", "memory: 64\n")
-    await world.store.transact([Rename(*(f"nodes/{node}/qemu-server/101.conf" for node in ("n1", "n2")))])
-    text = await world.call("GET", "/kvorum/metrics")
-    values = samples(text)
-    assert values["kvorum_quorate",] == values["kvorum_member_online", "n2"] == 1
-    assert values["kvorum_node_cpu_usage_ratio", "n1"] == 0.25
-    assert values["kvorum_node_info", "n1", "0.3.0"] == values["kvorum_guest_up", "web", "n1", "100"] == 1
-    assert values["kvorum_guest_disk_read_bytes_total", "web", "n1", "100"] == 7
-    assert values["kvorum_storage_used_bytes", "n1", "nas.1"] == 30
-    assert {key[1] for key in values if key[0] == "kvorum_guest_up"} == {"web", *ODD_NAMES[1:]}
-    assert (checked := promtool("check", "metrics", input=text)).returncode == 0, checked.stderr
 
 
 async def test_an_unknown_value_is_absent(world: World) -> None:
@@ -224,7 +203,6 @@ async def test_the_export_has_the_present_values_of_the_chosen_nodes(world: Worl
         await export(node_list="n9")
 
 
-@pytest.mark.slow
 async def test_a_cluster_exports_its_protection_and_every_series_of_the_alert_rules(
     three_nodes: ThreeNodes,
 ) -> None:
@@ -275,69 +253,6 @@ def test_a_costly_result_is_kept_for_a_minute_at_most(monkeypatch: pytest.Monkey
     for clock[0], key in ((0, "a"), (59, "a"), (60, "a"), (61, "b")):
         seen.append(kept.get(key, lambda: next(results)))
     assert seen == [0, 0, 1, 2]
-
-
-GUEST = 'node="n1",vmid="100",name="web"'
-HEALTHY = {
-    "up{}": 1,
-    "kvorum_quorate{}": 1,
-    "kvorum_quorum_tolerated_failures{}": 1,
-    'kvorum_member_online{node="n1"}': 1,
-    'kvorum_member_online{node="n2"}': 1,
-    f"kvorum_guest_uptime_seconds{{{GUEST}}}": 10**7,
-    f"kvorum_guest_backup_age_seconds{{{GUEST}}}": 7 * 86400,
-    f"kvorum_guest_ha_managed{{{GUEST}}}": 1,
-    f"kvorum_guest_ha_restartable{{{GUEST}}}": 1,
-    f'kvorum_guest_replica_usable{{{GUEST},target="n2"}}': 1,
-    f'kvorum_guest_replica_age_seconds{{{GUEST},target="n2"}}': 900,
-    'kvorum_storage_used_bytes{node="n1",storage="nas"}': 80,
-    'kvorum_storage_size_bytes{node="n1",storage="nas"}': 100,
-    'kvorum_problem{severity="error",code="backup-failed",type="guest",id="100"}': None,
-    'kvorum_problem{severity="warning",code="no-bridge",type="node",id="n1"}': None,
-}
-CASES: list[tuple[dict[str, int | None], str]] = [
-    ({}, ""),
-    ({"up{": 0}, "KvorumNotScraped"),
-    ({"up{": 0, "quorate": None}, ""),
-    ({"quorate": 0, "tolerated": 0, 'online{node="n2"': 0}, "KvorumNoQuorum"),
-    ({'online{node="n2"': 0}, "KvorumNodeOffline"),
-    ({"tolerated": 0}, "KvorumQuorumAtRisk"),
-    ({"tolerated": 0, "restartable": 0, 'online{node="n2"': None}, ""),
-    ({"restartable": 0}, "KvorumHaCannotRestart"),
-    ({"restartable": 0, "managed": 0}, ""),
-    ({"usable": 0, "replica_age": None}, "KvorumReplicaUnusable"),
-    ({"replica_age": 4000}, "KvorumReplicaOld"),
-    ({"backup_age": 9 * 86400}, "KvorumBackupOld"),
-    ({"backup_age": None}, "KvorumNoBackup"),
-    ({"backup_age": None, "uptime": 60}, ""),
-    ({"used_bytes": 95}, "KvorumStorageFull"),
-    ({'"error"': 1}, "KvorumError"),
-    ({'"warning"': 1}, "KvorumWarning"),
-]
-"""The values that differ from ``HEALTHY``, by a part of the series' text, and the only alert that fires."""
-
-
-def test_each_alert_fires_for_its_fault_and_for_nothing_else(tmp_path: Path) -> None:
-    assert (checked := promtool("check", "rules", RULES)).returncode == 0, checked.stderr
-    assert {alert for _, alert in CASES} == {"", *re.findall(r"alert: (\w+)", RULES.read_text())}
-    tests = []
-    for changes, alert in CASES:
-        series = []
-        for name, healthy in HEALTHY.items():
-            value = next((value for part, value in changes.items() if part in name), healthy)
-            if value is not None:
-                labelled = name.replace("{", '{job="lab",instance="n1:8006",')
-                series.append({"series": labelled, "values": f"{value}+0x70"})
-        firing = {
-            "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
-            "eval_time": "65m",
-            "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else [],
-        }
-        tests.append(
-            {"name": str(changes), "interval": "1m", "input_series": series, "promql_expr_test": [firing]}
-        )
-    (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
-    assert (tested := promtool("test", "rules", tmp_path / "tests.yml")).returncode == 0, tested.stderr
 
 
 def test_a_containers_card_is_the_guests_and_not_the_nodes() -> None:

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
 from kvorum.node.disks import health, smart
-
-REAL = Path(__file__).parents[4] / "shared/files/smart"
 
 
 def report(model: str, id: int, name: str, value: int, raw: str, **more: object) -> smart.Report:
@@ -67,13 +64,3 @@ def test_the_standard_indicator_comes_first_if_it_is_valid(row, left) -> None:
 )
 def test_a_pending_sector_is_a_sign_unless_it_flips_harmlessly(model, name, raw, expected) -> None:
     assert code(report(model, 197, name, 100, raw)) == expected
-
-
-@pytest.mark.skipif(not REAL.is_dir(), reason="without ../shared, no reports of real disks are judged")
-def test_reports_of_real_disks() -> None:
-    reports = {path.stem: smart.parse(path.read_text()) for path in REAL.glob("*.json")}
-    assert {name for name, each in reports.items() if code(each) == "disk-worn"} == {"report-evo850"}
-    assert [reports[name].life_left for name in ("report-wd-blue", "scrutiny-smart-ata-full")] == [98, 81]
-    assert code(reports["report-mx500"]) == ""
-    unjudged = [name for name, each in reports.items() if "SSD" in name and each.life_left is None]
-    assert unjudged == []

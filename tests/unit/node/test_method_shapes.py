@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import AsyncIterator
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -44,8 +45,6 @@ from kvorum.node.facts import Sampler
 from kvorum.node.host_files import HostFiles
 from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
-
-pytestmark = pytest.mark.slow
 
 KNOWN = {
     (entry["method"], entry["path"]): entry
@@ -170,7 +169,7 @@ ABSENT = re.compile(
     r".*(\{(id|sid|group|rule|iface|volume)\}|/included_volumes|/config/join|/import-metadata)"
 )
 """Matches the methods that may fail in this test, because the requested object does not exist."""
-NEEDS = re.compile(r".*/services.*|.*/(journal|syslog)|.*/rrd")
+NEEDS = re.compile(r".*/services.*|.*/(journal|syslog)|.*/rrd" + ("" if find_spec("rrdtool") else "(data)?"))
 """Matches the methods that may fail because the test host lacks systemd, a journal or recorded statistics."""
 
 

@@ -27,8 +27,6 @@ from kvorum.notifications.waiting import MAX_USERS_MAILS, Waiting
 from kvorum.notifications.wording import notification
 from kvorum.store.memory import MemoryStore
 
-aiosmtplib = pytest.importorskip("aiosmtplib")
-
 EVENT = Event("fencing", "error", {"hostname": "n3"}, {"node": "n3"})
 
 

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 REPOSITORY = Path(__file__).parents[3]
-FILES = ("requirements.txt", "requirements-dev.txt", "packaging/requirements-build.txt")
+SYSTEM = "packaging/requirements-system.txt"
+FILES = (SYSTEM, "requirements.txt", "requirements-dev.txt", "packaging/requirements-build.txt")
 
 
 def pins(name: str) -> dict[str, str]:
@@ -27,14 +28,14 @@ def test_everything_is_pinned_and_no_address_is_named(name: str) -> None:
 def test_every_dependency_of_the_project_is_pinned() -> None:
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    required = {
-        re.split("[<>=]", requirement)[0].replace(".", "-")
-        for requirement in (*project["dependencies"], *extras["node"])
-    }
-    assert required <= pins("requirements.txt").keys()
-    tools = {re.split("[<>=]", requirement)[0] for requirement in extras["dev"]} - {"kvorum[node]"}
-    assert tools <= pins("requirements-dev.txt").keys()
+    for file, wanted in (
+        ("requirements.txt", project["dependencies"]),
+        ("requirements-dev.txt", extras["dev"]),
+        (SYSTEM, extras["node"] + extras["system"]),
+    ):
+        names = {re.split("[<>=]", each)[0].replace(".", "-") for each in wanted if "kvorum" not in each}
+        assert names <= pins(file).keys()
 
 
 def test_the_tools_run_with_the_nodes_versions() -> None:
-    assert pins("requirements.txt").items() <= pins("requirements-dev.txt").items()
+    assert pins("requirements.txt").items() <= pins("requirements-dev.txt").items() <= pins(SYSTEM).items()

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import random
 from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from depth import SOAK
 from rolling_world import Vm, World
 
 from kvorum.cluster.quorum import Device
@@ -19,7 +19,7 @@ from kvorum.rolling.record import Action, Immovable, Options, Phase, Reboot, Res
 from kvorum.rolling.steps import Outcome, step
 from kvorum.store.cluster_files import RemovedGuest
 
-SEEDS = 500 if os.environ.get("KVORUM_SOAK") else 12
+SEEDS = 500 if SOAK else 12
 
 
 def started(options: Options | None = None, **more: Vm) -> World:

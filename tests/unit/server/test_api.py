@@ -16,10 +16,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.server import pveproxy
 
-pytestmark = pytest.mark.slow
-
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 def free_port() -> int:

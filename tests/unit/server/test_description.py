@@ -2,7 +2,7 @@ import re
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 async def test_anyone_may_read_the_description(cluster: "Cluster") -> None:

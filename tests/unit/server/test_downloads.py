@@ -10,7 +10,7 @@ import pytest
 from kvorum.tasks import TaskRunner
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 async def logged(cluster: Cluster, headers: dict[str, str]) -> str:

@@ -12,9 +12,8 @@ from kvorum.interface import TaskLog, Work
 from kvorum.tasks import TaskRunner
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
-pytestmark = pytest.mark.slow
 
 SOON_S = 4.0
 """The seconds within which all four daemons must stop.

@@ -11,7 +11,7 @@ from kvorum.core.errors import KvorumError, NoQuorum, ParameterError
 from kvorum.server import peers, replies
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 async def test_answers_have_codes_beside_their_messages(cluster: Cluster) -> None:

@@ -15,10 +15,8 @@ from kvorum.server.events import endpoint, sources
 from kvorum.server.events.ring import MAX_EVENTS
 from kvorum.tasks import TaskRunner
 
-pytestmark = pytest.mark.slow
-
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 class Stream:

@@ -12,7 +12,7 @@ from kvorum.server import http_log
 from kvorum.server.http_log import LINES, PERIOD_S, Malformed
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 def record(error: Exception) -> logging.LogRecord:

@@ -20,7 +20,7 @@ from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 FORM = {"new_node_ip": "10.0.0.9", "apiversion": "2", "force": "0"}
 

@@ -10,7 +10,7 @@ import pytest
 from kvorum.server import api
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 async def test_an_old_connection_is_refused_and_closed(

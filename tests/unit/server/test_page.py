@@ -3,7 +3,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 async def test_every_view_is_the_page_and_hashed_files_are_kept_for_good(cluster: "Cluster") -> None:

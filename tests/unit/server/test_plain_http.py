@@ -11,7 +11,7 @@ import pytest
 from kvorum.server.plain_http import answer
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 async def ask(port: int, request: bytes) -> bytes:

@@ -14,10 +14,8 @@ import pytest
 from kvorum.server import connection, http_log
 from kvorum.server.api import MAX_ANONYMOUS_BODY_BYTES
 
-pytestmark = pytest.mark.slow
-
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 

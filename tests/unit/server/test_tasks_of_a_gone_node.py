@@ -10,7 +10,7 @@ from kvorum.store.memory import MemoryStore
 from kvorum.tasks.record import TaskRecord, row
 
 if TYPE_CHECKING:
-    from conftest import Cluster
+    from server_fixtures import Cluster
 
 
 def upid(number: int, user: str = "root@pam") -> Upid:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from skips import needs_qemu
 
 from kvorum.storage.host import mount_table, subvolumes
 from kvorum.storage.images import operations, qemu_img
@@ -25,6 +26,7 @@ def test_direct_io_is_not_used_for_missing_or_special_files(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(("supported", "expected"), [(True, True), (False, False)])
+@needs_qemu
 async def test_a_copy_uses_direct_io_where_it_is_supported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, supported: bool, expected: bool
 ) -> None:

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import io
 import struct
 import tarfile
@@ -18,34 +17,20 @@ import bounded
 import pytest
 import zstandard
 from bounded import MIB, filled
-from depth import soak_only
-from sample_appliance import OVF
 from sample_vmware import descriptor, drive, vmx_text
 
 from kvorum.backup.archive import compression, extents, header
 from kvorum.backup.archive.reader import ArchiveReader
-from kvorum.backup.restore.plan import CONFIG, NodeResources, plan_of
-from kvorum.core import connection_errors
 from kvorum.core.errors import KvorumError
 from kvorum.guests.container.inside import backups
 from kvorum.guests.vm.cloudinit import disc
-from kvorum.guests.vm.machine import agent, uefi_variables
-from kvorum.metrics import otlp
-from kvorum.storage.images import qcow2, qcow2_snapshots
-from kvorum.storage.imports import ova, ovf, ovf_xml
+from kvorum.guests.vm.machine import agent
+from kvorum.storage.imports import ova, ovf
 from kvorum.storage.imports.vmware import plan, sparse, vmdk, vmx
-from kvorum.storage.kinds.restic.repository import Repository
 
 Reader = Callable[[bytes], object]
 VMX = vmx_text(drive("scsi0:0", "disk.vmdk")).encode()
 VMDK = descriptor('RW 1 VMFS "flat"').encode()
-SETTINGS = (
-    b"#a\nboot: order=scsi0\ncpu: host,flags=+aes\n"
-    + b"net0: virtio,bridge=vmbr0\nscsi0: a:vm-1-disk-0,size=1G\n"
-)
-VMA = header.render(
-    header.Header(bytes(16), 0, {CONFIG: SETTINGS}, (header.Device(1, "drive-scsi0", 1 << 48),))
-)
 ACCENTS = "\u0301\u0316".encode()
 """Unicode's normalization sorts these two."""
 
@@ -106,26 +91,10 @@ def read_ova(data: bytes) -> None:
         ova.read(path)
 
 
-def read_qcow2(data: bytes) -> None:
-    with as_file(data) as path, path.open("rb") as file:
-        qcow2.header(file)
-        qcow2_snapshots.table(path)
-
-
 def read_vma(data: bytes) -> None:
     with compression.unpacked(io.BufferedReader(io.BytesIO(data))) as stream:
         for _ in ArchiveReader(stream).extents():
             pass
-
-
-def read_vma_header(data: bytes) -> None:
-    """Makes the sizes and the checksum right first."""
-    head = bytearray(data)
-    struct.pack_into(
-        ">16sIII", head, 32, bytes(16), header.FIXED_BYTES, len(head) - header.FIXED_BYTES, len(head)
-    )
-    head[32:48] = hashlib.md5(head).digest()
-    header.parse(bytes(head))
 
 
 def scattered_vma() -> bytes:
@@ -141,11 +110,6 @@ def zstd_bomb() -> bytes:
     return filled(2 * MIB, block, zstandard.FRAME_HEADER + b"\x80\x58" + bytes(4), b"\1\0\0")
 
 
-def read_settings(data: bytes) -> None:
-    resources = NodeResources(lambda name: True, lambda name: True)
-    plan_of(100, {CONFIG: data.decode(errors="replace")}, {"drive-scsi0": 1 << 30}, resources)
-
-
 def read_disc(data: bytes) -> None:
     disc.read_disc(data, ["/user-data"])
 
@@ -156,20 +120,6 @@ def disc_with_a_loop() -> bytes:
     record = image.index(b"FOLDER", int.from_bytes(root[:4], "little") * 2048) - 33
     image[record + 2 : record + 10] = root
     return bytes(image)
-
-
-def read_variables(data: bytes) -> None:
-    with contextlib.suppress(ValueError):
-        uefi_variables.moved(data, data)
-
-
-def read_refusal(data: bytes) -> None:
-    text = data.decode(errors="replace")
-    connection_errors.excerpt(text, ["a secret"])
-    connection_errors.describe(ValueError(text))
-    Repository(storage="a", address="/a", password="", folder="").error(text)
-    otlp.JSON.rejected(data)
-    otlp.PROTOBUF.rejected(data)
 
 
 def read_agent(data: bytes) -> None:
@@ -214,35 +164,3 @@ def test_a_vm_with_thousands_of_disks_is_refused_before_they_are_read() -> None:
     text = vmx_text({key: value for slot in slots for key, value in drive(slot, "a.vmdk").items()})
     with pytest.raises(KvorumError, match="more than 64 disks"):
         vmx.parse(text.encode(), "a.vmx")
-
-
-SAMPLES: dict[str, tuple[Reader, Callable[[], bytes], int]] = {
-    "VMX": (read_vmx, lambda: VMX, vmx.MAX_BYTES),
-    "VMDK": (read_vmdk, lambda: VMDK, vmdk.MAX_DESCRIPTOR_BYTES),
-    "sparse": (read_sparse, lambda: sparse_header(1) + b"\1\0\0\0", 4 * MIB),
-    "OVF": (ovf.parse, lambda: OVF, ovf_xml.MAX_BYTES),
-    "OVA": (read_ova, lambda: tar_header(tarfile.REGTYPE, len(OVF)) + OVF, 4 * MIB),
-    "qcow2": (read_qcow2, lambda: struct.pack(">4sIQII36xIQ", qcow2.MAGIC, 3, 0, 0, 16, 65536, 72), 4 * MIB),
-    "VMA": (read_vma_header, lambda: VMA, header.MAX_BLOBS_BYTES),
-    "settings in a backup": (read_settings, lambda: SETTINGS, header.MAX_BLOB_BYTES),
-    "cloud-init": (
-        read_disc,
-        lambda: disc.disc("cidata", {"/user-data": "a"})[: 40 << 11],
-        disc.VOLUME_BYTES,
-    ),
-    "EFI": (
-        read_variables,
-        lambda: Path("/usr/share/OVMF/OVMF_VARS_4M.ms.fd").read_bytes()[:4096],
-        528 << 10,
-    ),
-    "agent": (read_agent, lambda: b'{"return": [{"name": "eth0", "prefix": 24}]}', agent._ANSWER_BYTES),
-    "a server's refusal": (read_refusal, lambda: b'{"error": "no \'x\' at https://a:b@c/d?e"}\n', 16 << 10),
-}
-
-
-@soak_only("reads over a hundred inputs of the largest size")
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", SAMPLES)
-def test_long_runs_are_read_or_refused_within_bounds(name: str) -> None:
-    read, sample, size = SAMPLES[name]
-    bounded.check(read, bounded.stretched(sample(), size), refusals=(KvorumError,))

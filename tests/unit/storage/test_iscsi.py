@@ -1,4 +1,4 @@
-"""Tests ``iscsi`` storages against a fake target. tests/lab/test_iscsi.py uses a real one."""
+"""Tests ``iscsi`` storages against a fake target. tests/soak/storage/test_iscsi.py uses a real one."""
 
 from __future__ import annotations
 

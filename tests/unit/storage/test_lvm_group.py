@@ -1,4 +1,4 @@
-"""Tests how operations on a volume group take turns. tests/lab/test_lvm.py runs real LVM."""
+"""Tests how operations on a volume group take turns. tests/soak/lvm/test_lvm.py runs real LVM."""
 
 from __future__ import annotations
 

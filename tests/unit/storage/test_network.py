@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import psutil
 import pytest
 from file_server import FileServer
+from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
@@ -303,7 +303,7 @@ def test_a_missing_program_is_named_with_its_package(monkeypatch: pytest.MonkeyP
 # The process that accesses the files
 
 
-@pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+@needs_qemu
 async def test_files_are_accessed_in_a_process_of_their_own(server: FileServer, opened: Open) -> None:
     kind = opened()
     reserved: list[VolumeId | None] = []

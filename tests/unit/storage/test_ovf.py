@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import shutil
 import subprocess
 import tarfile
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
@@ -134,7 +134,7 @@ def test_a_damaged_descriptor_is_read_or_refused(data: st.DataObject) -> None:
 
 # The archive
 
-pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+pytestmark = needs_qemu
 
 
 def archive(path: Path, members: dict[str, bytes | Path], special: tuple[tarfile.TarInfo, ...] = ()) -> Path:

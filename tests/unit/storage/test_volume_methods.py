@@ -7,13 +7,13 @@ import hashlib
 import io
 import lzma
 import re
-import shutil
 import subprocess
 import tarfile
 import threading
 from pathlib import Path
 
 import pytest
+from skips import needs_qemu
 from storage_world import ROOT, File, World
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
@@ -153,7 +153,7 @@ async def test_no_volume_name_leads_out_of_its_storage(world: World, verb: str, 
 
 
 @pytest.mark.parametrize("target", ["local:../x.raw", "local:100/../../x.raw", "/etc/x.raw", "local:x.raw"])
-@pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+@needs_qemu
 async def test_no_copy_leads_out_of_its_storage(world: World, target: str) -> None:
     await world.services.get(Storages).get("local").allocate(100, 1 << 20, "raw")
     with pytest.raises(KvorumError):
@@ -162,7 +162,7 @@ async def test_no_copy_leads_out_of_its_storage(world: World, target: str) -> No
         )
 
 
-@pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+@needs_qemu
 async def test_a_disk_is_copied_by_root_alone(world: World) -> None:
     volume = await world.services.get(Storages).get("local").allocate(100, 1 << 20, "raw")
     (world.storage_dir / "images" / volume.name).write_bytes(b"x" * (1 << 20))
@@ -220,6 +220,7 @@ async def test_a_download_is_decompressed_and_has_the_checksum_of_what_was_sent(
 
 
 @pytest.mark.parametrize("options", [("-b", "{secret}", "-F", "raw"), ("-o", "data_file={secret}")])
+@needs_qemu
 async def test_an_image_that_reaches_beyond_its_storage_is_not_copied(
     world: World, tmp_path: Path, options: tuple[str, ...]
 ) -> None:

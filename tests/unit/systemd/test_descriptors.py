@@ -1,6 +1,6 @@
 """Tests the messages to systemd's file descriptor store, and what a process inherits from it.
 
-``tests/lab/test_watchdog_drivers.py`` tests the store of a real systemd.
+``tests/soak/hardware/test_watchdog_drivers.py`` tests the store of a real systemd.
 """
 
 from __future__ import annotations

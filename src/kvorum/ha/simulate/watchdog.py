@@ -1,6 +1,6 @@
 """Simulates a node's watchdogs with the behaviour of the real drivers.
 
-``tests/lab/test_watchdog_drivers.py`` checks this behaviour on Debian's kernel.
+``tests/soak/hardware/test_watchdog_drivers.py`` checks this behaviour on Debian's kernel.
 """
 
 from __future__ import annotations

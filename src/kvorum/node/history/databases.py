@@ -221,14 +221,14 @@ class Databases:
 def _import_rrdtool() -> ModuleType:
     """Returns the module ``rrdtool``. It is imported at its first use, since only pvedaemon needs it."""
     try:
-        import rrdtool  # type: ignore[import-not-found]  # it ships no types
+        import rrdtool
     except ImportError:
         raise KvorumError(
             "this installation records no history, because the Python package rrdtool is missing; "
             "install 'kvorum[node]' with pip"
         ) from None
 
-    return rrdtool  # type: ignore[no-any-return]  # as above
+    return rrdtool  # type: ignore[no-any-return]  # it ships no types
 
 
 def _escaped(file: Path) -> str:

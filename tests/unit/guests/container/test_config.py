@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from kvorum.core.errors import ParameterError
@@ -13,7 +11,6 @@ from kvorum.guests.container.config.meanings import meaning
 from kvorum.guests.errors import GuestConfigError
 from kvorum.guests.vm.config import VmConfig
 
-REAL = sorted((Path(__file__).parents[5] / "shared/files/lxc").glob("*.conf"))
 SCHEMA = ContainerConfig.schema
 ROOT = "rootfs: local:100/vm-100-disk-0.raw,size=8G\n"
 RAW = (
@@ -37,17 +34,6 @@ def edited(config: ContainerConfig) -> ContainerConfig:
     """Returns the configuration after every kind of edit."""
     config = config.edit({"arch": "arm64", "tty": "1", "description": "notes"}, frozenset({"swap"}))
     return config.with_pending(Pending({"memory": "64"}, {"mp0": False})).applied()
-
-
-@pytest.mark.skipif(not REAL, reason="the real configurations in ../shared are missing")
-def test_real_configurations_have_no_faults_and_keep_their_raw_lines() -> None:
-    for path in REAL:
-        config = parse(text := path.read_text())
-        config.check_complete()
-        assert (config.faults, config.document.render()) == ((), text), path.name
-        main = text.partition("\n[")[0].split("\n")
-        assert raw_text(edited(config)) == [line for line in main if line.startswith("lxc.")], path.name
-        assert config.mounts["rootfs"].volume and config.bridges and all(config.devices.values())
 
 
 def test_raw_lines_are_read_in_order_and_survive_every_edit() -> None:

@@ -1,4 +1,4 @@
-"""Tests what Kvorum computes for LXC. tests/lab/test_containers.py runs containers."""
+"""Tests what Kvorum computes for LXC. tests/soak/containers/test_containers.py runs containers."""
 
 from __future__ import annotations
 

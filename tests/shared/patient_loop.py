@@ -1,0 +1,56 @@
+"""An event loop whose clock counts only waiting, so that a slow or busy machine changes no test's outcome.
+
+The clock nearly stands still while the loop computes or gets no processor, and crawls while another thread
+or a child process wants one. ``time.monotonic`` stays real.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import selectors
+import threading
+import time
+from pathlib import Path
+
+SLICE_S = 0.01
+TURN_S = 1e-5
+"""What each turn of the loop counts, so that a test that spins still reaches its timers."""
+CRAWL, CRAWL_S = 0.05, 3.0
+"""The clock's speed while others work, and for how long. They may never end, and must meet their deadline."""
+
+
+def _others_work(pid: str = "self") -> bool:
+    with contextlib.suppress(OSError):
+        for task in Path("/proc", pid, "task").iterdir():
+            with contextlib.suppress(OSError):
+                state = (task / "stat").read_bytes().rpartition(b") ")[2][:1]
+                if state in (b"R", b"D") and int(task.name) != threading.get_native_id():
+                    return True
+                if any(map(_others_work, (task / "children").read_text().split())):
+                    return True
+    return False
+
+
+class _Selector(selectors.DefaultSelector):
+    def __init__(self) -> None:
+        super().__init__()
+        self.now, self._crawled_s = time.monotonic(), 0.0
+
+    def select(self, timeout: float | None = None) -> list:
+        limit_s, start = SLICE_S if timeout is None else min(timeout, SLICE_S), time.perf_counter()
+        events = super().select(limit_s)
+        waited_s = min(time.perf_counter() - start, limit_s)
+        if waited_s > 1e-3:
+            self._crawled_s = self._crawled_s + waited_s if _others_work() else 0.0
+        self.now += TURN_S + waited_s * (CRAWL if 0 < self._crawled_s < CRAWL_S else 1)
+        return events
+
+
+class PatientLoop(asyncio.SelectorEventLoop):
+    def __init__(self) -> None:
+        self._clock = _Selector()
+        super().__init__(self._clock)
+
+    def time(self) -> float:
+        return self._clock.now

@@ -1,0 +1,3 @@
+"""Runs these tests at the soak's depth."""
+
+from system.tables.test_volume_claims import *  # noqa: F403

@@ -1,0 +1,51 @@
+"""Tests that a cluster change is fully applied or reverted after a power cut or a partition at any step.
+
+The fault hits either of the two nodes involved, and a retry must work. A seed chooses the cases, and which
+faults last until the command ends. The test prints it, and KVORUM_WALK_SEED sets it. With
+KVORUM_WALK_SHARE=1, all cases run.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import random
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import pytest
+from change_cases import CHANGES, Case, all_cases
+from change_walk import Walk
+from depth import SOAK
+from lab_cluster import Cluster
+
+from kvorum.lab.plan import Plan
+
+if TYPE_CHECKING:
+    from kvorum.lab import Lab
+
+SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(1 << 32) if SOAK else 3))
+ONLY = os.environ.get("KVORUM_WALK_ONLY", "")
+"""Only cases whose name contains this text are run."""
+SHARE = float(os.environ.get("KVORUM_WALK_SHARE") or (1 if ONLY else 0.08 if SOAK else 0.01))
+"""The share of each change's cases that the seed chooses, but at least one. All cases take hours."""
+
+
+def walk(lab: Lab, cases: list[Case]) -> None:
+    walker = Walk(Cluster(lab))
+    for case in cases:
+        start = time.monotonic()
+        print(f"seed {SEED}: {case}", flush=True)
+        output = walker.run_case(case)
+        last = output.strip().splitlines()[-1:] or ["-"]
+        print(f"  {time.monotonic() - start:.1f} s: {last[0]}", flush=True)
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.timeout(14400)
+def test_a_fault_leaves_all_or_nothing(make_lab: Callable[[Plan], Lab], change: str) -> None:
+    cases = [case for case in all_cases(SEED, change) if ONLY in str(case)]
+    if not cases:
+        pytest.skip("no case of this change is selected")
+    walk(make_lab(Plan(3)), random.Random(SEED).sample(cases, math.ceil(len(cases) * SHARE)))

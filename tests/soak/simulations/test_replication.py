@@ -1,0 +1,3 @@
+"""Runs these tests at the soak's depth."""
+
+from sim.test_replication import *  # noqa: F403

@@ -1,0 +1,3 @@
+"""Runs these tests at the soak's depth."""
+
+from unit.rolling.test_rolling_steps import *  # noqa: F403

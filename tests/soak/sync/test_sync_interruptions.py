@@ -1,0 +1,129 @@
+"""Tests what must not end a session, and what happens while a guest waits or is alone for long."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from sync_world import World, running_world, unanswered_store
+from three_nodes import DEADLINE_S, until
+
+from kvorum.cli.output import ha as ha_output
+from kvorum.core.features import Advertised, render_version_file, version_file_path
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestManager
+from kvorum.guests.synchronous import graph
+from kvorum.notifications.delivery import Deliveries
+from kvorum.replication.copies import failover
+from kvorum.replication.sync import problems, source
+from kvorum.replication.sync.reports import SyncState
+
+
+@pytest.fixture
+async def world(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[World]:
+    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
+        yield world
+
+
+async def outlook(world: World) -> str:
+    return ha_output.outlook(await world.cluster.call("GET", "/kvorum/cluster/ha/outlook"), None)
+
+
+async def test_a_session_outlives_restarts_and_a_damaged_disk_fails_over_to_it(world: World) -> None:
+    cluster = world.cluster
+    await world.start()
+    await cluster.manage(100)
+    session = world.session
+    await cluster.call("PUT", f"{cluster.vm(100)}/config", {"cores": 2})  # a new daemon looks for unplugs
+    for node in ("n1", "n2"):
+        await cluster[node].restart_daemon()
+        await cluster.run_replication(100)
+        assert await world.in_sync() == session
+    assert "Its replica is in sync, so it loses nothing." in await outlook(world)
+
+    cluster.image("n1", VolumeId.parse(cluster.config(100).disks["scsi1"].file)).unlink()
+    cluster["n1"].service(GuestManager).require_running(100).process.signal(signal.SIGKILL)
+    await world.witness.sees_writes("n2")
+    record = failover.read(cluster.store, 100)
+    assert record is not None and record.damaged and record.lost_s == 0
+
+
+async def test_a_downgraded_source_loses_its_entry(world: World) -> None:
+    await world.start()
+    await world.cluster["n1"].kill()
+    assert world.state.loses_nothing
+    await world.cluster.store.write(version_file_path("n1"), render_version_file(Advertised("0.3.0", ())))
+    await until(lambda: not world.session)
+    assert not world.state.loses_nothing and not world.state.unchanged_until
+
+
+async def test_a_changed_tpm_and_efi_disk_reach_the_replica_within_the_session(world: World) -> None:
+    cluster = world.cluster
+    await world.start(tpmstate0="local:1,version=v2.0", efidisk0="local:1,efitype=4m,format=raw")
+    await cluster["n2"].restart_daemon()
+    await cluster.run_replication(100)
+    session, guest = await world.in_sync(), cluster["n1"].service(GuestManager).require_running(100)
+
+    async def change_tpm() -> None:
+        with cluster.image("n1", VolumeId.parse(cluster.config(100).disks["tpmstate0"].file)).open(
+            "r+b"
+        ) as file:
+            file.seek(-16, 2)
+            file.write(b"a new sealed key")
+
+    async def change_efi() -> None:
+        line = {"command-line": 'qemu-io drive-efidisk0 "write -P 7 4k 4k"'}
+        assert not (await guest.monitor.execute("human-monitor-command", line)).strip()
+
+    for change in (change_tpm, change_efi):
+        before = world.replica().at
+        await asyncio.sleep(source.STATE_DISKS_S + 2 * source.TICK_S)
+        assert world.replica().at == before, "nothing has changed"
+        await change()
+        await until(lambda before=before: world.replica().at > before)
+        assert await world.in_sync() == session
+        await world.assert_equal_disks()
+
+
+async def test_a_minute_alone_sends_one_notification(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    sent: asyncio.Queue[Any] = asyncio.Queue()
+
+    async def put(self: Deliveries, notification: Any, *_: object) -> None:
+        if notification.fields["type"] == "replica-not-in-sync":
+            sent.put_nowait(notification)
+
+    monkeypatch.setattr(Deliveries, "put", put)
+    monkeypatch.setattr(graph, "ORDERLY_S", 10 * DEADLINE_S)  # nobody waits for a dead node's answers
+    monkeypatch.setattr(graph, "SILENCE_S", 10 * DEADLINE_S)
+    await world.start()
+    await world.cluster.manage(100)
+    world.signal_server(signal.SIGSTOP)  # a node without power closes no connection
+    left_at = time.time()
+    world.cluster.set_online("n2", False)
+    await world.reaches(SyncState.ALONE)
+    await world.witness.sees_writes("n1")
+    assert "not in sync with node n2: alone since" in await outlook(world)
+    notification = await asyncio.wait_for(sent.get(), 2 * DEADLINE_S)
+    assert notification.timestamp >= left_at + problems.ALONE_S - 2 and sent.empty()
+    assert "VM 100 to node n2" in notification.message and "node n2 is offline" in notification.message
+
+
+async def test_a_guest_is_paused_if_neither_its_replica_nor_the_store_answers(world: World) -> None:
+    await world.start()
+    node, session = world.cluster["n1"], world.session
+    guest = node.service(GuestManager).require_running(100)
+    with unanswered_store(node) as attempts:
+        world.signal_server(signal.SIGSTOP)
+        await until(lambda: attempts)
+        held = world.witness.flushed
+        await until(lambda: guest.status == "io-error")
+        assert (world.witness.flushed, world.session) == (held, session)
+    await world.in_sync(after=session)
+    await world.assert_equal_disks()
+    assert len(world.witness.boots) == 1

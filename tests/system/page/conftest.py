@@ -1,0 +1,3 @@
+"""Provides the fixtures of the page."""
+
+from page_fixtures import *  # noqa: F403

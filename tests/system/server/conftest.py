@@ -1,0 +1,3 @@
+"""Provides the fixtures of the servers."""
+
+from server_fixtures import *  # noqa: F403
