@@ -82,6 +82,8 @@ class RunningContainer(Running):
         self._is_paused = False
         self._is_shutting_down = False
         self._needs_remount = False
+        self._loss = ""
+        """Why writes were lost in a restart into which a shutdown fell."""
         self._has_booted = asyncio.Event()
         """Set when the first boot is over, also if it has failed."""
         self._is_stopped = asyncio.Event()
@@ -291,13 +293,13 @@ class RunningContainer(Running):
         label, files = self._config.label, self._files
         while not self.end_reason:
             loss = await self._until_off_or_lost()
-            if self.end_reason or (self._is_shutting_down and not loss):
+            if self.end_reason or self._is_shutting_down:
                 break
             if not loss and not files.reboot.exists():
                 how = lxc_log.crash(text := self.lxc_log)
                 return Crash.of(f"{label} has crashed: {how}", lxc_log.exit_status(text)) if how else None
             if loss:
-                report(f"{loss}; it is restarted")
+                report(f"{loss}; the container restarts as after a power cut, and may lack its last writes")
                 self._needs_remount = True
             try:
                 await self._reboot()
@@ -325,11 +327,13 @@ class RunningContainer(Running):
         await self._end_processes()
         files.reboot.unlink(missing_ok=True)
         if self._needs_remount:
-            await self._volumes.release(self.vmid, force=True)
+            self._loss = await self._volumes.release(self.vmid, force=True)
             await self._check_own()  # the volumes' locks are gone, so another node may have taken them
             self._mounted = await self._volumes.attach(self._config, log_line)
             self._needs_remount = False
         await self._boot(log_line)
+        if not self._is_shutting_down:
+            self._loss = ""  # the cluster log has it
 
     async def _end_processes(self) -> None:
         self.pid, self._is_paused = 0, False
@@ -347,7 +351,7 @@ class RunningContainer(Running):
                 log.error("%s: %s", self._config.label, error)
         loss = await self._volumes.release(self.vmid, force=bool(self.end_reason))
         await durable.in_thread(self._files.remove)
-        return loss
+        return loss or self._loss
 
     async def detach(self) -> None:
         if self._monitor is not None:

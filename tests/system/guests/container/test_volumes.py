@@ -25,6 +25,7 @@ from child_processes import children_with
 from guests_world import Lines
 from plain_containers import held_elsewhere
 from tenants import Rights
+from three_nodes import until
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
@@ -32,7 +33,7 @@ from kvorum.guests import GuestManager
 from kvorum.guests.container.config import ContainerConfig
 from kvorum.guests.container.lxc import staging
 from kvorum.guests.container.upkeep import Upkeep
-from kvorum.guests.container.volumes import ContainerVolumes, attachment, model
+from kvorum.guests.container.volumes import ContainerVolumes, attachment, devices, model
 from kvorum.guests.container.volumes.attachment import Attachment
 from kvorum.guests.container.volumes.problems import VolumeProblems
 from kvorum.guests.container.volumes.server import PROCESS_NAME
@@ -326,6 +327,25 @@ async def test_a_release_writes_out_a_file_system_that_another_namespace_holds(
         with pytest.raises(OSError, match=r"Input/output error|Read-only"):
             (held / "late").write_text("it would be lost")
     sh("e2fsck", "-fn", node.root / "copy")
+
+
+async def test_a_file_system_that_has_failed_does_not_pass_as_flushed(node: Node) -> None:
+    root = (await node.volumes.attach(await node.create(), print))["rootfs"].path
+    (root / "file").write_bytes(DATA)
+    device = node.volumes.attachments()[CT].entries["rootfs"].device
+    Path("/sys/fs/ext4", Path(device).name, "trigger_fs_error").write_text("test")
+    await until(lambda: devices.error_count(device))
+    subprocess.run(["sync", "--file-system", root], check=False)  # an error may be reported only once
+    assert await node.volumes.release(CT) == "the file system of rootfs has had an error"
+
+
+async def test_a_failure_to_flush_a_busy_file_system_is_a_loss(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(attachment, "LET_GO_S", 0.3)
+    monkeypatch.setattr(attachment.mounts, "shut_down", Mock(side_effect=[OSError("I/O error"), None]))
+    with ((await node.volumes.attach(await node.create(), print))["rootfs"].path / "file").open("wb"):
+        assert await node.volumes.release(CT) == "rootfs can't be flushed (I/O error)"
 
 
 async def test_a_namespace_that_is_made_during_a_start_does_not_keep_the_volume(node: Node) -> None:

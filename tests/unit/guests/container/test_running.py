@@ -64,13 +64,36 @@ async def test_a_container_whose_init_is_killed_counts_as_crashed(
     await node.store.write("nodes/n1/lxc/200.conf", TEXT)
     node.files.write(node.files.log, "Child <7> ended on signal Killed(9)\npost-stop")
     node.unit.monitor = lambda: None
-    monkeypatch.setattr(RunningContainer, "release", AsyncMock())
+    monkeypatch.setattr(RunningContainer, "release", AsyncMock(return_value=""))
     node.manager.adopt(node.found())
     await asyncio.gather(*node.manager._watchers.values())
     row = guest_row(node.manager.record(200))
     assert (row["type"], row["status"]) == ("lxc", "stopped") and row["kvorum-crashed"]
     [problem] = await node.manager.crashes.problems()
     assert problem.message.startswith("CT 200 has crashed: it was killed") and "pct start" in problem.remedy
+
+
+@pytest.mark.parametrize("restart_has_begun", [False, True])
+async def test_a_restart_does_not_hide_lost_volumes_from_a_shutdown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restart_has_begun: bool
+) -> None:
+    node, is_asked, is_booting = Node(tmp_path, monkeypatch), asyncio.Event(), asyncio.Event()
+    await node.store.write("nodes/n1/lxc/200.conf", TEXT)
+    monkeypatch.setattr(running, "run", AsyncMock(side_effect=lambda *command: is_asked.set()))
+    monkeypatch.setattr(running.veth, "remove", AsyncMock())
+    node.volumes.release.side_effect = ["its QEMU has ended", ""]
+
+    async def boot(log_line: object) -> None:
+        is_booting.set()
+        await is_asked.wait()
+
+    node.boot.side_effect, guest = boot, node.found()
+    ending = asyncio.create_task(guest.until_ended(print))
+    if restart_has_begun:
+        await is_booting.wait()
+    assert await guest.shut_down(60) and await ending is None
+    assert await guest.release() == "its QEMU has ended"
+    assert node.boot.await_count == restart_has_begun
 
 
 async def test_lost_volumes_are_not_mounted_again_for_another_nodes_container(

@@ -316,8 +316,7 @@ class Attachment:
                         return
             if by_force:
                 for key in await self._in_use(served=not self.record.lost):
-                    with self._noting_loss(key):
-                        await self._or_cut(self._shut_down_held(self.entries[key]), patience_s)
+                    await self._write_out(key, self._shut_down_held(self.entries[key]), patience_s)
                 await self._unmount(patience_s, by_force=True)
                 await self.cut("they were still in use")
             if busy := await self._in_use(served=not by_force):
@@ -347,18 +346,22 @@ class Attachment:
         mounted = mounts.below(self.folder)
         if self.loss or (self.loss is not None and not mounted):
             return
-        for key in self.entries:
+        for key, entry in self.entries.items():
             if (path := str(self.folder / key)) in mounted:
-                with self._noting_loss(key):
-                    await self._or_cut(programs.run("sync", "--file-system", path), patience_s)
+                if devices.error_count(entry.device) and not entry.read_only:  # syncfs(2) may not tell
+                    self.loss = self.loss or f"the file system of {key} has had an error"
+                await self._write_out(key, programs.run("sync", "--file-system", path), patience_s)
         self.loss = self.record.lost or self.loss or ""
 
-    @contextlib.contextmanager
-    def _noting_loss(self, key: str) -> Iterator[None]:
+    async def _write_out(self, key: str, work: Awaitable[object], patience_s: float) -> None:
+        """Await work that flushes a file system. A failure goes into ``loss``."""
+        was_lost = self.record.lost
         try:
-            yield
+            await self._or_cut(work, patience_s)
         except (GuestError, OSError) as error:
             self.loss = self.loss or f"{key} can't be flushed ({str(error).rpartition(': ')[2]})"
+        if not was_lost:
+            self.loss = self.record.lost or self.loss
 
     async def _shut_down_held(self, entry: Entry) -> None:
         """Flush and shut down a file system that lives on elsewhere. A new mount leads to the same one."""
@@ -378,8 +381,8 @@ class Attachment:
                 raise
             busy = mounts.below(self.folder)
             for path in busy:
-                with contextlib.suppress(OSError):
-                    await self._or_cut(in_own_thread(partial(mounts.shut_down, path)), patience_s)
+                key = str(Path(path).relative_to(self.folder))
+                await self._write_out(key, in_own_thread(partial(mounts.shut_down, path)), patience_s)
             await self._or_cut(mounts.unmount(busy, lazy=True), patience_s)
         for key in self.entries:  # this also ends the mount's copies in other mount namespaces
             with contextlib.suppress(FileNotFoundError):

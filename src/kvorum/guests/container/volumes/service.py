@@ -333,6 +333,8 @@ class ContainerVolumes:
                 self._unwanted.add(vmid)
                 self.finisher.needs_recovery.set()
             raise
+        if attachment.loss and vmid in self._unwanted:  # no task is left that could report it
+            log.error("%s", WritesLost(f"CT {vmid}", attachment.loss))
         del self._attachments[vmid]
         self._unwanted.discard(vmid)
 
