@@ -1,6 +1,6 @@
 # Every target installs what it lacks and does nothing when nothing changed (stamps in build/).
-## make lab        a cluster of three nodes on this machine, with a running VM
-## make test       the quick tests, the simulations and the stories; needs only Python
+## make lab        a cluster of three nodes on this machine, with a running VM (PAGE_PORT=8006)
+## make test       the quick tests, the simulations and the stories; needs only Python (PYTHON= chooses one)
 ## make unit       only the quick tests
 ## make lint       ruff, mypy, the order of the packages; Prettier, tsc and eslint for the page
 ## make test-system  the system tests, as root; test-page and test-lab run parts of them
@@ -115,8 +115,9 @@ ci:
 	@$(MAKE) --jobs=4 lint lab-parts
 	@$(MAKE) test-system
 
-# The labs run alone, because their watchdogs have real deadlines.
+# The labs run alone, because their watchdogs have real deadlines. The soak's imports and fixtures are only checked.
 test-system: test-lab
+	@$(BIN)/pytest --setup-plan --quiet tests/soak >build/soak-plan.log || { tail -n 60 build/soak-plan.log; exit 1; }
 	$(PARALLEL) tests/system --ignore=tests/system/lab
 
 test-lab: system-tools
@@ -125,8 +126,9 @@ test-lab: system-tools
 test-page: build/system-venv $(PAGE)
 	$(PARALLEL) tests/system/page
 
-system-tools: build/system-venv
+system-tools:
 	@$(LAB_CAN_RUN)
+	@$(MAKE) build/system-venv
 	@$(MAKE) --jobs=4 lab-parts
 
 # What is made from the declarations of the API's methods.
@@ -172,7 +174,7 @@ soak-store: soak-tools
 # HA's simulation: 100,000 walks of ten simulated minutes (SEEDS=, FIRST=). Then the crossing walk with real
 # daemons and guests in one process (WALKS=).
 WALKS ?= 20
-soak-ha: soak-tools
+soak-ha: build/system-venv
 	$(BIN)/python bench/soak_ha.py --seeds $(SEEDS) --first $(FIRST)
 	KVORUM_SOAK=1 KVORUM_WALK_SEED=$(FIRST) KVORUM_WALK_SEEDS=$(WALKS) $(BIN)/pytest tests/soak/crossing/test_crossing_walk.py
 

@@ -7,7 +7,6 @@ import hashlib
 import json
 import os
 import re
-import subprocess
 import sys
 import tempfile
 import tomllib
@@ -72,13 +71,10 @@ def epoch() -> int:
     """Returns the timestamp for all files of the package: SOURCE_DATE_EPOCH, or else the commit's time."""
     if given := os.environ.get("SOURCE_DATE_EPOCH"):
         return int(given)
-    shown = subprocess.run(
-        ["git", "-C", str(REPOSITORY), "log", "-1", "--format=%ct"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return int(shown.stdout.strip() or 1_700_000_000)
+    try:
+        return int(run(["git", "-C", str(REPOSITORY), "log", "-1", "--format=%ct"], BUILD_S))
+    except FetchFailed:  # git is missing, or this is no clone
+        return 1_700_000_000
 
 
 def add_files(content: Path, version: str) -> None:

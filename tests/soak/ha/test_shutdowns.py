@@ -17,7 +17,6 @@ from lab_power import (
     powered,
     resets,
     run_until_off,
-    soak,
     wait_until_off,
     wait_until_protected,
 )
@@ -82,7 +81,6 @@ def test_all_nodes_shut_down_at_once_and_the_slow_guest_loses_nothing(ha: Cluste
     assert_runs_with(ha, "n2", 1)
 
 
-@soak
 def test_the_services_stop_node_by_node_and_the_protection_returns(ha: Cluster) -> None:
     pid = ha.pid("n1", VMID)
     for node in ("n2", "n3"):
@@ -102,7 +100,6 @@ def test_the_services_stop_node_by_node_and_the_protection_returns(ha: Cluster) 
     assert ha.pid("n1", VMID) == pid
 
 
-@soak
 def test_the_secondaries_go_first_and_the_guest_waits_for_its_node(ha: Cluster) -> None:
     run_until_off(ha, ("n2", "n3"), "shutdown", "-h", "now")
     wait_until_off(ha, "n2", "n3")
@@ -118,7 +115,6 @@ def test_the_secondaries_go_first_and_the_guest_waits_for_its_node(ha: Cluster) 
     assert_runs_with(ha, "n1", 2)
 
 
-@soak
 def test_one_command_shuts_the_cluster_down_and_it_returns_without_one_node(ha: Cluster) -> None:
     write(ha, 3)
     run_until_off(ha, NODES, "sh", "-c", "/usr/sbin/pvecm shutdown --timeout 60 || /sbin/shutdown -h +0")
@@ -138,7 +134,6 @@ def test_one_command_shuts_the_cluster_down_and_it_returns_without_one_node(ha: 
     assert set(statuses) == {"OK"}
 
 
-@soak
 def test_twenty_guests_return_after_a_shutdown_and_after_a_power_cut_during_their_backup(ha: Cluster) -> None:
     vmids = range(900, 920)
     for vmid in vmids:

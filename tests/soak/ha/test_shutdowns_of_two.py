@@ -14,7 +14,6 @@ from lab_power import (
     powered,
     resets,
     run_until_off,
-    soak,
     wait_until_off,
     wait_until_protected,
 )
@@ -27,7 +26,6 @@ from kvorum.lab.quorum_device import add_quorum_device
 pytestmark = pytest.mark.timeout(900)
 
 
-@soak
 def test_the_remaining_node_keeps_its_guest(make_module_lab: Callable[[Plan], Lab]) -> None:
     lab = make_module_lab(Plan(2, plain=1))
     stage, pair = DemoCluster(lab), Cluster(lab)

@@ -12,7 +12,7 @@ import pytest
 from kvorum.ha.simulate import scenario
 from kvorum.ha.simulate.cluster import Cluster
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 SHARED = ROOT.parent / "shared" / "ha-scenarios.json"
 
 
