@@ -274,13 +274,13 @@ async def test_a_task_locks_a_stopped_container_while_it_has_a_shared_volume(
 ) -> None:
     """The lock keeps HA from giving the volume to a second node while the first one is cut off."""
     await create(cluster, storage="shared")
-    locks, flush = [], Attachment.flush
+    locks, close = [], Attachment.close
 
-    async def noting(self: Attachment) -> None:
+    async def noting(self: Attachment, patience_s: float) -> None:
         locks.append(config(cluster).settings.get("lock"))
-        await flush(self)
+        await close(self, patience_s)
 
-    monkeypatch.setattr(Attachment, "flush", noting)
+    monkeypatch.setattr(Attachment, "close", noting)
     await cluster.run("PUT", f"{CT}/resize", {"disk": "rootfs", "size": "+8M"})
     await cluster.run("POST", f"/kvorum{CT}/fsck")
     await cluster.run("POST", f"/kvorum{CT}/fstrim")
