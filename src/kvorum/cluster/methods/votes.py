@@ -6,7 +6,6 @@ A node's votes change in steps of one vote. All online nodes apply each step bef
 from __future__ import annotations
 
 import asyncio
-import contextlib
 
 from pydantic import Field
 
@@ -147,8 +146,10 @@ async def expected(ctx: Context, p: Expected) -> None:
     """
     async with without_absent_nodes(ctx.store, ctx.identity.name) as notes:
         await asyncio.to_thread(expect_votes, p.expected)
-        with contextlib.suppress(DeadlineExceeded):  # the number is still too high for the online nodes
+        try:
             await wait_quorate(ctx.store, _QUORUM_S)
+        except DeadlineExceeded as error:
+            ctx.warnings.append(f"This node has got {str(error).rstrip('.')}. See 'pvecm status'.")
     ctx.warnings.extend(f"{note}." for note in notes)
 
 
