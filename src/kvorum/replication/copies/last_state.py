@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import calendar
 import contextlib
+import math
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -231,7 +232,8 @@ class LastStates(Keeper):
         entry, ids = record.find(store.node, request.job), {disk.id for disk in request.disks}
         # The ids tell whether the history has branched. A restore point of Kvorum 0.2 has none.
         goes_on = not ids.isdisjoint(point.ids.values()) or not (point.ids or entry.shared_until)
-        if goes_on or not entry.may_be_unique(point.at):
+        # A sealed session may have gone on after its point's time, because its end can be unknown.
+        if goes_on or not entry.may_be_unique(math.inf if point.session else point.at):
             return
         if not same_guest(replica, request):
             return  # the run sets it aside
@@ -536,6 +538,9 @@ class LastStates(Keeper):
         lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
         snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
+        # While the guest is on another node, a volume with its disk's name is a copy of its own (``disks``).
+        anywhere = self._manager.registry.find_file(state.vmid)
+        left_disks = names_in(anywhere.text) if anywhere is not None else frozenset()
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
             newer = {each for replica in replicas for each in replica.snapshots.get(name, {})}
@@ -543,7 +548,7 @@ class LastStates(Keeper):
                 present = await present_disks(self._manager, self._storages, state.vmid)
                 for snapshot in snapshots:
                     await present.delete(disks, snapshot, log)
-            elif await self._release(state, volume):
+            elif (name in left_disks and await self._exists(volume)) or await self._release(state, volume):
                 try:
                     for snapshot in (each for each in snapshots if each not in newer):
                         await Snapshots.of(self._storages.of(volume)).delete_snapshot(volume, snapshot)
