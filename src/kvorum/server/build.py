@@ -105,7 +105,7 @@ from kvorum.guests.restoring import Restoring
 from kvorum.guests.running import Runner as GuestRunner
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.status import crashes
-from kvorum.guests.vm import device_problems, emulation
+from kvorum.guests.vm import device_problems, emulation, paused
 from kvorum.guests.vm.change import Changes
 from kvorum.guests.vm.config import VmConfig, cpu_models
 from kvorum.guests.vm.console import SerialPorts
@@ -501,6 +501,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         runners=lambda: runners,
     )
     add(GuestManager, manager)
+    base.services.checks.add(paused.CHECK, partial(paused.problems, manager))
     container_volumes = _container_volumes(base, starter)
     mounted = MountedContainers(container_volumes)
     restore = DiskReconciler(manager, storages).restore

@@ -50,6 +50,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} ist nach „pvecm adopt“ zurückgekommen, und die Konfiguration des Clusters hat seine eigene ersetzt (entfernt: {removed}; geändert: {changed}; hinzugefügt: {added}).|Auf {node} liegen in {folder} seine eigenen Dateien und die vollständige Liste. Kopieren Sie nach /etc/pve, was Sie noch brauchen. Löschen oder verschieben Sie dann den Ordner, damit dieser Eintrag verschwindet.",
     "move-unconfirmed":
       "Die Gäste, die von {old} auf Knoten {node} umgezogen sind ({count}), sind noch gesperrt. Ihre Jobs und HA sind aus.|Stellen Sie sicher, dass der alte Server sie nicht mehr betreibt. Führen Sie dann auf {node} „pvenode move-in confirm“ aus.",
+    "guest-io-error":
+      "{guest} ist nach einem E/A-Fehler pausiert: {reason}.|Prüfen Sie, ob der Storage voll oder ausgefallen ist. Setzen Sie den Gast danach fort.",
     "guest-crashed":
       "{guest} ist abgestürzt.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-crashed/killed":

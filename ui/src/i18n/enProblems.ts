@@ -74,6 +74,8 @@ export const enProblems = {
       "The last backup of {guest} failed.|Read the log of its task, and check the job's storage. Then back it up again.",
     "backup-overdue": "{guest} has no recent backup, although it has a backup job.|",
     "backup-missing": "No backup of {guest} is left, although it has a backup job.|",
+    "guest-io-error":
+      "{guest} is paused: {reason}.|Check whether its storage is full or has failed. Then resume it.",
     "guest-crashed":
       "{guest} has crashed.|Start it. To leave it off, stop it. The cluster log has the details.",
     "guest-crashed/killed":

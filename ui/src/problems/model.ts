@@ -133,6 +133,7 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
       ? undefined
       : { kind: "replicate", node: guest.node, job: String(values.job) };
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
+  if (code === "guest-io-error") return { kind: "guest", vmid: guest.vmid, action: "resume" };
   if (code === "guest-crashed") return { kind: "guest", vmid: guest.vmid, action: "start" };
   if (code === "guest-without-kvm" || code === "container-volume-errors")
     return { kind: "guest", vmid: guest.vmid, action: "reboot" };
@@ -179,7 +180,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/bridge|^migration-network-/, { guest: "hardware", node: "network" }],
   [/^ha-(immovable|unprotected)$/, { guest: "hardware" }],
   [/^ha-error$/, { guest: "tasks" }],
-  [/^(ha-waiting|guest-crashed)$/, { guest: "summary" }],
+  [/^(ha-waiting|guest-crashed|guest-io-error)$/, { guest: "summary" }],
   [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
   [/^(read-only|node-offline)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
   [/^cluster-update-/, { datacenter: "updates" }],

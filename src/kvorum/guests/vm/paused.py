@@ -1,0 +1,26 @@
+"""Finds the VMs that QEMU has paused because of an I/O error. They wait until somebody resumes them."""
+
+from __future__ import annotations
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.qemu.io_errors import WAITS_FOR_REPLICA
+
+CHECK = "paused-guests"
+
+
+async def problems(manager: GuestManager) -> list[Problem]:
+    """A VM that waits for its synchronous replica is left out, because it goes on by itself."""
+    return [
+        _problem(guest.vmid, guest.io_error_message)
+        for guest in manager.all_qemus()
+        if guest.status == "io-error" and guest.io_error_message not in ("", WAITS_FOR_REPLICA)
+    ]
+
+
+def _problem(vmid: int, message: str) -> Problem:
+    reason, _, remedy = message.rpartition("; ")
+    return Problem(
+        "guest-io-error", Severity.ERROR, Object.guest(vmid), f"VM {vmid} is paused: {reason}.",
+        f"{remedy.capitalize()}.", {"vmid": vmid, "reason": reason},
+    )  # fmt: skip

@@ -1,0 +1,93 @@
+"""Tests that no copy with writes of its own vanishes unasked, and that a failing disk is reported."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+from collections.abc import AsyncIterator
+
+import pytest
+from guest_copies import OFF, cloned, copies, delete, power, recover, replicated
+from sync_world import World, running_world
+from three_nodes import ThreeNodes, until
+
+from kvorum.guests import GuestManager, config_path, disk_ids
+from kvorum.replication.copies import failover, primary
+from kvorum.store import Delete, Write
+
+
+@pytest.fixture
+async def world(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[World]:
+    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
+        yield world
+
+
+async def fail_over(cluster: ThreeNodes, lost: str, target: str) -> None:
+    await cluster[lost].kill()
+    rows = await cluster.call("GET", "/kvorum/copies/100")
+    await recover(cluster, next(r for r in rows if (r["kind"], r["node"]) == ("replica", target)), **OFF)
+    if not cluster.runs_on(100):
+        await power(cluster, "start")
+
+
+async def test_deleting_a_last_state_spares_newer_disks_in_the_same_volume(three_nodes: ThreeNodes) -> None:
+    cluster, store = three_nodes, three_nodes.store
+    await replicated(cluster)
+    await fail_over(cluster, "n1", "n2")
+    await cluster["n1"].boot()
+    await cluster.run_replication(100)
+    paths = (config_path("n2", 100), primary.path(100), disk_ids.path(100), "replication.cfg")
+    known_to_n2 = [Write(path, store.read(path).data) for path in paths]
+    await fail_over(cluster, "n2", "n1")
+    await cluster.write(100, 9)
+    await cluster["n1"].kill()
+    cluster.set_online("n2", True)  # it adopts the store as it knows it
+    await store.transact([Delete(config_path("n1", 100)), Delete(failover.path(100)), *known_to_n2])
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    for node in ("n2", "n1"):
+        await cluster[node].boot()
+    [old] = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    await delete(cluster, old)
+    rows = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["node"] == "n1"]
+    assert [row["kind"] for row in rows] == ["disks"]
+    assert await cloned(cluster, rows[0], 101, node="n1") == 9
+
+
+async def test_the_replica_that_was_in_sync_is_kept_if_an_older_copy_is_recovered(world: World) -> None:
+    cluster = world.cluster
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await world.add_job()
+    await power(cluster, "start")
+    await until(lambda: world.state.session)
+    await cluster.write(100, 7)
+    await cluster.replicate(100, "n3", 1)
+    await cluster.write(100, 8)
+    assert world.session
+    await fail_over(cluster, "n1", "n3")
+    assert cluster.read(100) == 7
+    await until(lambda: world.session)
+    rows = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["kind"] == "last-state"]
+    assert [await cloned(cluster, row, 101) for row in rows if row["node"] == "n2"] == [8]
+
+
+async def test_a_vm_that_an_io_error_has_paused_is_a_problem_until_it_goes_on(world: World) -> None:
+    async def problems() -> list[dict[str, str]]:
+        return [p for p in await cluster.call("POST", "/cluster/problems") if p["code"] == "guest-io-error"]
+
+    cluster = world.cluster
+    await world.start()
+    assert await problems() == []
+    guest = cluster["n1"].service(GuestManager).require_qemu(100)
+    limits = resource.prlimit(guest.process.pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+    await until(lambda: guest.status == "io-error")
+    [problem] = await problems()
+    assert problem["severity"] == "error" and "local:100/vm-100-disk-" in problem["message"]
+    await cluster["n1"].restart_daemon()
+    while not await problems():  # the new daemon first rules out that the replica has failed
+        await asyncio.sleep(0.2)
+    resource.prlimit(guest.process.pid, resource.RLIMIT_FSIZE, limits)
+    await world.operate("POST", "status/resume")
+    await world.witness.sees_writes("n1")
+    assert await problems() == []
