@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import resource
 from collections.abc import AsyncIterator
 
 import pytest
 from guest_copies import OFF, cloned, copies, delete, power, recover, replicated
 from sync_world import World, running_world
-from three_nodes import ThreeNodes, until
+from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.guests import GuestManager, config_path, disk_ids
 from kvorum.replication.copies import failover, primary
@@ -91,3 +92,26 @@ async def test_a_vm_that_an_io_error_has_paused_is_a_problem_until_it_goes_on(wo
     await world.operate("POST", "status/resume")
     await world.witness.sees_writes("n1")
     assert await problems() == []
+
+
+@pytest.mark.parametrize("runs", [False, True])
+async def test_a_disk_that_has_shrunk_by_itself_leaves_its_replica_alone(
+    three_nodes: ThreeNodes, runs: bool
+) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=raw", start=1)
+    await cluster.write(100, 7)
+    await cluster.replicate(100, "n2")
+    await cluster["n1"].kill()
+    os.truncate(cluster.image("n1", cluster.config(100).disks["scsi0"].volume), 64 << 10)
+    await cluster["n1"].boot()
+    if runs:
+        await power(cluster, "start")
+    with pytest.raises(
+        TaskFailed, match=r"scsi0 has shrunk from .* to 64K.*pvesr recover.*qm rescan --vmid 100"
+    ):
+        await cluster.run_replication(100)
+    [replica] = await copies(cluster, ("replica", "n2"), kind="replica")
+    assert await cloned(cluster, replica, 101) == 7
+    await cluster.run("POST", "/kvorum/nodes/n1/rescan", {"vmid": 100})
+    await cluster.run_replication(100)

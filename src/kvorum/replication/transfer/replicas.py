@@ -51,6 +51,16 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     stamp: Stamp | None = None
     compares: bool = False
     """Whether the source has no dirty bitmap for the disk, so that it relies on nothing in the volume."""
+    is_short: bool = False
+    """Whether the disk is smaller than the guest's configuration says."""
+
+    def has_shrunk(self, replica: Replica) -> bool:
+        """Returns whether the disk has lost its end since the replica got it, although nobody asked for that.
+
+        A rollback or a restore gives the disk a new id, and a rescan puts its size into the configuration.
+        """
+        is_same = replica.newest is not None and replica.newest.ids.get(self.key) == self.id
+        return self.is_short and is_same and self.size < replica.volumes.get(self.key, ("", 0))[1]
 
 
 class Snapshots(msgspec.Struct, frozen=True, kw_only=True):

@@ -336,9 +336,11 @@ class Sender:
             id = "" if ids is None else disk_ids.of(ids, str(volume)).id or secrets.token_hex(12)
             stamp = await stamp_of(self._storages.of(volume), volume)
             compares = not point.disks[key].incremental
-            requested.append(
-                Disk(key=key, size=size, storage=volume.storage, id=id, stamp=stamp, compares=compares)
-            )
+            disk = Disk(
+                key=key, size=size, storage=volume.storage, id=id, stamp=stamp, compares=compares,
+                is_short=size < (config.disks[key].size_bytes or 0),
+            )  # fmt: skip
+            requested.append(disk)
         node = self._manager.store.node
         request = Request(
             job=job.id,

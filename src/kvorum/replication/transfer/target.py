@@ -23,6 +23,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.guests import storage_daemon
+from kvorum.guests.config.devices import render_size
 from kvorum.guests.configs import parse_config
 from kvorum.guests.migration import network
 from kvorum.guests.migration.transport import cluster_transport
@@ -178,6 +179,7 @@ class Receiver:
         await self.until_free(request.vmid)
         async with self.exclusive(request.job, while_served=True):
             await self._check_new_run(request)
+            await self._check_not_shrunk(request)
             if not request.session:
                 await self._admit(request)
             blank = Replica(
@@ -306,6 +308,17 @@ class Receiver:
         except KvorumError:
             await self._store.transact(())  # the source may know of a change that has not arrived here yet
             self._check_run(request)
+
+    async def _check_not_shrunk(self, request: Request) -> None:
+        replica, vmid = await self.replicas.current(request.job), request.vmid
+        for disk in request.disks:
+            if replica is not None and disk.has_shrunk(replica):
+                before, type = render_size(replica.volumes[disk.key][1]), Registry(self._store).type_of(vmid)
+                raise ReplicationError(
+                    f"{type.label(vmid)}: {disk.key} has shrunk from {before} to {render_size(disk.size)}, "
+                    f"so its replica stays as it is; use that with 'pvesr recover {vmid} COPY', or accept "
+                    f"the new size with '{type.command} rescan --vmid {vmid}'"
+                )
 
     async def _admit(self, request: Request) -> None:
         """Have the record list a job's copy as a replica, so that the run may write to it."""
