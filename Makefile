@@ -54,9 +54,13 @@ help:
 # Says within a second what keeps a lab from running on this machine; nothing has to be installed for it.
 LAB_CAN_RUN = PYTHONPATH=src $(PYTHON) -c 'import sys; from kvorum.lab import needs; sys.exit(needs.main())'
 
+# After sudo, the owner of the clone gets root's new files in it, so that `make test` still works without root.
+IS_SUDO := $(filter 0:$(shell stat -c %u .),$(shell id -u):$(SUDO_UID))
+GIVE_BACK := $(if $(IS_SUDO),trap 'chown -R --from=0 --reference=. .' EXIT;)
+
 # A cluster of three nodes with a running VM; where no lab can run, one node, without root.
 lab:
-	@if $(LAB_CAN_RUN); then $(MAKE) cluster; else \
+	@$(GIVE_BACK) if $(LAB_CAN_RUN); then $(MAKE) cluster; else \
 	  echo "Starting one node instead, without root. It ends with Ctrl-C."; $(MAKE) one-node; fi
 
 # Prints one line for a step with its duration, and logs its output: $(call STEP,line,targets)
@@ -84,7 +88,7 @@ one-node: build/lab-venv $(PAGE)
 
 test: qemu
 	@$(MAKE) --jobs=2 build/venv page-units
-	$(PARALLEL) tests/stories tests/sim tests/unit --no-loadscope-reorder
+	$(GIVE_BACK) $(PARALLEL) tests/stories tests/sim tests/unit --no-loadscope-reorder
 
 # If QEMU is still missing afterwards, the tests say what they skip.
 qemu:
@@ -118,18 +122,18 @@ ci:
 # The labs run alone, because their watchdogs have real deadlines. The soak's imports and fixtures are only checked.
 test-system: test-lab
 	@$(BIN)/pytest --setup-plan --quiet tests/soak >build/soak-plan.log || { tail -n 60 build/soak-plan.log; exit 1; }
-	$(PARALLEL) tests/system --ignore=tests/system/lab
+	$(GIVE_BACK) $(PARALLEL) tests/system --ignore=tests/system/lab
 
 test-lab: system-tools
-	$(BIN)/pytest --numprocesses 2 --dist loadfile --no-loadscope-reorder tests/system/lab
+	$(GIVE_BACK) $(BIN)/pytest --numprocesses 2 --dist loadfile --no-loadscope-reorder tests/system/lab
 
 test-page: build/system-venv $(PAGE)
-	$(PARALLEL) tests/system/page
+	$(GIVE_BACK) $(PARALLEL) tests/system/page
 
 system-tools:
 	@$(LAB_CAN_RUN)
 	@$(MAKE) build/system-venv
-	@$(MAKE) --jobs=4 lab-parts
+	@$(GIVE_BACK) $(MAKE) --jobs=4 lab-parts
 
 # What is made from the declarations of the API's methods.
 generate: build/venv
@@ -157,7 +161,7 @@ bench: soak-tools
 soak test-area:
 	$(if $(filter-out $(AREAS),$(AREA)),$(error There is no area '$(AREA)'. Set AREA to one of: $(AREAS)))
 	@$(MAKE) soak-tools
-	@failed=; for area in $(or $(AREA),$(AREAS)); do \
+	@$(GIVE_BACK) failed=; for area in $(or $(AREA),$(AREAS)); do \
 	  status=0; KVORUM_SOAK=1 $(BIN)/pytest --timeout=14400 tests/soak/$$area || status=$$?; \
 	  ((status < 2)) || exit $$status; ((status == 0)) || failed+=" $$area"; \
 	done; [[ -z $$failed ]] || { echo "These areas have failed:$$failed"; exit 1; }
@@ -185,6 +189,7 @@ requirements:
 	packaging/refresh-requirements
 
 packages: build/lab-packages build/system-packages build/soak-packages
+	@$(GIVE_BACK) true
 
 tools: build/lab-packages
 	@$(MAKE) build/lab-venv
