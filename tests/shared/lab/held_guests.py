@@ -25,7 +25,6 @@ from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.vm.hibernate import hibernation
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.storage import volumes
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Delete, Rename, Write
 from kvorum.store.ipc.client import StoreClient
@@ -43,7 +42,7 @@ PATCHED: Sequence[tuple[Any, str, str]] = (
     (clone, "convert", "a disk is copied"),
     (move, "convert", "a disk is copied"),
     (move, "make_durable", "the copy is on disk"),
-    (volumes, "make_durable", "the new volume is on disk"),
+    (operations, "make_durable", "the new volume is on disk"),
     (hibernation, "start_incoming_qemu", "QEMU waits for the memory"),
     (running, "mirror_disks", "the copies are in step"),
     (running, "finish_disks", "the copies are of one instant"),

@@ -7,6 +7,7 @@ import sys
 import time
 from pathlib import Path
 
+import held_guests
 import pytest
 import skips
 
@@ -50,3 +51,7 @@ async def test_a_stalled_test_misses_no_deadline_but_one_that_waits_does() -> No
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.05):
             await asyncio.Event().wait()
+
+
+def test_the_soak_cuts_the_power_at_functions_that_exist() -> None:
+    assert [(owner, name) for owner, name, _ in held_guests.PATCHED if not hasattr(owner, name)] == []
