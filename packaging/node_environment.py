@@ -47,7 +47,8 @@ def install(content: Path) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         (wheel,) = WheelBuilder(str(REPOSITORY)).build(directory=scratch, versions=["standard"])
         with zipfile.ZipFile(wheel) as archive:
-            archive.extractall(modules)
+            for member in archive.infolist():
+                Path(archive.extract(member, modules)).chmod(member.external_attr >> 16 & 0o755)
     _tidy(modules)
     _compile(cached / "tools", content, modules / "kvorum")
     (home / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
@@ -94,6 +95,8 @@ def _tidy(modules: Path) -> None:
     for pattern in ("bin", "include", "share", "*/tests", "acme/_internal/tests"):
         for folder in list(modules.glob(pattern)):
             shutil.rmtree(folder)
+    for types in (*modules.rglob("*.pyi"), *modules.rglob("py.typed")):
+        types.unlink()
     for info in modules.glob("*.dist-info"):
         for name in ("REQUESTED", "RECORD"):
             (info / name).unlink(missing_ok=True)
