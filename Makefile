@@ -121,7 +121,7 @@ ci:
 
 # The labs run alone, because their watchdogs have real deadlines. The soak's imports and fixtures are only checked.
 test-system: test-lab
-	@$(BIN)/pytest --setup-plan --quiet tests/soak >build/soak-plan.log || { tail -n 60 build/soak-plan.log; exit 1; }
+	@KVORUM_SOAK=1 $(BIN)/pytest --setup-plan --quiet tests/soak >build/soak-plan.log || { tail -n 60 build/soak-plan.log; exit 1; }
 	$(GIVE_BACK) $(PARALLEL) tests/system --ignore=tests/system/lab
 
 test-lab: system-tools
