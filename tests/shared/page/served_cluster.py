@@ -103,11 +103,19 @@ def running(
         await web.TCPSite(runner, "127.0.0.1", 0).start()
         return ServedCluster(nodes, f"http://127.0.0.1:{runner.addresses[0][1]}", loop)
 
+    async def stop() -> None:
+        await stack.aclose()
+        # The browser is still open. aiohttp leaves a connection that is new, or that has unsent data.
+        for transport in list(loop._transports.values()):
+            with contextlib.suppress(AttributeError):  # it is closed already
+                transport.abort()
+        await asyncio.sleep(0)
+
     thread.start()
     try:
         yield asyncio.run_coroutine_threadsafe(start(), loop).result(2 * DEADLINE_S)
     finally:
-        asyncio.run_coroutine_threadsafe(stack.aclose(), loop).result(DEADLINE_S)
+        asyncio.run_coroutine_threadsafe(stop(), loop).result(DEADLINE_S)
         loop.call_soon_threadsafe(loop.stop)
         thread.join(DEADLINE_S)
         loop.close()

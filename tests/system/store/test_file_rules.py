@@ -207,6 +207,7 @@ async def test_a_file_holds_a_mebibyte_and_not_a_byte_more(mounted: MountedStore
         f"truncate -s {tree.MAX_FILE_BYTES + 1} f",
     ):
         assert "File too large" in (await mounted.sh(script)).stderr, script
+    await mounted.client.transact([])  # the client receives all earlier changes before this answer
     file = mounted.client.read("f")
     assert file is not None and len(file.data) == tree.MAX_FILE_BYTES, "the old content is intact"
 
@@ -433,6 +434,7 @@ async def test_a_forbidden_operation_fails_with_its_errno_and_changes_nothing_el
     result = await mounted.sh(script)
     message = {errno.EISDIR: "directory", errno.ENOTDIR: "ot a directory"}.get(error, os.strerror(error))
     assert message in result.stderr, result
+    await mounted.client.transact([])  # the client receives all earlier changes before this answer
     file = mounted.client.read("f")
     assert file is not None and file.text == "x\n"
 
