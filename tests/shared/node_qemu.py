@@ -18,6 +18,7 @@ import pytest
 from kvorum.guests import storage_daemon
 from kvorum.guests.synchronous.graph import MIN_QEMU
 from kvorum.lab.cache import cache_dir, hold
+from kvorum.lab.guest.tools import unpacked_command
 
 _PROGRAMS = ("qemu-system-x86_64", "qemu-storage-daemon")
 
@@ -34,7 +35,7 @@ def use(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     libraries = usr / "lib/x86_64-linux-gnu"
     scripts.mkdir()
     for name in _PROGRAMS:
-        words = [libraries / "ld-linux-x86-64.so.2", "--library-path", libraries, usr / "bin" / name]
+        words = unpacked_command(roots[-1], f"usr/bin/{name}")
         if name == _PROGRAMS[0]:
             words += ["-L", usr / "share/qemu", "-L", usr / "share/seabios"]
         modules = shlex.quote(str(libraries / "qemu"))
