@@ -124,7 +124,7 @@ async def test_a_crash_is_noticed_and_logged_within_a_second(
     node.services.get(ClusterLog).note = lambda user, text, severity: logged.append(text)
     with caplog.at_level(logging.ERROR):
         os.kill(pid := node.manager.record(100).pid, signal.SIGKILL)
-        await asyncio.gather(*node.manager._watchers.values())
+        await asyncio.wait_for(asyncio.gather(*node.manager._watchers.values()), 1.0)
     assert f"VM 100: QEMU (pid {pid}) crashed by SIGKILL" in caplog.text and logged[0] in caplog.text
     assert node.manager.record(100).status == "stopped"
 
