@@ -86,6 +86,7 @@ NOTIFICATION_PRESETS = Feature("notification-presets", "A preset for a chat or p
 PACKAGE_FILES = Feature("package-files", "An update from a package file", "0.4")
 DISCARD_DEFAULT = Feature("discard-default", "A storage's setting 'discard'", "0.4")
 FIREWALL = Feature("firewall", "The firewall", "0.4")
+DISK_STATES = Feature("disk-states", "The history of a guest's disks", "0.5")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -127,6 +128,7 @@ FEATURES: tuple[Feature, ...] = (
     PACKAGE_FILES,
     DISCARD_DEFAULT,
     FIREWALL,
+    DISK_STATES,
 )
 """The features that were added after 0.1.0.
 
