@@ -40,6 +40,29 @@ class GuestDisks(StorageKind):
         """Returns the allocated data of an open volume that is a block device, or 0 if that is unknown."""
         return 0
 
+    async def data_ranges(self, volume: VolumeId) -> Sequence[tuple[int, int]] | None:
+        """Returns the sorted ``(offset, length)`` of a block device's allocated parts, in bytes.
+
+        The rest reads as zeroes. A guest may be using the volume: the result then covers each write that has
+        ended before the call. Returns ``None`` if QEMU sees the holes itself, or if they are unknown.
+        """
+        return None
+
+    async def write_stamp(self, volume: VolumeId) -> str:
+        """Sync a volume that no guest uses, and return a stamp for ``is_unwritten``.
+
+        The stamp survives a reboot, a rename and a new owner. Only a volume's newest stamp is sure to stay
+        valid. Returns "" if the storage can't show writes. Raises ``StorageError``.
+        """
+        return ""
+
+    async def is_unwritten(self, volume: VolumeId, stamp: str) -> bool:
+        """Returns whether this is the volume that got the stamp, and the storage shows no write since then.
+
+        Reads none of the volume's data. An empty stamp gives ``False``. Raises ``StorageError``.
+        """
+        return False
+
     def owners_blocking(self) -> frozenset[int]:
         """Returns the guest ids that have disks here. Every node calls this often, so it must be cheap."""
         return frozenset()

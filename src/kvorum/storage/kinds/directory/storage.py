@@ -36,7 +36,7 @@ from kvorum.storage.disks import (
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import in_use
-from kvorum.storage.images import disk_files, image_locks, inspection, marks, operations, qcow2
+from kvorum.storage.images import disk_files, image_locks, inspection, marks, operations, qcow2, stamps
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory import attributes, copied_snapshots
 from kvorum.storage.kinds.directory.disk_names import DiskName
@@ -363,6 +363,12 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     async def is_marked(self, volume: VolumeId) -> bool:
         return await self.access(marks.has, self.path(volume))
+
+    async def write_stamp(self, volume: VolumeId) -> str:
+        return await self.access(stamps.take, self.path(volume))
+
+    async def is_unwritten(self, volume: VolumeId, stamp: str) -> bool:
+        return await self.access(stamps.matches, self.path(volume), stamp)
 
     def status_blocking(self) -> StorageStatus:
         self._activate()
