@@ -12,8 +12,11 @@ from __future__ import annotations
 import contextlib
 import errno
 import itertools
+import select
 import socket
 import struct
+import time
+import weakref
 from collections import deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -34,6 +37,7 @@ One read fetches up to ``CHUNK_BYTES``. Connecting takes several round trips, so
 few reads.
 """
 DEADLINE_S = 60.0
+"""How long a server may answer nothing at all. On a slow link, one request may wait longer behind others."""
 GRANULARITY = 64 << 10
 _MAX_TRIM_BYTES = 1 << 30
 _SEND_BYTES = 2 << 20
@@ -46,12 +50,16 @@ _STATUS_BYTES = 32 << 20
 The limit keeps the answer small enough for the socket's buffer. The answer takes 8 bytes per extent, which
 makes 64 KiB if the whole range consists of 4 KiB extents.
 """
+_ONE_EXTENT_BYTES = 2 << 30
+"""The range of a block status request that asks only for the first extent."""
 
 _OPTION_MAGIC, _OPTION_REPLY_MAGIC = 0x49484156454F5054, 0x3E889045565A9
 _GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
 _ACK, _INFO, _META_CONTEXT = 1, 3, 4
 _REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF
 _READ, _WRITE, _DISCONNECT, _FLUSH, _TRIM, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 2, 3, 4, 6, 7
+_ONLY_ONE = 1 << 19
+"""``NBD_CMD_FLAG_REQ_ONE``, in the 16 bits before the command."""
 _CAN_TRIM = 1 << 5
 _DONE = 1
 _DATA, _HOLE, _STATUS, _ERROR = 1, 2, 5, 1 << 15
@@ -93,6 +101,7 @@ class NbdClient:
     block at a time.
 
     ``max_writes`` is how many writes ``write_behind`` and ``zero_behind`` may have in flight.
+    ``read_bytes`` is the size of one read. Raise it only if no guest depends on the server.
     """
 
     def __init__(
@@ -103,10 +112,12 @@ class NbdClient:
         *,
         max_writes: int = WRITES_BEHIND,
         by_blocks: bool = False,
+        read_bytes: int = CHUNK_BYTES,
     ) -> None:
         self.export = export
         self._max_writes = max_writes
         self._by_blocks = by_blocks
+        self._read_bytes = read_bytes
         self._path = path
         self._context = context
         self._connections = [_Connection(path, export, context)]
@@ -154,7 +165,7 @@ class NbdClient:
         else until the last range has been yielded.
         """
         chunks = (chunk for extent in ranges for chunk in self._chunks(extent.offset, extent.length))
-        count = sum(-(-extent.length // CHUNK_BYTES) for extent in ranges)
+        count = sum(-(-extent.length // self._read_bytes) for extent in ranges)
         while len(self._connections) < min(MAX_CONNECTIONS, count // _CHUNKS_PER_CONNECTION):
             self._connections.append(_Connection(self._path, self.export, self._context))
         in_flight = deque[_Connection]()
@@ -224,19 +235,24 @@ class NbdClient:
         """Splits a range into chunks that each fit one request, and yields their offsets and lengths."""
         end = offset + length
         while offset < end:
-            size = min(GRANULARITY - offset % GRANULARITY if self._by_blocks else CHUNK_BYTES, end - offset)
+            size = min(
+                GRANULARITY - offset % GRANULARITY if self._by_blocks else self._read_bytes, end - offset
+            )
             yield offset, size
             offset += size
 
     def _status(self, start: int, end: int) -> Iterator[Extent]:
+        is_uniform = False
         while start < end:
-            answer = self._connections[0].request(_BLOCK_STATUS, start, min(_STATUS_BYTES, end - start))
+            flag, limit = (_ONLY_ONE, _ONE_EXTENT_BYTES) if is_uniform else (0, _STATUS_BYTES)
+            answer = self._connections[0].request(_BLOCK_STATUS | flag, start, min(limit, end - start))
             if not answer:
                 raise NbdError(
                     f"the NBD server did not report which blocks of disk '{self.export}' are in use"
                 )
             for length, flags in struct.iter_unpack(">II", answer):
                 length = min(length, end - start)
+                is_uniform = length >= _STATUS_BYTES
                 yield Extent(start, length, bool(flags & 1) if self._context != ALLOCATION else not flags & 2)
                 start += length
 
@@ -258,6 +274,15 @@ class NbdClient:
         connection.has_pending_write = True
 
 
+class _Server:
+    """What all connections to one socket share."""
+
+    answered_at = 0.0
+
+
+_SERVERS = weakref.WeakValueDictionary[str, _Server]()
+
+
 class _Connection:
     """One connection to an NBD server. At most one request is in flight on it."""
 
@@ -266,6 +291,7 @@ class _Connection:
         self._path = path
         self._context = context
         self._cookie = 0
+        self._server = _SERVERS.setdefault(str(path), _Server())
         self._request = (0, 0, 0)
         self.can_trim = False
         self.has_pending_write = False
@@ -310,7 +336,7 @@ class _Connection:
         self._cookie += 1
         self._request = (command, offset, length)
         try:
-            head = struct.pack(">IHHQQI", _REQUEST_MAGIC, 0, command, self._cookie, offset, length)
+            head = struct.pack(">IIQQI", _REQUEST_MAGIC, command, self._cookie, offset, length)
             self._socket.sendall(head)
             if data:
                 self._socket.sendall(data)
@@ -326,7 +352,9 @@ class _Connection:
     def receive(self) -> bytes | bytearray:
         """Read the answer to the last request that was sent. Raises ``NbdError``."""
         try:
-            return self._answer(*self._request)
+            answer = self._answer(*self._request)
+            self._server.answered_at = time.monotonic()
+            return answer
         except OSError as error:
             raise self._error_for(error) from error
 
@@ -403,10 +431,22 @@ class _Connection:
 
     def _receive_into(self, view: memoryview) -> None:
         while view:
-            count = self._socket.recv_into(view)
+            try:
+                count = self._socket.recv_into(view)
+            except TimeoutError:
+                self._wait_while_others_are_answered()
+                continue
             if not count:
                 raise ConnectionResetError(errno.ECONNRESET, "the connection has ended")
             view = view[count:]
+
+    def _wait_while_others_are_answered(self) -> None:
+        poll = select.poll()
+        poll.register(self._socket, select.POLLIN)
+        while (left_s := self._server.answered_at + DEADLINE_S - time.monotonic()) > 0:
+            if poll.poll(1000 * left_s):
+                return
+        raise TimeoutError
 
 
 def _reason(error: OSError) -> str:

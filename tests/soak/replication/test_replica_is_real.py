@@ -127,7 +127,7 @@ async def test_an_interrupted_first_copy_sends_only_the_rest(three_nodes: ThreeN
             raise NbdError("the copy was interrupted")
 
     cluster.patch.setattr("kvorum.replication.transfer.ranges.THREADS", 1)
-    cluster.patch.setattr("kvorum.replication.transfer.ranges.FLUSH_S", 0.0)
+    cluster.patch.setattr("kvorum.guests.copier.FLUSH_S", 0.0)
     cluster.patch.setattr(RateLimiter, "wait", wait)
     await start(cluster)
     await write(cluster, 1, 0, 7)

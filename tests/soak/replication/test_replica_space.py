@@ -84,7 +84,7 @@ async def test_a_storage_that_fills_during_a_run_gets_its_space_back(
             may_send.wait()
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.replication.transfer.ranges.FLUSH_S", 0.0)
+        patch.setattr("kvorum.guests.copier.FLUSH_S", 0.0)
         patch.setattr(RateLimiter, "wait", wait)
         if is_first:
             await cluster.call("POST", "/cluster/replication", JOB)

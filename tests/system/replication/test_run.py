@@ -28,8 +28,7 @@ from kvorum.guests.rate import RateLimiter
 from kvorum.guests.transport import remote
 from kvorum.guests.vm.change import Changes
 from kvorum.replication.transfer import target
-from kvorum.replication.transfer.source import differing
-from kvorum.replication.transfer.target import DIGEST_BYTES, Request
+from kvorum.replication.transfer.target import Request
 from kvorum.storage.kinds.zfspool import storage as zfspool
 
 
@@ -268,16 +267,6 @@ async def test_a_guest_that_went_back_to_a_snapshot_keeps_its_restore_points(
     await replication.source.manager.registry.edit(100, {"vmgenid": str(uuid.uuid4())}, who="root@pam")
     assert (await replication.run()).bytes == 0
     assert len(replication.replica().points) == 2
-
-
-def test_blocks_that_differ_are_joined() -> None:
-    block, other = bytes(DIGEST_BYTES), b"x" * DIGEST_BYTES
-    local = block + other + other + block + other
-    extents = list(differing(local, block * 5, 1 << 20, (1 << 20) + (4 << 16) + 512))
-    assert [(extent.offset - (1 << 20), extent.length) for extent in extents] == [
-        (1 << 16, 2 << 16),
-        (4 << 16, 512),
-    ]
 
 
 async def test_a_disk_that_grows_is_not_copied_whole(replication: Replication) -> None:

@@ -5,45 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from pathlib import Path
-from typing import NamedTuple
 
+from kvorum.guests.copier import PIECE_BYTES, Export, Progress, Writer, in_thread
 from kvorum.guests.nbd import Extent, NbdClient
 from kvorum.guests.rate import RateLimiter
 
 BLOCK_BYTES = 4 << 10
 """The unit of comparison. No storage keeps smaller changes, so no more is sent than a snapshot occupies."""
-PIECE_BYTES = 1 << 20
 _WINDOW_BYTES = 256 << 20
-_WRITES = 8
 _ZEROES = bytes(BLOCK_BYTES)
-
-
-class Export(NamedTuple):
-    """A disk at an NBD server's Unix socket."""
-
-    socket: Path
-    name: str
-    by_blocks: bool = False
-    """As in ``NbdClient``."""
-
-    def open(self) -> NbdClient:
-        """Connect to the disk for reading. This blocks."""
-        return NbdClient(self.socket, self.name, by_blocks=self.by_blocks)
-
-
-@dataclass
-class Progress:
-    """What ``copy`` has done so far. Another thread may read the numbers, and set ``stop``."""
-
-    compared_bytes: int = 0
-    sent_bytes: int = 0
-    stop: threading.Event = field(default_factory=threading.Event)
 
 
 def runs(new: bytes, old: bytes) -> Iterator[Extent]:
@@ -76,7 +48,7 @@ def copy(
     suspects = None if changed is None else _pieces_of(changed)
     with contextlib.ExitStack() as stack:
         disks = [stack.enter_context(each.open()) for each in (new, old) if each is not None]
-        writer = stack.enter_context(NbdClient(target.socket, target.name, max_writes=_WRITES))
+        writer = Writer(stack.enter_context(target.open()), progress)
         for start in range(0, size, _WINDOW_BYTES):
             end = min(size, start + _WINDOW_BYTES)
             if old is None and changed is None:  # a large, thin disk would take minutes to find equal
@@ -89,34 +61,10 @@ def copy(
                 for run in runs(after, before[0] if before else bytes(len(after))):
                     if run.data:
                         limiter.wait(run.length)
-                        writer.write_behind(offset + run.offset, after[run.offset : run.offset + run.length])
-                        progress.sent_bytes += run.length
+                        writer.write(offset + run.offset, after[run.offset : run.offset + run.length])
                     else:
-                        writer.zero_behind(offset + run.offset, run.length)
-                progress.compared_bytes = offset + len(after)
-        writer.flush()
-
-
-def copy_ranges(
-    new: Export, target: Export, ranges: Iterable[Extent], limiter: RateLimiter, progress: Progress
-) -> None:
-    """Copy these ranges of ``new`` to ``target``, whatever it has there. Blocks, and raises ``NbdError``."""
-    pieces = [
-        Extent(offset, min(PIECE_BYTES, each.offset + each.length - offset), True)
-        for each in ranges
-        for offset in range(each.offset, each.offset + each.length, PIECE_BYTES)
-    ]
-    with new.open() as disk, NbdClient(target.socket, target.name, max_writes=_WRITES) as writer:
-        for offset, data in disk.read_ahead(pieces):
-            if progress.stop.is_set():
-                return
-            if data == bytes(len(data)):
-                writer.zero_behind(offset, len(data))
-            else:
-                limiter.wait(len(data))
-                writer.write_behind(offset, data)
-                progress.sent_bytes += len(data)
-            progress.compared_bytes = offset + len(data)
+                        writer.zero(offset + run.offset, run.length)
+                writer.advance(offset + len(after))
         writer.flush()
 
 
@@ -130,22 +78,6 @@ def copying(
 ) -> contextlib.AbstractAsyncContextManager[tuple[asyncio.Future[None], Progress]]:
     """Run ``copy`` with ``in_thread``."""
     return in_thread(partial(copy, new, old, target, size, changed, limiter))
-
-
-@contextlib.asynccontextmanager
-async def in_thread(job: Callable[[Progress], None]) -> AsyncIterator[tuple[asyncio.Future[None], Progress]]:
-    """Run a copy in a thread of its own, because it can take hours. Leaving the block tells it to stop.
-
-    The thread ends at the latest when the NBD servers are gone.
-    """
-    thread, progress = ThreadPoolExecutor(1, "differences"), Progress()
-    work = asyncio.wrap_future(thread.submit(job, progress))
-    try:
-        yield work, progress
-    finally:
-        work.cancel()
-        progress.stop.set()
-        thread.shutdown(wait=False)
 
 
 def _pieces_of(ranges: Iterable[tuple[int, int]]) -> set[int]:

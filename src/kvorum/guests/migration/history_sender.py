@@ -22,9 +22,9 @@ from kvorum.guests import storage_daemon
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.configs import parse_config
+from kvorum.guests.copier import Export, Progress, copy_ranges, in_thread
 from kvorum.guests.errors import GuestError, QmpError, QmpRefused
 from kvorum.guests.migration import differences, history
-from kvorum.guests.migration.differences import Export, Progress
 from kvorum.guests.migration.handover import TargetNode
 from kvorum.guests.migration.history import EMPTY, PRESENT, Step
 from kvorum.guests.migration.request import Answer, Change, DiskRequest, Request, is_mirrored
@@ -180,11 +180,11 @@ class HistorySender:
             return
         socket, objects = folder / "nbd", [secret.option(folder, "client")]
         nodes, target = {"target": _target_node(answer, disk.key)}, Export(socket, "target")
-        copy = partial(differences.copy_ranges, live, target, ranges, self._limiter)
+        copy = partial(copy_ranges, live, target, ranges, self._limiter.wait)
         with storage_daemon.listening(socket) as listening:
             async with (
                 storage_daemon.serving(listening, nodes, objects=objects),
-                differences.in_thread(copy) as (work, progress),
+                in_thread(copy) as (work, progress),
             ):
                 await self._follow(disk.key, work, progress, size)
         self._log.line(f"{disk.key}: sent {progress.sent_bytes / (1 << 20):.1f} MiB of changes")
@@ -193,7 +193,7 @@ class HistorySender:
         """Wait for a copy, and log its progress."""
         while not (await asyncio.wait([work], timeout=_REPORT_S))[0]:
             self._log.line(f"{what}: sent {progress.sent_bytes / (1 << 20):.1f} MiB")
-            self._log.progress(progress.compared_bytes / size)
+            self._log.progress(progress.position / size)
         work.result()
 
 

@@ -78,6 +78,10 @@ class PointDisk:
     """If true, readers must request one block at a time (see ``running.mixes_blocks``)."""
     suffix: str = ""
     """Tells the export from that of the other reader."""
+    is_estimate: bool = False
+    """Whether the dirty bitmap is only a coarse superset of the changes, as after a crash."""
+    is_snapshot: bool = False
+    """Whether the disk is a storage's snapshot, so that the volume may meanwhile lose blocks by a trim."""
 
     @property
     def export(self) -> str:
@@ -399,7 +403,7 @@ class PointsInTime(Participant):
             reading = self._storages.volumes.reading(disk.volume, _USER, snapshot)
             nodes[key] = storage_daemon.node(await active.cleanup.enter_async_context(reading))
         await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes))
-        active.point.disks.update({key: PointDisk(key, path) for key in disks})
+        active.point.disks.update({key: PointDisk(key, path, is_snapshot=bool(snapshot)) for key in disks})
 
     async def _base_bitmaps(
         self, active: _ActivePoint, host: DiskHost, keys: Sequence[str], tracker: str, base: str

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,13 +21,19 @@ KEEP_OPEN_S = 20.0
 
 @contextlib.asynccontextmanager
 async def connect_nbd(
-    endpoint: Endpoint, folder: Path, job: str, keys: Iterable[str], *, read_only: bool = False
+    endpoint: Endpoint,
+    folder: Path,
+    job: str,
+    keys: Iterable[str],
+    *,
+    read_only: bool = False,
+    export: Callable[[str], str] = str,
 ) -> AsyncIterator[Path]:
     """Connect to another node's NBD server, and yield a local Unix socket that gives access to its disks.
 
-    ``keys`` selects the disks. A helper process (qemu-storage-daemon) holds the network connection. If the
-    other node hangs, only the helper blocks, and neither the guest nor this daemon is affected. Raises
-    ``GuestError``.
+    ``keys`` selects the disks, and ``export`` returns their names on the server. A helper process
+    (qemu-storage-daemon) holds the network connection. If the other node hangs, only the helper blocks, and
+    neither the guest nor this daemon is affected. Raises ``GuestError``.
     """
     path, secrets = folder / f"{job}.out", folder / f"{job}.out.tls"
     async with contextlib.AsyncExitStack() as stack:
@@ -40,7 +46,13 @@ async def connect_nbd(
         server = stack.enter_context(storage_daemon.listening(path))
         address = {"type": "inet", "host": endpoint.address, "port": str(endpoint.port)}
         nodes = {
-            key: {"driver": "nbd", "server": address, "export": key, "read-only": read_only, **credentials}
+            key: {
+                "driver": "nbd",
+                "server": address,
+                "export": export(key),
+                "read-only": read_only,
+                **credentials,
+            }
             for key in keys
         }
         await stack.enter_async_context(storage_daemon.serving(server, nodes, objects=objects))

@@ -38,6 +38,14 @@ class DigestsParameters(ReplicaPath):
     length: int = Field(ge=1, le=1 << 30, description="The length of the range, in bytes.")
 
 
+class QueryParameters(ReplicaPath):
+    query: str = Field(description="A disk of the replica and some of its blocks, as JSON.")
+
+
+class DraftParameters(ReplicaPath):
+    draft: str = Field(description="The blocks that the run has yet to compare or send, as JSON.")
+
+
 class CompleteParameters(ReplicaPath):
     point: str = Field(pattern=r"^[0-9a-f]{16}$", description="The id that the new restore point gets.")
     at: float = Field(description="The restore point's time, in Unix seconds by the source node's clock.")
@@ -85,9 +93,8 @@ async def newest(ctx: Context, p: ReplicaPath) -> str:
 
 @method("POST", f"{_PATH}/base", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def base(ctx: Context, p: ReplicaPath) -> str:
-    """Get the ID of the restore point whose dirty bitmap covers a replica's newest one, if any."""
-    replica = await ctx.service(Receiver).own_replica(p.id)
-    return replica.newest.bitmap_id if replica is not None and replica.newest is not None else ""
+    """Get the ID of the point in time whose dirty bitmap a replica's next run needs, if any."""
+    return await ctx.service(Receiver).base(p.id)
 
 
 @method("POST", f"{_PATH}/sync-obstacles", permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -175,6 +182,24 @@ async def change(ctx: Context, p: ChangeParameters) -> dict[str, object] | None:
 async def digests(ctx: Context, p: DigestsParameters) -> str:
     """Get the digests of the 64 KiB blocks in a range of a replica's disk, in base64."""
     return await ctx.service(Receiver).digests(p.id, p.key, p.offset, p.length)
+
+
+@method("POST", f"{_PATH}/data-blocks", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def data_blocks(ctx: Context, p: QueryParameters) -> str:
+    """Get which of some blocks of a replica's disk are no holes."""
+    return await ctx.service(Receiver).data_blocks(p.id, p.query)
+
+
+@method("POST", f"{_PATH}/block-digests", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def block_digests(ctx: Context, p: QueryParameters) -> str:
+    """Get the digests of some blocks of a replica's disk, in base64."""
+    return await ctx.service(Receiver).block_digests(p.id, p.query)
+
+
+@method("POST", f"{_PATH}/draft", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def draft(ctx: Context, p: DraftParameters) -> None:
+    """Record how far a long run has got, so that the next run can go on from there."""
+    await ctx.service(Receiver).draft(p.id, p.draft)
 
 
 @method("POST", f"{_PATH}/open", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -92,7 +92,7 @@ class SessionHost:
         """Begin a session on a closed replica whose volumes equal the restore point ``point``."""
         job, newest = replica.job, replica.newest
         names = {key: name for key, (name, _) in replica.volumes.items()}
-        if newest is None or (newest.id, newest.disks) != (point, names) or replica.detoured:
+        if newest is None or (newest.id, newest.disks) != (point, names) or replica.detoured or replica.draft:
             raise ReplicationError(f"the replica of job {job} has changed since its last run")
         keys = session_keys(parse_config(replica.vmid, newest.config), names)
         return await self.serve(job, {key: VolumeId.parse(names[key]) for key in keys}, address, secure)

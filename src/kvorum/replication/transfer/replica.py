@@ -83,6 +83,20 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
         return PREFIX + self.id
 
 
+class Draft(msgspec.Struct, frozen=True, kw_only=True):
+    """Says what a replica's volumes have while they equal no restore point, so that a run can go on.
+
+    They equal the source's state ``base``, except in the suspects and in the source's bitmap of ``base``.
+    """
+
+    base: str
+    """The id of a point in time."""
+    suspects: Mapping[str, str] = {}
+    """A packed ``BlockSet`` for each disk, by key. Of a disk without one, all blocks are suspect."""
+    unsent: Mapping[str, str] = {}
+    """The suspects that are sent without a comparison, in the same form."""
+
+
 class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The record that a job's target keeps about the replica: its volumes and its restore points.
 
@@ -125,6 +139,13 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The restore points before some were missed on the volumes. They may come back until the next run."""
     session: str = ""
     """The synchronous session whose writes the volumes have, beyond the newest restore point."""
+    draft: Draft | None = None
+    """If there is one, it alone says what the volumes have."""
+
+    @property
+    def base(self) -> str:
+        """The id of the point in time whose dirty bitmap the next run needs, or ""."""
+        return self.draft.base if self.draft else self.points[-1].bitmap_id if self.points else ""
 
     @property
     def last_session(self) -> str:
@@ -161,6 +182,8 @@ def send_mode(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> 
     """
     if fresh:
         return Send.WHOLE
+    if replica.draft is not None:
+        return Send.DIFFERENCES
     newest = replica.newest
     same_volume = newest is not None and newest.disks.get(key) == replica.volumes[key][0]
     return Send.CHANGES if same_volume and incremental and key not in replica.detoured else Send.DIFFERENCES
@@ -196,7 +219,14 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
     session = "" if point.session else replica.session
     return msgspec.structs.replace(
-        replica, points=retained, recent=(), detoured=(), unfinished=(), before_loss=(), session=session
+        replica,
+        points=retained,
+        recent=(),
+        detoured=(),
+        unfinished=(),
+        before_loss=(),
+        draft=None,
+        session=session,
     )
 
 
@@ -256,7 +286,17 @@ def with_found(replica: Replica, found: Mapping[str, Collection[str]]) -> Replic
 
 def detoured(replica: Replica, key: str) -> Replica:
     """Returns the record that makes the next run compare the whole disk ``key``."""
-    return msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key})))
+    if (draft := replica.draft) is not None:
+        others = {other: blocks for other, blocks in draft.suspects.items() if other != key}
+        draft = msgspec.structs.replace(draft, suspects=others)
+    return msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key})), draft=draft)
+
+
+def undrafted(replica: Replica) -> Replica:
+    """Returns the record without its draft. If it had one, the next run compares all disks."""
+    if replica.draft is None:
+        return replica
+    return msgspec.structs.replace(replica, draft=None, detoured=tuple(sorted(replica.volumes)))
 
 
 def without_point(replica: Replica, id: str) -> Replica:
@@ -277,6 +317,7 @@ def without_point(replica: Replica, id: str) -> Replica:
         after,
         volumes={key: (volume, 0) for key, volume in after.newest.disks.items()},
         detoured=tuple(after.newest.disks),
+        draft=None,
         recent=tuple(sorted({*replica.recent, *later})),
     )
 

@@ -221,7 +221,7 @@ class Replicas:
 
         If a newer snapshot forbids that, the disk is compared instead. Raises ``KvorumError``.
         """
-        replica = _check_sealed(self._cache[job])
+        replica = core.undrafted(_check_sealed(self._cache[job]))
         for key in keys:
             (volume, size), point = replica.volumes[key], replica.points[-1]
             await self._write(core.detoured(replica, key))
@@ -242,7 +242,7 @@ class Replicas:
             return
         volumes = {key: entry for key, entry in replica.volumes.items() if entry[0] not in replica.unfinished}
         kept = tuple(filter(replica.snapshots.get, replica.kept))
-        replica = msgspec.structs.replace(replica, volumes=volumes, kept=kept, unfinished=())
+        replica = msgspec.structs.replace(core.undrafted(replica), volumes=volumes, kept=kept, unfinished=())
         # The record may be on the full storage, so the volumes go first. A run replaces vanished ones.
         for volume in core.unneeded(replica):
             await self._volumes.free(volume, job)
@@ -267,6 +267,7 @@ class Replicas:
             return False
         if (
             stored.detoured
+            or stored.draft
             or carried.pruned(stored, snapshots.wanted, disks) != stored
             or _lacking(stored, snapshots)
         ):
@@ -310,6 +311,8 @@ class Replicas:
             replica, guest=blank.guest, uuid=blank.uuid, source=blank.source, volumes=volumes,
             identity=blank.identity,
         )  # fmt: skip
+        for key in fresh if replica.draft else ():
+            replica = core.detoured(replica, key)
         if fresh:
             self._tidied.discard(job)  # if this is interrupted, the next run removes the new volumes
         for key in sorted(fresh):
@@ -522,6 +525,17 @@ class Replicas:
         if (replica := await self.current(job)) is not None and replica.session != session:
             await self._write(msgspec.structs.replace(replica, session=session))
 
+    async def set_draft(self, job: str, draft: core.Draft) -> None:
+        """Record how far the present run has got. Raises ``KvorumError``."""
+        if (replica := await self.current(job)) is None or job not in self._receiving:
+            raise ReplicationError(f"replication job {job}: no transfer is in progress")
+        await self._write(msgspec.structs.replace(replica, draft=draft))
+
+    async def drop_draft(self, job: str, *, unless: str = "") -> None:
+        """End a replica's draft, unless its base is ``unless``. Raises ``KvorumError``."""
+        if (replica := await self.current(job)) and replica.draft and replica.draft.base != unless:
+            await self._write(core.undrafted(replica))
+
     async def seal(self, job: str, at: float) -> None:
         """Make a restore point of what an ended session has left in the closed volumes.
 
@@ -573,6 +587,8 @@ class Replicas:
         await self._roll_back(_check_sealed(replica), volume, point)
 
     async def _roll_back(self, replica: Replica, volume: str, point: core.Point) -> None:
+        self._receiving.pop(replica.job, None)  # what a run has compared or sent is void
+        await self.drop_draft(replica.job)
         # An interrupted run may have left a newer snapshot, and ZFS rolls back only to the newest one.
         for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
             await self._volumes.delete_snapshot(volume, name)

@@ -14,9 +14,10 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.block_set import BLOCK_BYTES
 from kvorum.guests.point_in_time import Extent, NbdError, PointDisk
 from kvorum.replication.jobs.config import Job
-from kvorum.replication.transfer.target import BLOCK_BYTES, Ready
+from kvorum.replication.transfer.target import Ready
 from kvorum.storage import NoSpace, Storages, statistics
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import Statuses, guarded, shortage

@@ -21,8 +21,8 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
+from kvorum.guests.copier import Export
 from kvorum.guests.migration import differences, history
-from kvorum.guests.migration.differences import Export
 from kvorum.guests.migration.history import PRESENT, Step
 from kvorum.guests.point_in_time import Extent, PointDisk, PointInTime
 from kvorum.guests.rate import RateLimiter

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import contextlib
+import itertools
 import secrets
 import time
 from collections import defaultdict
@@ -15,8 +15,11 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.features import DISK_STATES
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
+from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
 from kvorum.guests.config import Disk as GuestDisk
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_foreign
@@ -36,20 +39,29 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import LOCK
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
+from kvorum.replication.transfer.comparison import (
+    Comparison,
+    LocalSide,
+    OldSide,
+    RemoteSide,
+    all_blocks,
+    allocation,
+    blocks_of,
+    extents_of,
+)
 from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
+from kvorum.replication.transfer.progress import Progress, Remainder
 from kvorum.replication.transfer.ranges import copy
-from kvorum.replication.transfer.replica import Replica, Send, send_mode
+from kvorum.replication.transfer.replica import Draft, Replica, Send, send_mode
 from kvorum.replication.transfer.replicas import Change, Disk, ReplicationError, Snapshots
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
-from kvorum.replication.transfer.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
+from kvorum.replication.transfer.target import Ready, Request
 from kvorum.replication.transfer.verification import Verification
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
-from kvorum.store.node_versions import check_peers
+from kvorum.store.node_versions import check_peers, node_versions
 
-COMPARED_BYTES = 256 << 20
-"""The size of the disk range whose block digests are fetched from the target in one request."""
 SAMPLE_EVERY_BYTES = 16 << 20
 CALL_S = 120.0
 STALE_CONNECTION_S = 10.0
@@ -88,27 +100,6 @@ class InSync:
 
 class MustLeave(ReplicationError):
     """The replica needs more than a run within its session can do."""
-
-
-@dataclass(slots=True)
-class Progress:
-    """How far a run is, in bytes. If it compares disks, that counts as its first half."""
-
-    to_compare: int = 0
-    compared: int = 0
-    to_send: int = 0
-    sent: int = 0
-
-    @property
-    def percent(self) -> int:
-        """A number from 0 to 99."""
-        parts = [min(1.0, self.compared / self.to_compare)] if self.to_compare else []
-        parts.append(min(1.0, self.sent / self.to_send) if self.to_send else 0.0)
-        return int(99 * sum(parts) / len(parts))
-
-    def count(self, size_bytes: int) -> None:
-        """Note that a piece was sent."""
-        self.sent += size_bytes
 
 
 class Sender:
@@ -183,7 +174,7 @@ class Sender:
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
             ) as point:  # fmt: skip
-                begin = partial(self._begin, job, point, ids, epoch, in_sync)
+                begin = partial(self._begin, job, point, ids, epoch, base, in_sync)
                 if in_sync is None:
                     total = await self._transfer(job, point, begin, base, log, verification)
                 else:
@@ -267,7 +258,17 @@ class Sender:
             await room.check(point.disks, extents)
             return history.sent_bytes + await self._send(job, point, extents, history.ready.fresh)
 
-        return await room.guard(send())
+        async def save(draft: Draft) -> None:
+            await self.call(job, "draft", draft=msgspec.json.encode(draft).decode())
+
+        progress = self.progress[job.id]
+        progress.is_bulk = any(
+            _is_bulk(ready, point.disks[key], base) for key in sizes.keys() - {*STATE_DISKS}
+        )
+        loops = [progress.log_forever(log)]
+        loops += [] if self.has_old_target(job) else [progress.save_forever(point.id, save)]
+        async with cancelled_on_exit(*map(asyncio.create_task, loops)):
+            return await room.guard(send())
 
     async def _plan(
         self,
@@ -280,39 +281,79 @@ class Sender:
         verification: Verification | None,
     ) -> dict[str, list[Extent]]:
         """Returns the ranges that must be sent of each disk. Disks that are not in ``sizes`` have none."""
-        extents, progress = {key: list[Extent]() for key in point.disks}, self.progress[job.id]
-        compared = (key for key in sizes if _mode(ready, point.disks[key], base) is Send.DIFFERENCES)
-        progress.to_compare, progress.compared = sum(sizes[key] for key in compared), 0
+        progress, remainders = self.progress[job.id], {key: Remainder() for key in point.disks}
+        extents = {key: list[Extent]() for key in point.disks}
         for key, size in sizes.items():
-            disk, volume = point.disks[key], point.config.disks[key].volume
-            assert volume is not None
-            mode, changes = _mode(ready, disk, base), await _changes(point, base, ready, key)
-            if mode is Send.WHOLE:
-                extents[key] = await _all_data(disk)
-                if verification is not None:
-                    verification.replaced(key)
-            elif verification is None:
-                extents[key] = await self.extents(job, disk, size, volume, changes)
-            else:
-                # If this run is interrupted, the next one must compare the disk to find the damage again.
+            if key not in ready.fresh:
+                remainders[key] = await self._remainder(job, point, ready, base, key, size)
+                continue
+            allocated = await self._allocation(point, key)
+            extents[key] = (
+                await _all_data(point.disks[key]) if allocated is None else extents_of(allocated, size)
+            )
+            remainders[key] = Remainder(blocks_of(extents[key]))
+            if allocated is None and self._storages.of(_volume(point, key)).capabilities.zeroes_take_space:
+                del remainders[key]  # a later run would fill the volume with the disk's zeroes
+                progress.can_resume = False
+        progress.remainders = remainders
+        await self._compare(job, [each.comparison for each in remainders.values() if each.comparison])
+        for key, size in sizes.items():
+            disk = point.disks[key]
+            if key not in ready.fresh:
+                extents[key] = extents_of(remainders[key].to_send, size)
+            if verification is not None and key in ready.fresh:
+                verification.replaced(key)
+            elif verification is not None:
                 detour = msgspec.json.encode(Change(run=point.id, key=key, detour=True)).decode()
-                remember = partial(self.call, job, "change", change=detour)
+                progress.remainders = {}
                 found = await verification.compare(
-                    key, changes, partial(self.differences, job, disk), remember
+                    key,
+                    await _changes(point, base, ready, key),
+                    partial(self._between, job, disk),
+                    partial(self.call, job, "change", change=detour),
                 )
-                extents[key] = sorted([*found, *await self.extents(job, disk, size, volume, changes or ())])
+                extents[key] = extents_of(blocks_of([*found, *extents[key]]), size)
             sending = sum(extent.length for extent in extents[key])
+            mode = (
+                Send.DIFFERENCES if disk.is_estimate and key not in ready.fresh else _mode(ready, disk, base)
+            )
             log.line(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})")
         return extents
+
+    async def _between(self, job: Job, disk: PointDisk, end: int, start: int) -> list[Extent]:
+        return await self.differences(job, disk, end, BlockSet.of([(start, end - start)]))
+
+    async def _remainder(
+        self, job: Job, point: PointInTime, ready: Ready, base: str, key: str, size: int
+    ) -> Remainder:
+        """Returns what must be sent of a disk that has a volume on the target, and what must be compared."""
+        disk, unsent, suspects = point.disks[key], BlockSet(), BlockSet()
+        drafted = _drafted(ready.replica.draft, key, base) if disk.incremental else None
+        if drafted is None and _mode(ready, disk, base) is not Send.CHANGES:
+            suspects = all_blocks(size)
+            if ready.replica.draft is not None and not disk.incremental and key not in STATE_DISKS:
+                self.progress[job.id].can_resume = False  # perhaps nothing records this disk's writes
+        else:
+            changes = await asyncio.to_thread(_data_extents, disk, recorded=True)
+            changed = await asyncio.to_thread(blocks_of, changes)
+            doubtful = changed if disk.is_estimate else await self._trims(disk, _volume(point, key), changes)
+            suspects, unsent = drafted or (suspects, unsent)
+            unsent = (unsent | changed) - doubtful
+            suspects = (suspects | doubtful) - unsent
+        return Remainder(unsent, await self.comparison(job, point, key, size, suspects) if suspects else None)
+
+    def has_old_target(self, job: Job) -> bool:
+        """Returns whether a job's target has Kvorum 0.4."""
+        return not node_versions(self._manager.store).has(job.target, DISK_STATES)
 
     async def newest(self, job: Job) -> str:
         """Returns the id of the target's newest restore point, or "" if there is none."""
         return str(await self.call(job, "newest") or "")
 
     async def _base(self, job: Job) -> str:
-        """Returns the id of the point whose dirty bitmap covers the target's newest restore point, or ""."""
+        """Returns the id of the point whose dirty bitmap the run needs, or ""."""
         record = primary.stored(self._manager.store, job.vmid)
-        if record is None or record.find(job.target, job.id).sync is None:
+        if self.has_old_target(job) and (record is None or record.find(job.target, job.id).sync is None):
             return await self.newest(job)
         return str(await self.call(job, "base") or "")
 
@@ -326,6 +367,7 @@ class Sender:
         point: PointInTime,
         ids: disk_ids.Ids | None,
         epoch: int,
+        base: str,
         in_sync: InSync | None,
         sizes: Mapping[str, int],
     ) -> Ready:
@@ -352,6 +394,7 @@ class Sender:
             run=point.id,
             snapshots=self._snapshots(point),
             epoch=epoch,
+            base=base,
             session=in_sync.session if in_sync is not None else "",
             is_last=in_sync is not None and in_sync.capture is None,
         )
@@ -369,38 +412,61 @@ class Sender:
             for each in changes
             if each.offset < size
         ]
-        if self._storages.of(volume).capabilities.zeroes_take_space:
-            return await self._without_known_zeroes(job, disk, within)
-        return within
+        if not (trims := await self._trims(disk, volume, within)):
+            return within
+        differing = await self.differences(job, disk, size, trims)
+        return extents_of((blocks_of(within) - trims) | blocks_of(differing), size)
 
-    async def _without_known_zeroes(
-        self, job: Job, disk: PointDisk, changes: Sequence[Extent]
+    async def _trims(self, disk: PointDisk, volume: VolumeId, changes: Sequence[Extent]) -> BlockSet:
+        """Returns the large changes that seem to be trims, and must be compared rather than sent.
+
+        A guest's trim marks all its free space as changed. Writing these zeroes would fill a thin pool.
+        """
+        if not self._storages.of(volume).capabilities.zeroes_take_space:
+            return BlockSet()
+        return blocks_of(itertools.compress(changes, await asyncio.to_thread(_find_trims, disk, changes)))
+
+    async def differences(
+        self, job: Job, disk: PointDisk, size: int, suspects: BlockSet | None = None
     ) -> list[Extent]:
-        """Returns the changes, but of a large one that seems to be a trim, only the blocks that differ.
+        """Returns the ranges in which the first ``size`` bytes of a local disk differ from its copy.
 
-        A guest's trim marks all its free space as changed. Writing these zeroes would fill the replica.
+        If ``suspects`` are given, neither node reads other blocks. Raises ``KvorumError``.
         """
-        extents: list[Extent] = []
-        for change, is_trim in zip(changes, await asyncio.to_thread(_find_trims, disk, changes), strict=True):
-            end = change.offset + change.length
-            extents += await self.differences(job, disk, end, change.offset) if is_trim else [change]
-        return extents
+        comparison = self._comparison(
+            job, disk, size, all_blocks(size) if suspects is None else suspects, None
+        )
+        await self._compare(job, [comparison])
+        return extents_of(comparison.found, size)
 
-    async def differences(self, job: Job, disk: PointDisk, size: int, start: int = 0) -> list[Extent]:
-        """Returns the ranges from ``start`` to ``size`` in which a local disk differs from its copy.
+    async def comparison(
+        self, job: Job, point: PointInTime, key: str, size: int, suspects: BlockSet
+    ) -> Comparison:
+        """Returns a comparison of one of a point's disks with its replica, which has not begun."""
+        return self._comparison(job, point.disks[key], size, suspects, await self._allocation(point, key))
 
-        Raises ``KvorumError``.
-        """
-        extents: list[Extent] = []
-        for offset in range(start, size, COMPARED_BYTES):
-            length = min(COMPARED_BYTES, size - offset)
-            remote, local = await asyncio.gather(
-                self.call(job, "digests", key=disk.key, offset=offset, length=length),
-                asyncio.to_thread(_digests, disk, offset, length),
-            )
-            extents += differing(local, base64.b64decode(str(remote)), offset, size)
-            self.progress[job.id].compared += length
-        return extents
+    def _comparison(
+        self, job: Job, disk: PointDisk, size: int, suspects: BlockSet, allocated: BlockSet | None
+    ) -> Comparison:
+        remote = (OldSide if self.has_old_target(job) else RemoteSide)(partial(self.call, job))
+        local = LocalSide(partial(disk.open, recorded=False), allocated)
+        return Comparison(disk.key, size, suspects, local, remote)
+
+    async def _allocation(self, point: PointInTime, key: str) -> BlockSet | None:
+        """Returns the allocated blocks of a point's disk. QEMU drops the guest's trims during a point."""
+        if key in STATE_DISKS or point.disks[key].is_snapshot:
+            return None  # the point may have a copy or a snapshot of the volume
+        return await allocation(self._storages, _volume(point, key))
+
+    async def _compare(self, job: Job, comparisons: Sequence[Comparison]) -> None:
+        for each in comparisons:
+            await each.survey()
+        progress = self.progress[job.id]
+        progress.to_compare = sum(each.rest.size_bytes for each in comparisons)
+        progress.compared, progress.since = 0, time.monotonic()
+        for each in comparisons:
+            while not each.is_done:
+                progress.compared += await each.step()
 
     async def _send(
         self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]], fresh: Sequence[str]
@@ -411,10 +477,11 @@ class Sender:
         endpoint = msgspec.convert(await self.call(job, "open"), Endpoint, strict=False)
         progress, limiter = self.progress[job.id], RateLimiter(job.rate_bytes_s)
         progress.to_send = sum(extent.length for ranges in extents.values() for extent in ranges)
+        progress.since, follow = time.monotonic(), progress.copies.__setitem__
 
         async def send() -> int:
             async with self._connections.connect(endpoint, job.id) as path:
-                return await copy(point.disks, path, extents, limiter, endpoint.synced, fresh, progress.count)
+                return await copy(point.disks, path, extents, limiter, endpoint.synced, fresh, follow)
 
         reused, started_at = self._connections.has(endpoint, job.id), time.monotonic()
         try:
@@ -448,6 +515,24 @@ def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
     return send_mode(ready.replica, disk.key, fresh=disk.key in ready.fresh, incremental=incremental)
 
 
+def _is_bulk(ready: Ready, disk: PointDisk, base: str) -> bool:
+    return disk.is_estimate or _mode(ready, disk, base) is not Send.CHANGES
+
+
+def _drafted(draft: Draft | None, key: str, base: str) -> tuple[BlockSet, BlockSet] | None:
+    """Returns a disk's suspects and its unsent blocks, if the target's draft has them for ``base``."""
+    if draft is not None and draft.base == base and key in draft.suspects:
+        with contextlib.suppress(ValueError):
+            return BlockSet.unpack(draft.suspects[key]), BlockSet.unpack(draft.unsent.get(key, ""))
+    return None
+
+
+def _volume(point: PointInTime, key: str) -> VolumeId:
+    volume = point.config.disks[key].volume
+    assert volume is not None
+    return volume
+
+
 async def _all_data(disk: PointDisk) -> list[Extent]:
     return await asyncio.to_thread(_data_extents, disk, recorded=False)
 
@@ -477,29 +562,6 @@ def _wanted(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
         if not storages.config().get(disk.volume.storage).shared:
             disks[key] = disk
     return disks
-
-
-def differing(local: bytes, remote: bytes, offset: int, end: int) -> Iterable[Extent]:
-    """Yield the ranges in which a local disk differs from its remote copy. Does no I/O.
-
-    ``local`` and ``remote`` contain one digest per block, starting at ``offset``. Adjacent blocks that differ
-    are merged into one range.
-    """
-    last: Extent | None = None
-    for number in range(len(local) // DIGEST_BYTES):
-        digest = slice(number * DIGEST_BYTES, (number + 1) * DIGEST_BYTES)
-        if local[digest] == remote[digest]:
-            continue
-        start = offset + number * BLOCK_BYTES
-        length = min(BLOCK_BYTES, end - start)
-        if last is not None and last.offset + last.length == start:
-            last = last._replace(length=last.length + length)
-            continue
-        if last is not None:
-            yield last
-        last = Extent(start, length, True)
-    if last is not None:
-        yield last
 
 
 # Blocking functions, for threads
@@ -532,8 +594,3 @@ def _find_trims(disk: PointDisk, changes: Sequence[Extent]) -> list[bool]:
             )
             for change in changes
         ]
-
-
-def _digests(disk: PointDisk, offset: int, length: int) -> bytes:
-    with disk.open(recorded=False) as source:
-        return digests(source, offset, length)

@@ -18,6 +18,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests import storage_daemon
 from kvorum.guests.claims import guests_naming
+from kvorum.guests.copier import Export, Progress
 from kvorum.guests.migration import differences
 from kvorum.guests.rate import RateLimiter
 from kvorum.guests.registry import config_file
@@ -151,7 +152,7 @@ class StorageVolumes(Volumes):
 
     async def _copy_back(self, volume: VolumeId, name: str) -> None:
         """Give a volume a snapshot's content, where another program's newer snapshot forbids a rollback."""
-        volumes, progress = self._storages.volumes, differences.Progress()
+        volumes, progress = self._storages.volumes, Progress()
         size = await self._storages.of(volume).size(volume)
         async with contextlib.AsyncExitStack() as stack:
             source = await stack.enter_async_context(volumes.reading(volume, "a failover", name))
@@ -160,7 +161,7 @@ class StorageVolumes(Volumes):
             socket = Path(stack.enter_context(tempfile.TemporaryDirectory()), "nbd")
             await serve_locally(stack, socket, {"point": storage_daemon.node(source), "disk": writable})
             stack.callback(progress.stop.set)
-            point, disk = differences.Export(socket, "point"), differences.Export(socket, "disk")
+            point, disk = Export(socket, "point"), Export(socket, "disk")
             await asyncio.to_thread(differences.copy, point, disk, disk, size, None, RateLimiter(0), progress)
 
     async def delete_snapshot(self, volume: str, name: str) -> None:

@@ -10,7 +10,6 @@ import asyncio
 import base64
 import contextlib
 import functools
-import hashlib
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
@@ -27,7 +26,6 @@ from kvorum.guests.config.devices import render_size
 from kvorum.guests.configs import parse_config
 from kvorum.guests.migration import network
 from kvorum.guests.migration.transport import cluster_transport
-from kvorum.guests.point_in_time import NbdClient
 from kvorum.guests.registry import Registry, config_file
 from kvorum.guests.synchronous import nodes as session_nodes
 from kvorum.guests.transport.serving import (
@@ -36,14 +34,15 @@ from kvorum.guests.transport.serving import (
     Served,
     serve,
     serve_for_writing,
-    serve_locally,
 )
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.sync.target import SessionHost
+from kvorum.replication.transfer.comparison import LocalSide, old_digests, parse_query
 from kvorum.replication.transfer.disk_names import DiskNames
-from kvorum.replication.transfer.replica import PREFIX, Point, Replica, detoured
+from kvorum.replication.transfer.reading import Reading
+from kvorum.replication.transfer.replica import PREFIX, Draft, Point, Replica, detoured
 from kvorum.replication.transfer.replicas import (
     NO_SNAPSHOTS,
     Change,
@@ -60,7 +59,6 @@ from kvorum.store.node_versions import check_peers
 
 log = logging.getLogger(__name__)
 
-BLOCK_BYTES = 64 << 10
 CLOSE_S = 10.0
 KEEP_OPEN_S = 20.0
 """How long a replica's volumes stay open after a replication run.
@@ -73,8 +71,6 @@ WATCH_S = 10.0
 """How often the target checks that the volumes of its replicas still exist."""
 CHECK_S = 3600.0
 """How often the target lists the snapshots of its replicas between runs. Each list may take a process."""
-DIGEST_BYTES = 16
-"""Source and target compare disk blocks by their SHA-256 digests, shortened to this many bytes."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,6 +92,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The session in which the replica is in sync. The run then sends only the EFI disk and the TPM."""
     is_last: bool = False
     """Whether the guest has stopped, so that the restore point ends the session."""
+    base: str = ""
+    """The id of the point in time at which the source's dirty bitmaps began."""
 
 
 class Ready(msgspec.Struct, frozen=True, kw_only=True):
@@ -145,6 +143,7 @@ class Receiver:
         """A function that returns whether an operation on this node is using a given guest."""
         self._server_stacks: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
+        self._readings: dict[str, Reading] = {}
         self._opened = set[str]()
         """The jobs whose current run has opened the volumes for writing.
 
@@ -240,6 +239,7 @@ class Receiver:
     async def _prepare(self, blank: Replica, request: Request) -> Ready:
         """Give each disk a volume on which the run can build."""
         job, disks = request.job, {disk.key: disk for disk in request.disks}
+        await self.replicas.drop_draft(job, unless=request.base)
         has_changed = await self.replicas.check(job)
         if has_changed or not await self.replicas.is_ready(blank, disks, request.snapshots):
             await self.stop_serving(job)
@@ -396,24 +396,55 @@ class Receiver:
         replica = await self.replicas.current(job)
         return None if replica is None or self.is_earlier(replica) else replica
 
-    async def digests(self, job: str, key: str, offset: int, length: int) -> str:
-        """Returns the digests of the blocks in a range of the disk ``key``, concatenated and in base64.
+    async def base(self, job: str) -> str:
+        """Returns the ``Replica.base`` of a job's replica, or "". Raises ``KvorumError``."""
+        await self.until_free(int(job.partition("-")[0]))
+        return replica.base if (replica := await self.own_replica(job)) is not None else ""
 
-        Raises ``KvorumError``.
-        """
+    async def draft(self, job: str, draft: str) -> None:
+        """Record the present run's ``Draft``, which is given as JSON. Raises ``KvorumError``."""
+        try:
+            new = msgspec.json.decode(draft, type=Draft)
+        except msgspec.MsgspecError as error:
+            raise ReplicationError(f"replication job {job}: the request is invalid: {error}") from error
         async with self._locks[job]:
-            if job in self._served or job not in self._server_stacks:
-                await self.stop_serving(job)
-                stack = self._server_stacks[job] = contextlib.AsyncExitStack()
-                sources = await self._open_volumes(stack, await self._replica(job))
-                nodes = {key: storage_daemon.node(source) for key, source in sources.items()}
-                await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
+            if self._running(job).run != new.base:
+                raise ReplicationError(f"replication job {job}: another run has begun")
+            await self.replicas.set_draft(job, new)
 
-        def read() -> bytes:
-            with NbdClient(self._folder / f"{job}.nbd", key) as source:
-                return digests(source, offset, length)
+    async def data_blocks(self, job: str, query: str) -> str:
+        """Answers ``RemoteSide.data``. Raises ``KvorumError``."""
+        side = await self._side(job, (parsed := parse_query(query)).key)
+        return (await side.data(parsed)).pack()
 
-        return base64.b64encode(await asyncio.to_thread(read)).decode()
+    async def block_digests(self, job: str, query: str) -> str:
+        """Answers ``RemoteSide.digests``. Raises ``KvorumError``."""
+        side = await self._side(job, (parsed := parse_query(query)).key)
+        return base64.b64encode(await side.digests(parsed)).decode()
+
+    async def digests(self, job: str, key: str, offset: int, length: int) -> str:
+        """Answers a source with Kvorum 0.4, like ``block_digests``."""
+        async with self._locks[job]:
+            connect = functools.partial((await self._reading(job)).connect, key)
+        return base64.b64encode(await old_digests(connect, offset, length)).decode()
+
+    async def _side(self, job: str, key: str) -> LocalSide:
+        async with self._locks[job]:
+            reading, hosted = await self._reading(job), self.sessions.attached().get(job)
+            return await reading.side(
+                await self._replica(job), key, hosted.server.endpoint if hosted else None
+            )
+
+    async def _reading(self, job: str) -> Reading:
+        if job not in self._readings:
+            self._cancel_delayed_close(job)
+            await self.stop_serving(job)
+            stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+            reading = Reading(stack, self._storages, self._folder / f"{job}.nbd")
+            await reading.serve(await self._open_volumes(stack, await self._replica(job)))
+            await reading.flush()
+            self._readings[job] = reading
+        return self._readings[job]
 
     async def open(self, job: str) -> Endpoint:
         """Let the source node write to the replica's volumes. Raises ``KvorumError`` on failure.
@@ -456,7 +487,7 @@ class Receiver:
                 )
             stack = self._server_stacks[job] = contextlib.AsyncExitStack()
             stack.enter_context(self.replicas.holding(job, restore_point.id))
-            nodes = {}
+            sources = {}
             await self.replicas.forget_sizes(job)
             for key, name in restore_point.disks.items():
                 volume = VolumeId.parse(name)
@@ -466,8 +497,10 @@ class Receiver:
                     # The next run must undo this rollback by comparing all blocks. It does so for a stopped
                     # guest, which has no dirty bitmap. A running guest's bitmap would miss these changes.
                     await self.replicas.roll_back_volume(replica, name, restore_point)
-                nodes[key] = storage_daemon.node(source)
-            await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
+                sources[key] = source
+            self._readings[job] = Reading(stack, self._storages, self._folder / f"{job}.nbd")
+            await self._readings[job].serve(sources, is_point=True)
+            nodes = {key: storage_daemon.node(source) for key, source in sources.items()}
             return await serve(stack, self._address(), nodes, tls=self._tls(job))
 
     async def end(self, job: str) -> None:
@@ -680,6 +713,7 @@ class Receiver:
     async def stop_serving(self, job: str) -> None:
         """Close a replica's volumes. The caller holds the replica."""
         self._served.pop(job, None)
+        self._readings.pop(job, None)
         if stack := self._server_stacks.pop(job, None):
             await stack.aclose()
 
@@ -719,33 +753,3 @@ class Receiver:
         """
         subnet = self._transport().get("network", "")
         return network.serving_address(self._store, subnet, "replication", ReplicationError)
-
-
-def digests(source: NbdClient, offset: int, length: int) -> bytes:
-    """Returns the concatenated digests of the 64 KiB blocks in a range of a disk. This call blocks.
-
-    Holes are not read, so ``source`` must report allocation, not a dirty bitmap.
-    """
-    end, hashes = min(offset + length, source.size), []
-    data = {
-        block
-        for extent in source.extents(offset, end)
-        if extent.data
-        for block in range(
-            (extent.offset - offset) // BLOCK_BYTES,
-            -((offset - extent.offset - extent.length) // BLOCK_BYTES),
-        )
-    }
-    for block, position in enumerate(range(offset, end, BLOCK_BYTES)):
-        size = min(BLOCK_BYTES, source.size - position)
-        hashes.append(_digest(source.read(position, size)) if block in data else _digest_of_hole(size))
-    return b"".join(hashes)
-
-
-def _digest(block: bytes) -> bytes:
-    return hashlib.sha256(block).digest()[:DIGEST_BYTES]
-
-
-@functools.lru_cache(maxsize=8)
-def _digest_of_hole(size: int) -> bytes:
-    return _digest(bytes(size))

@@ -13,11 +13,13 @@ import errno
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Literal, NamedTuple
 
 import msgspec
 
-from kvorum.guests.nbd import NbdClient, NbdError
+from kvorum.guests.copier import Export, Progress, Writer
+from kvorum.guests.nbd import NbdError
 from kvorum.storage.errors import StorageError
 from kvorum.storage.imports.vmware.sparse import Piece, SparseFile
 from kvorum.storage.imports.vmware.vmdk import SECTOR, Disk, Extent
@@ -26,10 +28,6 @@ from kvorum.storage.kinds.esxi.https import Address, Connection, HostAway, Remot
 EXPORT = "import"
 _BLOCK_BYTES = 1 << 20
 _ZEROES, _EMPTY_BLOCK = bytes(4096), bytes(_BLOCK_BYTES)
-_FLUSH_BYTES = 256 << 20
-"""The most that is written between two flushes, so that a flush meets NBD's deadline on a slow storage."""
-_SMALLEST_WRITE_BYTES = 64 << 10
-"""What a smaller write counts as for that limit, because each one may cost a seek."""
 
 
 class Job(msgspec.Struct, frozen=True):
@@ -80,13 +78,12 @@ def split_at_zeroes(offset: int, data: bytes) -> Iterator[tuple[int, memoryview,
 
 
 class _Copy:
-    def __init__(self, job: Job, target: NbdClient) -> None:
+    def __init__(self, job: Job, target: Writer) -> None:
         self._job, self._target = job, target
         self._connection = Connection(job.address, job.cookie)
         self._sparse: SparseFile | None = None
         self._step = steps(job.disk)[0]
         self._file = RemoteFile(self._connection, self._step.extent.path)
-        self._unflushed_bytes = 0
         self._reported_at = self._allowed_at = time.monotonic()
 
     def check_headers(self) -> None:
@@ -105,7 +102,7 @@ class _Copy:
                 self._sparse = None
             for piece in self._pieces(part):
                 self._write(piece)
-            self._flush()  # the next step may write to the same places
+            self._target.flush()  # the next step may write to the same places
 
     def _pieces(self, part: range) -> Iterator[Piece]:
         if (extent := self._step.extent).type != "FLAT":
@@ -133,20 +130,14 @@ class _Copy:
             return  # a parent may be larger than its snapshot
         if piece.data is None:
             if not is_base:  # the target is new, and so has zeroes already
-                self._target.zero_behind(offset, length)
+                self._target.zero(offset, length)
             return
         for at, stretch, is_data in split_at_zeroes(offset, piece.data[:length]):
             if is_data:
-                self._target.write_behind(at, stretch)
+                self._target.write(at, stretch)
             elif not is_base:
-                self._target.zero_behind(at, len(stretch))
-        self._unflushed_bytes += max(length, _SMALLEST_WRITE_BYTES)
-        if self._unflushed_bytes >= _FLUSH_BYTES:
-            self._flush()
-
-    def _flush(self) -> None:
-        self._target.flush()
-        self._unflushed_bytes = 0
+                self._target.zero(at, len(stretch))
+        self._target.advance(offset + length)
 
 
 def _report(report: Report) -> None:
@@ -157,8 +148,8 @@ def _report(report: Report) -> None:
 def main() -> None:
     job = msgspec.json.decode(sys.stdin.buffer.readline(), type=Job)
     try:
-        with NbdClient(job.socket, EXPORT, max_writes=4) as target:
-            copy = _Copy(job, target)
+        with Export(Path(job.socket), EXPORT).open() as target:
+            copy = _Copy(job, Writer(target, Progress()))
             copy.check_headers()
             for line in sys.stdin.buffer:
                 copy.run(*msgspec.json.decode(line, type=tuple[int, int]))
