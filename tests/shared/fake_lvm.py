@@ -25,7 +25,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from kvorum.storage.kinds.lvm import commands, group, thick
+from kvorum.storage.images import stamps
+from kvorum.storage.kinds.lvm import commands, group, thick, thin_devices
 from kvorum.storage.kinds.lvm.base import LogicalStorage
 
 if TYPE_CHECKING:
@@ -88,6 +89,8 @@ class FakeLvm:
         monkeypatch.setattr(commands, "execute", self.execute)
         monkeypatch.setattr(group, "DEVICES", folder)
         monkeypatch.setattr(thick, "programs", SimpleNamespace(run=self._dmsetup))
+        monkeypatch.setattr(thin_devices, "stamp", lambda device: f"{stamps.take(device)}||0")
+        monkeypatch.setattr(thin_devices, "allocated_ranges", lambda device, record: _data_ranges(device))
         for kind in LogicalStorage.__subclasses__():
             monkeypatch.setattr(kind, "needed_programs", classmethod(lambda cls, entry: {}))
 
@@ -370,6 +373,16 @@ class FakeLvm:
     def _open_devices(self) -> set[str]:
         """Returns the paths that this process and QEMU's programs have open."""
         return {path for pid in os.listdir("/proc") if pid.isdigit() for path in _open_files(pid)}  # noqa: PTH208
+
+
+def _data_ranges(device: Path) -> list[tuple[int, int]]:
+    ranges, end = [], 0
+    with device.open("rb") as file, contextlib.suppress(OSError):  # no data follows
+        while True:
+            start = os.lseek(file.fileno(), end, os.SEEK_DATA)
+            end = os.lseek(file.fileno(), start, os.SEEK_HOLE)
+            ranges.append((start, end - start))
+    return ranges
 
 
 def _open_files(pid: str) -> Iterator[str]:

@@ -364,6 +364,49 @@ async def own_pool() -> None:
     sh(f"qemu-io -f raw -c 'read -P 7 0 {mib}M' {path}; vgchange -an own")
 
 
+async def thin_stamps() -> None:
+    kind = thin()
+    disk = await kind.allocate(100, 8 * MIB)
+    write(kind.path(disk), "first")
+    stamp = await kind.write_stamp(disk)
+    await kind.snapshot(disk, "one")
+    disk = await kind.hand_over(disk, 101)
+    path, reboot = kind.path(disk), f"vgchange -an {GROUP}"
+    assert read(path) == "first" and await kind.is_unwritten(disk, stamp)
+    sh(reboot)
+    assert await kind.is_unwritten(disk, stamp)
+    overwrite = f"echo other | dd of={path} conv=fsync status=none"
+    merge = f"lvconvert --merge {GROUP}/snap_{disk.name}_one"
+    for change in (overwrite, overwrite, merge, f"blkdiscard {path}", f"{overwrite} seek=4096; {reboot}"):
+        sh(change)
+        assert not await kind.is_unwritten(disk, stamp), change
+        stamp = await kind.write_stamp(disk)
+        assert await kind.is_unwritten(disk, stamp), change
+    await kind.free(disk)
+    await refused("does not exist", kind.is_unwritten(disk, stamp))
+
+
+async def thin_holes() -> None:
+    kind, block = thin(), 64 << 10
+    disk = await kind.allocate(100, 500 << 30)
+    assert await kind.data_ranges(disk) == []
+    wanted = [(0, 3 * block), (400 << 30, block)]
+    with kind.path(disk).open("r+b", buffering=0) as in_use:
+        for offset in (2 * block, 400 << 30, 0, block):
+            os.pwrite(in_use.fileno(), b"data", offset)
+            os.fsync(in_use.fileno())
+        await kind.snapshot(disk, "one")
+        assert [*await asyncio.gather(kind.data_ranges(disk), kind.data_ranges(disk))] == [wanted, wanted]
+    pool = f"{GROUP.replace('-', '--')}-data-tpool"
+    sh(f"dmsetup message {pool} 0 reserve_metadata_snap")  # as another program would
+    kind.status_blocking()
+    assert await kind.data_ranges(disk) is None and " - rw " not in sh(f"dmsetup status {pool}")
+    kind._metadata_record.write_text(pool)  # as a crash would leave it
+    sh(f"vgchange -an {GROUP}; vgchange -ay {GROUP}")
+    kind.status_blocking()
+    assert " - rw " in sh(f"dmsetup status {pool}") and not kind._metadata_record.exists()
+
+
 async def fakes_facts() -> None:
     import lvm_facts
 

@@ -17,7 +17,7 @@ WALK = SCRIPTS / "lvm_walk.py"
 RULES = Path(__file__).parents[3] / "packaging/kvorum-guest-disks.rules"
 LONG = (
     "adoption", "thin_crashes", "thick_crashes", "full_pool", "guests_signatures", "twenty_disks",
-    "other_node", "guests_group", "small_archive", "full_area", "own_pool",
+    "other_node", "guests_group", "small_archive", "full_area", "own_pool", "thin_stamps", "thin_holes",
 )  # fmt: skip
 
 

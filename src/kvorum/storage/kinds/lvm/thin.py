@@ -5,15 +5,19 @@ A snapshot and a linked clone are thin volumes too. They share blocks with their
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Mapping
+import logging
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage.disks import not_a_base_error
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import NoSpace, StorageError
+from kvorum.storage.host import device_stamps
 from kvorum.storage.kind import OnReserve, ignore_reservation
-from kvorum.storage.kinds.lvm import remedies
+from kvorum.storage.kinds.lvm import remedies, thin_devices
 from kvorum.storage.kinds.lvm.base import MARK, VGNAME, LogicalStorage, name_error, tag_options
 from kvorum.storage.kinds.lvm.report import ROLLBACK, Logical, Report, snapshot_volume
 from kvorum.storage.model import (
@@ -29,6 +33,8 @@ from kvorum.storage.model import (
 )
 from kvorum.storage.roles.clones import LinkedClones
 from kvorum.storage.roles.snapshots import Snapshots
+
+log = logging.getLogger(__name__)
 
 METADATA_LIMIT_PERCENT = 90
 """From this usage of its metadata, a pool gets no new disks or snapshots. Full metadata stops all writes."""
@@ -86,12 +92,41 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
         if pool.data_percent is None:
             self._activate_pool()
             pool = self.pool_in(self.read_blocking())
+        with contextlib.suppress(StorageError):  # the next status tries again
+            thin_devices.release_leftover(self._metadata_record)
         used = int(pool.size * (pool.data_percent or 0) / 100)
         return StorageStatus(total=pool.size, used=used, avail=pool.size - used)
 
     async def device_data_bytes(self, volume: VolumeId) -> int:
         disk = self._require(await self.read(), volume)
         return int(disk.size * (disk.data_percent or 0) / 100)
+
+    async def data_ranges(self, volume: VolumeId) -> Sequence[tuple[int, int]] | None:
+        try:
+            device = await self._active_device(volume)
+            return await asyncio.to_thread(thin_devices.allocated_ranges, device, self._metadata_record)
+        except StorageError as error:
+            log.warning("the holes of '%s' are unknown: %s", volume, error)
+            return None
+
+    async def write_stamp(self, volume: VolumeId) -> str:
+        device = await self._active_device(volume)
+        await asyncio.to_thread(device_stamps.sync, device)
+        return await asyncio.to_thread(thin_devices.stamp, device)
+
+    async def is_unwritten(self, volume: VolumeId, stamp: str) -> bool:
+        now = await asyncio.to_thread(thin_devices.stamp, await self._active_device(volume))
+        return device_stamps.shows_no_write(stamp, now)
+
+    async def _active_device(self, volume: VolumeId) -> Path:
+        if not await asyncio.to_thread(self.path(volume).exists):
+            self._require(await self.read(), volume)
+            await self.activate_volume(volume)
+        return self.path(volume)
+
+    @property
+    def _metadata_record(self) -> Path:
+        return self._resources.state_dir / f"thin-metadata@{self.group.name}@{self.pool}"
 
     def pool_in(self, report: Report) -> Logical:
         """Returns this storage's pool. Raises ``StorageError`` if the group lacks it."""

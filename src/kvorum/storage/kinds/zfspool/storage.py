@@ -32,7 +32,8 @@ from kvorum.storage.disks import (
 )
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import NoVolume, StorageError
-from kvorum.storage.host import in_use
+from kvorum.storage.host import device_stamps, in_use, programs
+from kvorum.storage.images import stamps
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.zfspool import foreign, zfs, zvols
 from kvorum.storage.kinds.zfspool.datasets import (
@@ -63,6 +64,8 @@ CONTROL_DEVICE = Path("/dev/zfs")
 _DISK_FILE = "disk.raw"
 _MARK = "kvorum:made"
 """The user property of the disks that Kvorum has made."""
+_STAMPED = ("guid", "volsize", "referenced", "logicalreferenced")
+"""The properties in a zvol's stamp. ``written#BOOKMARK`` would be exact, but a bookmark forbids rollbacks."""
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-(\d+)-")
 _POOL = re.compile(r"[A-Za-z][A-Za-z0-9_.:-]*(/[A-Za-z0-9_.:-]+)*")
 _DISK = re.compile(
@@ -345,6 +348,26 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
     async def device_data_bytes(self, volume: VolumeId) -> int:
         dataset = self._dataset(volume)
         return int((await asyncio.to_thread(zfs.properties, ("referenced",), dataset))[dataset]["referenced"])
+
+    async def write_stamp(self, volume: VolumeId) -> str:
+        await self._must_exist(volume)
+        if not self.zvols:
+            return await self.access(stamps.take, self.path(volume))
+        await self.access(device_stamps.sync, self.path(volume))
+        # The sizes count a write only when its transaction group is on disk.
+        await self.access(programs.run, ("zpool", "sync", self.pool.partition("/")[0]), zfs.DEADLINE_S)
+        return await asyncio.to_thread(self._zvol_stamp, volume)
+
+    async def is_unwritten(self, volume: VolumeId, stamp: str) -> bool:
+        await self._must_exist(volume)
+        if not self.zvols:
+            return await self.access(stamps.matches, self.path(volume), stamp)
+        return device_stamps.shows_no_write(stamp, await asyncio.to_thread(self._zvol_stamp, volume))
+
+    def _zvol_stamp(self, volume: VolumeId) -> str:
+        dataset = self._dataset(volume)
+        found = zfs.properties(_STAMPED, dataset)[dataset]
+        return device_stamps.take(self.path(volume), ":".join(("zvol", *(found[key] for key in _STAMPED))))
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         if not self.entry.holds_disks or (content and "images" not in content):
