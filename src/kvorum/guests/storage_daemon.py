@@ -13,6 +13,7 @@ import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any
 
 import msgspec
@@ -172,6 +173,7 @@ async def serving(
     objects: Sequence[str] = (),
     credentials: str = "",
     control: socket.socket | None = None,
+    bitmaps: Mapping[str, tuple[str, str]] = MappingProxyType({}),
 ) -> AsyncIterator[None]:
     """Run a qemu-storage-daemon that exports block nodes over NBD until the ``with`` block ends.
 
@@ -180,12 +182,14 @@ async def serving(
     - ``objects`` are additional QEMU objects, such as TLS keys.
     - ``credentials`` is the id of the TLS credentials that clients need.
     - ``control`` is one end of a socket pair for QMP commands.
+    - ``bitmaps`` maps exports to the block node and the name of a dirty bitmap that goes with them.
 
     The qemu-storage-daemon may fail, for example because it can't open an image. If the ``with`` block then
     raises ``GuestError``, the program's output is added to that error.
     """
     exports = [
         f"id={name},node-name={name},name={name},writable={'off' if options.get('read-only') else 'on'}"
+        + (",bitmaps.0.node={},bitmaps.0.name={}".format(*bitmaps[name]) if name in bitmaps else "")
         for name, options in nodes.items()
     ]
     # A listening socket for QMP is unreliable: QEMU 7.2 may break the handshake of a client that connects

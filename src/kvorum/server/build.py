@@ -99,12 +99,14 @@ from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
 from kvorum.guests.migration.target import Arrivals, Incoming
 from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.point_in_time.operations import TrackedOperations
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.registry import Registry
 from kvorum.guests.restoring import Restoring
 from kvorum.guests.running import Runner as GuestRunner
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.status import crashes
+from kvorum.guests.tracking.tracker import Tracker
 from kvorum.guests.vm import device_problems, emulation, paused
 from kvorum.guests.vm.change import Changes
 from kvorum.guests.vm.config import VmConfig, cpu_models
@@ -490,6 +492,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         host_devices=add(HostDevices, host_devices),
         is_synchronous=lambda vmid: sync_job(base.store, vmid) is not None,
         card_filter=_firewall(base, machine, lambda: manager),
+        tracker=Tracker(storages, state / "changes"),
     )
     manager: GuestManager = GuestManager(
         base.store,
@@ -497,13 +500,13 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         CLUSTER_FILES,
         _crashes(base),
         report_crash=base.report,
-        participants=lambda: [*participants(), points, arrivals, mounted],
+        participants=lambda: [*participants(), points, arrivals, mounted, tracked],
         runners=lambda: runners,
     )
     add(GuestManager, manager)
     base.services.checks.add(paused.CHECK, partial(paused.problems, manager))
     container_volumes = _container_volumes(base, starter)
-    mounted = MountedContainers(container_volumes)
+    mounted, tracked = MountedContainers(container_volumes), TrackedOperations(manager)
     restore = DiskReconciler(manager, storages).restore
     unfinished = add(
         Unfinished,
@@ -585,6 +588,7 @@ def _container_volumes(base: _Base, starter: QemuStarter) -> ContainerVolumes:
         base.paths.container_volumes,
         qemu_binary=lambda: starter.facts.binary,
         is_replicated=lambda vmid: bool(jobs_of(base.store, vmid)),
+        tracker=starter.tracker,
     )
     base.services.checks.add(volume_problems.CHECK, volume_problems.VolumeProblems(volumes).find)
     return base.services.add(ContainerVolumes, volumes)

@@ -27,6 +27,7 @@ from kvorum.guests.container.volumes.views import Export, Views
 from kvorum.guests.point_in_time import running
 from kvorum.guests.qemu import host_resources
 from kvorum.guests.qemu.process import Identity
+from kvorum.guests.tracking.tracker import Tracker
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
 from kvorum.store.memory import MemoryStore
@@ -53,7 +54,14 @@ def sh(script: str) -> str:
 
 @contextlib.asynccontextmanager
 async def daemon() -> AsyncIterator[ContainerVolumes]:
-    volumes = ContainerVolumes(STORAGES, OwnUser(), FOLDER, lambda: "qemu-system-x86_64", lambda vmid: False)
+    volumes = ContainerVolumes(
+        STORAGES,
+        OwnUser(),
+        FOLDER,
+        lambda: "qemu-system-x86_64",
+        lambda vmid: False,
+        Tracker(STORAGES, FOLDER.with_name("changes")),
+    )
     async with volumes.running():
         yield volumes
 

@@ -59,7 +59,7 @@ async def run():
     files, alone = RunFiles(Path("/run/guests")), lambda vmid, source: asyncio.sleep(0)
     starter = QemuStarter(
         Resources(), None, files, facts, kvm_test.find, alone, dict, AsyncMock(), lambda vmid: False,
-        AsyncMock(),
+        AsyncMock(), AsyncMock(),
     )
     print(json.dumps(await main()))
 """

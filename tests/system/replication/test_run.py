@@ -59,7 +59,7 @@ async def test_the_first_run_sends_all_data_and_the_next_only_the_difference(
     await replication.source.manager.stop(100)
     assert (await replication.run()).bytes == 2 * MIB
     assert replication.holds() == [[8] + [1] * 3 + [0] * 5 + [7] + [0] * 6] * 2
-    assert "(differences)" in replication.log.text
+    assert "(changes)" in replication.log.text
 
 
 @pytest.mark.parametrize("damage", ["marked as corrupt", "no header", "missing"])

@@ -237,16 +237,6 @@ async def test_a_container_that_is_stopped_while_its_data_is_sent_stays_off(
     assert config(cluster).document.file == "nodes/n2/lxc/200.conf" and not mounted(cluster, "n2")
 
 
-async def test_a_release_that_outlasts_a_cancelled_migration_is_complete(cluster: ThreeNodes) -> None:
-    await create(cluster)
-    await (volumes := cluster["n1"].service(ContainerVolumes)).attach(config(cluster), print)
-    async with volumes.lingering(200):
-        releasing = asyncio.create_task(volumes.release(200))
-        await asyncio.sleep(0)
-    await releasing
-    assert not volumes.attachments()
-
-
 async def test_a_container_starts_again_if_the_daemon_ends_during_its_migration(
     cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -48,6 +48,12 @@ class Participant:
     async def prepare(self, operation: Operation) -> None:
         """Get a guest ready for an operation that has passed all checks and holds the mutex."""
 
+    async def before_boot(self, operation: Operation) -> None:
+        """Get ready for the first write of a VM whose QEMU has opened its disks (``Operation.boots``)."""
+
+    async def finish(self, operation: Operation) -> None:
+        """Follow an operation that has ended or failed, and still holds the mutex."""
+
     async def commit_new_disks(self, operation: Operation, before: GuestConfig, after: GuestConfig) -> bool:
         """Write a configuration in which all disks are new, if that needs more. Returns whether it did."""
         return False
@@ -97,6 +103,13 @@ class Gate:
     def runs(self, vmid: int, kind: Kind) -> bool:
         """Returns whether a long job of this kind is running on a guest."""
         return any(job.operation.kind is kind for job in self._jobs.get(vmid, ()))
+
+    def needs_disks(self, operation: Operation) -> bool:
+        """Returns whether an operation uses its guest's disks. In doubt, it does."""
+        vmid, is_change = operation.vmid, operation.kind is Kind.CONFIGURE
+        with contextlib.suppress(KvorumError):
+            return operation.needs_disks(self._registry.config(vmid).settings if is_change else {})
+        return True
 
     def use_count(self, vmid: int) -> int:
         """Returns how many operations may have changed a guest's disks since the daemon started."""
@@ -191,11 +204,21 @@ class Gate:
             self._check_all(operation)
             if operation.may_write:
                 self._uses[operation.vmid] += 1
-            if operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE):
+            if self.needs_disks(operation):
                 await self._end_readers(operation)
-            for participant in self._participants():
-                await participant.prepare(operation)
-            yield
+            try:
+                for participant in self._participants():
+                    await participant.prepare(operation)
+                yield
+            finally:
+                for participant in self._participants():
+                    with contextlib.suppress(KvorumError):  # the operation's own result counts
+                        await participant.finish(operation)
+
+    async def before_boot(self, operation: Operation) -> None:
+        """Tell the participants that a start is about to run its guest. Raises ``KvorumError``."""
+        for participant in self._participants():
+            await participant.before_boot(operation)
 
     @contextlib.asynccontextmanager
     async def hold_or_pass_reader(self, operation: Operation) -> AsyncIterator[None]:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.config import Disk
+from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.registry import SUSPENDED
 
 BACKUP_LOCK = "backup"
@@ -71,6 +75,11 @@ class Rules:
     """Whether the kind may use disks beside a synchronous replica. Otherwise the guest leaves sync first."""
     types: tuple[GuestType, ...] = tuple(GuestType)
     """The types of guests that have the operation."""
+
+    @property
+    def uses_disks(self) -> bool:
+        """Whether the kind may change the disks, or needs them for itself."""
+        return self.disks in (Disks.USE, Disks.USE_AT_ONCE)
 
     @property
     def needs_primary(self) -> bool:
@@ -236,11 +245,29 @@ class Operation:
     @property
     def may_write(self) -> bool:
         """Whether the operation may change the guest's disks, or let the guest change them."""
-        uses_disks = self.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE)
-        return uses_disks and self.kind not in (Kind.BACKUP, Kind.CLONE) and not self.keeps_content
+        only_reads = self.kind in (Kind.BACKUP, Kind.CLONE)
+        return self.kind.rules.uses_disks and not (only_reads or self.keeps_content)
+
+    def needs_disks(self, settings: Mapping[str, str]) -> bool:
+        """Returns whether the operation uses the disks. Only ``CONFIGURE`` needs the guest's ``settings``."""
+        if self.kind is Kind.CLEAN_UP and self.removes:
+            return any(map(is_disk_key, self.removes))
+        if self.kind is not Kind.CONFIGURE:
+            return self.kind.rules.uses_disks
+        new = {**self.drives, **self.changes}
+        old = {key: settings[key] for key in settings.keys() & {*new, *self.removes}}
+        return self.destroys or any(
+            is_disk_key(key) and not _is_cd(text) for key, text in (*old.items(), *new.items())
+        )
 
     def may_run_beside(self, job: Operation) -> bool:
         """Returns whether this operation may run while the long job ``job`` goes on."""
         restarts_for_backup = self.kind is Kind.START and self.origin is job.origin is Origin.BACKUP
         is_other_reader = self.kind is job.kind is Kind.READ_DISKS and self.origin is not job.origin
         return self is job or restarts_for_backup or is_other_reader or self.kind in BESIDE[job.kind]
+
+
+def _is_cd(text: str) -> bool:
+    with contextlib.suppress(ValueError, KvorumError):
+        return Disk.parse(text).is_cdrom
+    return False

@@ -1,7 +1,6 @@
 """Migrates a running container: shuts it down, migrates it like a stopped guest, and starts it again.
 
-With a replica on the target, the data goes first. The container's QEMU outlives the shutdown, so that its
-dirty bitmaps tell the last changes.
+With a replica on the target, the data goes first, and only the last changes follow the shutdown.
 """
 
 from __future__ import annotations
@@ -13,7 +12,6 @@ from dataclasses import replace
 from functools import partial
 
 from kvorum.core.current_task import report_downtime
-from kvorum.guests.container.runner import volumes_of
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.restarts import Restarts
@@ -39,11 +37,10 @@ async def migrate(services: Services, restarts: Restarts, options: MigrationOpti
             if runs and options.origin is not Origin.HA:
                 start = await stack.enter_async_context(restarts.afterwards(vmid, log))
             stopped_at = time.monotonic()
-            async with volumes_of(manager).lingering(vmid):
-                if runs:
-                    log.line(f"shutting CT {vmid} down")
-                    await run_to_completion(manager.shutdown(shutdown, log.line))  # it can't be taken back
-                replica = await copies.renew(vmid, target, log) if replica else None
+            if runs:
+                log.line(f"shutting CT {vmid} down")
+                await run_to_completion(manager.shutdown(shutdown, log.line))  # it can't be taken back
+            replica = await copies.renew(vmid, target, log) if replica else None
         await migration.run_after_shutdown(replica, start and partial(_start_timed, start, stopped_at, log))
 
 

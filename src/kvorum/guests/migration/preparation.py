@@ -217,6 +217,9 @@ class Preparation:
                 key: str(Bases.of(self._storages.of(v)).name_as_base(v)) for key, v in session.volumes.items()
             }
         starter = self._manager.starter
+        await starter.tracker.begin_anew(
+            request.vmid, request.bitmap, {} if request.online else request.copies
+        )
         if not isinstance(config, VmConfig):
             await asyncio.to_thread(session.save)
             address, port = self.address(request), 0

@@ -15,10 +15,9 @@ replication use it like this::
 
 **Incremental reads.** If you pass a name such as ``tracker="replication-0"`` to ``take``, QEMU starts a dirty
 bitmap that records the guest's writes from this instant on. Store ``point.id`` together with the finished
-copy. Next time, call ``take(…, tracker="replication-0", base=THAT_ID)``. If QEMU still has the bitmap of that
-base point, ``disk.incremental`` is true, and ``extent.data`` is true only for the ranges that may have
-changed. A bitmap is lost when QEMU ends or the disk is moved. In that case ``incremental`` is false, and the
-whole disk must be read.
+copy. Next time, call ``take(…, tracker="replication-0", base=THAT_ID)``. If the changes since then are
+known, ``disk.incremental`` is true, and ``extent.data`` is true only for the ranges that may have changed.
+``guests.tracking`` keeps them across a stop. Otherwise the whole disk must be read.
 
 **The guest does not depend on the reader.** Before the guest overwrites a block, QEMU copies the old content
 to a scratch file on this node. If the scratch file runs out of space or a copy takes 25 s, the point in time

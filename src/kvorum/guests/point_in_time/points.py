@@ -4,23 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import os
 import secrets
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Any, TypeVar
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.core.waiting import until_done
 from kvorum.guests import storage_daemon
+from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.guests.config.drives import is_cloudinit, is_foreign
 from kvorum.guests.container.runner import attachment_of, disk_host, volumes_of
 from kvorum.guests.container.volumes import freezing
 from kvorum.guests.container.volumes.attachment import Attachment
@@ -34,11 +38,14 @@ from kvorum.guests.point_in_time import failure, running
 from kvorum.guests.point_in_time.snapshots import PointSnapshots
 from kvorum.guests.qemu import nbd_server
 from kvorum.guests.qemu.disk_host import DiskHost
+from kvorum.guests.qemu.empty_images import with_bitmap
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nbd_server import SOCKET
 from kvorum.guests.snapshots.quiesce import Quiesce
+from kvorum.guests.tracking import at_rest
+from kvorum.guests.tracking.record import REPLICATION, Changes, Reading
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages
+from kvorum.storage import Source, Storages
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
 
@@ -53,6 +60,8 @@ QEMU_EXIT_WAIT_S = 0.5
 DiskFilter = Callable[[str, Disk], bool]
 WATCH_S = 1.0
 END_TRIES = 3
+SAMPLES = 3
+"""From so many changed ranges, the first and the last block become samples."""
 MIN_FREE_FRACTION = 0.05
 MIN_FREE_BYTES = 1 << 30
 """The space that must stay free on a file system with scratch files.
@@ -157,6 +166,9 @@ class _ActivePoint:
         self.point = point
         self.guest = guest
         self.layer = layer
+        self.reading = Reading("", "", point.id)
+        self.changes: Mapping[str, Changes] = {}
+        """What the tracker knows about each disk's changes since the reader's base."""
         self.has_begun = asyncio.Event()
         self.cleanup = contextlib.AsyncExitStack()
         self.scratch: list[IO[bytes]] = []
@@ -189,6 +201,7 @@ class PointsInTime(Participant):
         self._manager = manager
         self._storages = storages
         self._scratch = scratch
+        self.tracker = manager.starter.tracker
         self._active: dict[tuple[int, running.Layer], _ActivePoint] = {}
         self._changing = KeyedLocks[int]()
         """Held while the block nodes of a guest's points are added or removed."""
@@ -232,6 +245,8 @@ class PointsInTime(Participant):
         wanted: Callable[[str, Disk], bool] = lambda key, disk: True,
         tracker: str = "",
         base: str = "",
+        history: int = 1,
+        sends_nothing: bool = False,
     ) -> AsyncIterator[PointInTime]:
         """Provide a point in time: a frozen view of the guest's disks, readable inside the ``with`` block.
 
@@ -239,7 +254,7 @@ class PointsInTime(Participant):
 
         ``tracker`` and ``base`` are for incremental reads. With a name in ``tracker``, QEMU records the
         guest's writes from now on. To read only what has changed, pass the same name next time, with this
-        point's ``id`` as ``base``.
+        point's ``id`` as ``base``. For ``history`` and ``sends_nothing``, see ``Reading``.
 
         Raises ``GuestLocked`` while another reader of the same ``origin`` uses the disks, and when
         the point has given way to another operation. Raises ``GuestError`` if the point can't be taken or
@@ -249,14 +264,15 @@ class PointsInTime(Participant):
             task_log.line(f"waiting until the backup has restarted {self._manager.label(vmid)}")
             await restart.wait()
         operation = Operation(Kind.READ_DISKS, vmid, origin, purpose)
-        async with self._open(await self._begin(operation, task_log, wanted, tracker, base)) as point:
+        reading = Reading(tracker, base, "", history, sends_nothing)
+        async with self._open(await self._begin(operation, task_log, wanted, reading)) as point:
             yield point
 
     @contextlib.asynccontextmanager
     async def take_held(self, vmid: int, purpose: str, task_log: TaskLog) -> AsyncIterator[PointInTime]:
         """Like ``take``, for an operation that holds the guest, and so has ended all other readers."""
         active = await self._new(vmid, purpose, running.BACKUP)
-        await self._capture(active, task_log, lambda key, disk: True, "", "")
+        await self._capture(active, task_log, lambda key, disk: True)
         async with self._open(active) as point:
             yield point
 
@@ -305,9 +321,13 @@ class PointsInTime(Participant):
 
         Raises ``GuestError``.
         """
+        await self.tracker.edit(vmid, lambda record: record.without_reader(tracker))
         guest = self._manager.running(vmid)
         if guest is not None and not guest.hang and (host := await disk_host(self._manager, vmid)):
             await running.forget(host.monitor, list(host.drives), tracker)
+            async with self._changing[vmid]:
+                if not any(track.is_replicated for track in (await self.tracker.record(vmid)).disks.values()):
+                    await self.tracker.end_logs(host)
 
     async def remove_stale_nodes(self, guest: RunningGuest) -> None:
         """Remove the QEMU block nodes of any ``PointInTime`` that an earlier run of the daemon left behind.
@@ -316,6 +336,7 @@ class PointsInTime(Participant):
         """
         if not guest.record.incoming:
             await self._end(guest)
+            await self.tracker.attached(guest)
 
     async def _sweep(self, task_log: Log | None) -> None:
         """Remove the block nodes that an earlier daemon has left in the QEMUs of containers."""
@@ -326,16 +347,18 @@ class PointsInTime(Participant):
             with contextlib.suppress(KvorumError):  # ``prepare`` tries again
                 if host := await disk_host(self._manager, guest.vmid):
                     await self._end(host)
+                    await self.tracker.attached(host)
 
     async def _begin(
-        self, operation: Operation, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
+        self, operation: Operation, task_log: TaskLog, wanted: DiskFilter, reading: Reading
     ) -> _ActivePoint:
         vmid, purpose, gate = operation.vmid, operation.purpose, self._manager.gate
         async with gate.hold(operation):
             layer = running.BACKUP if operation.origin is Origin.BACKUP else running.REPLICATION
             active = await self._new(vmid, purpose, layer)
             active.cleanup.enter_context(gate.job(operation, lambda reason: self._give_way(active, reason)))
-            await self._capture(active, task_log, wanted, tracker, base)
+            active.reading = reading._replace(point=active.point.id)
+            await self._capture(active, task_log, wanted)
             return active
 
     async def _new(self, vmid: int, purpose: str, layer: running.Layer) -> _ActivePoint:
@@ -349,9 +372,7 @@ class PointsInTime(Participant):
         active = self._active[vmid, layer] = _ActivePoint(point, host, layer)
         return active
 
-    async def _capture(
-        self, active: _ActivePoint, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
-    ) -> None:
+    async def _capture(self, active: _ActivePoint, task_log: TaskLog, wanted: DiskFilter) -> None:
         vmid = active.point.vmid
         disks = {
             key: disk for key, disk in active.point.config.disks.items()
@@ -360,20 +381,42 @@ class PointsInTime(Participant):
         try:
             if (guest := self._manager.vm(vmid)) is not None:
                 async with self._changing[vmid]:
-                    await self._begin_running(active, guest, disks, task_log, tracker, base)
+                    await self._begin_running(active, guest, disks, task_log)
             elif (attachment := attachment_of(self._manager, vmid)) is not None:
                 async with self._changing[vmid]:
-                    await self._begin_mounted(active, attachment, disks, task_log, tracker, base)
+                    await self._begin_mounted(active, attachment, disks, task_log)
             else:
                 self._check_at_rest(active.point.config)
                 if active.layer == running.REPLICATION:  # a backup may still save what can be read
                     await disk_faults.check_before_replication(self._storages, active.point.config, disks)
+                await self._track(active, None, disks)
                 await self._serve(active, disks)
+            await self._describe(active)
         except BaseException:
             await asyncio.shield(self._close(active))
             raise
         finally:
             active.has_begun.set()
+
+    async def _track(self, active: _ActivePoint, host: DiskHost | None, keys: Iterable[str]) -> None:
+        """Begin the reader's next base. The EFI disk and the TPM are too small to be worth it."""
+        config = active.point.config
+        own = (
+            key for key in keys if key not in STATE_DISKS and not is_foreign(config.vmid, config.disks[key])
+        )
+        volumes = {key: config.disks[key].file for key in own}
+        if active.reading.reader:
+            active.changes = await self.tracker.read(config.vmid, active.reading, volumes, host)
+
+    async def _describe(self, active: _ActivePoint) -> None:
+        """Mark the estimates among the bitmaps, and take the samples by which a disk later shows its age."""
+        disks, samples = active.point.disks, {}
+        for key, changes in active.changes.items():
+            disks[key] = replace(disks[key], is_estimate=changes.is_estimate)
+            if changes.packed and active.reading.reader.startswith(REPLICATION):
+                with contextlib.suppress(NbdError):  # the reader reports that
+                    samples[key] = await asyncio.to_thread(_samples, disks[key], changes.blocks)
+        await self.tracker.add_samples(active.point.vmid, samples)
 
     def _check_at_rest(self, config: GuestConfig) -> None:
         """Raise ``GuestLocked`` if the kernel may write to a guest's volumes. No lock would tell a reader."""
@@ -402,20 +445,35 @@ class PointsInTime(Participant):
             assert disk.volume is not None
             reading = self._storages.volumes.reading(disk.volume, _USER, snapshot)
             nodes[key] = storage_daemon.node(await active.cleanup.enter_async_context(reading))
-        await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes))
-        active.point.disks.update({key: PointDisk(key, path, is_snapshot=bool(snapshot)) for key in disks})
+        bitmaps, bitmap = {}, active.reading.old
+        for key in active.changes.keys() & disks.keys():
+            image = files.path(vmid, f"{name}-{key}")
+            active.cleanup.callback(image.unlink, missing_ok=True)
+            with contextlib.suppress(OSError):  # the reader then compares the disk
+                await durable.in_thread(durable.write, image, with_bitmap(bitmap, active.changes[key].blocks))
+                nodes[f"changes-{key}"] = storage_daemon.node(Source(image, "qcow2"))
+                bitmaps[key] = f"changes-{key}", bitmap
+        await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes, bitmaps=bitmaps))
+        active.point.disks.update(
+            {
+                key: PointDisk(key, path, bitmap if key in bitmaps else "", is_snapshot=bool(snapshot))
+                for key in disks
+            }
+        )
 
     async def _base_bitmaps(
-        self, active: _ActivePoint, host: DiskHost, keys: Sequence[str], tracker: str, base: str
+        self, active: _ActivePoint, host: DiskHost, keys: Sequence[str]
     ) -> dict[str, str]:
         """Clear away what earlier points have left. Returns the bitmap of each disk that has the base's."""
         other = self._active.get((host.vmid, active.layer.other))
         if other is not None and other.point.ended.is_set():  # its clean-up may still wait for its turn
             await running.end(host, [other.layer], self._manager.starter.files.path(host.vmid, SOCKET))
-        if not tracker:
+        if not (reading := active.reading).reader:
             return {}
-        bitmap = f"{tracker}.{base}" if base else ""
-        return dict.fromkeys(await running.forget(host.monitor, keys, tracker, bitmap), bitmap)
+        await self._track(active, host, keys)
+        return dict.fromkeys(
+            await running.forget(host.monitor, keys, reading.reader, reading.old), reading.old
+        )
 
     async def _begin_mounted(
         self,
@@ -423,8 +481,6 @@ class PointsInTime(Participant):
         attachment: Attachment,
         disks: Mapping[str, Disk],
         task_log: TaskLog,
-        tracker: str,
-        base: str,
     ) -> None:
         """Capture a running container's volumes: the served ones in QEMU, and the others in snapshots."""
         point, host, mounted = active.point, active.guest, attachment.mounted
@@ -438,9 +494,9 @@ class PointsInTime(Participant):
             name = await active.cleanup.enter_async_context(named)
         bitmaps, switch = {}, None
         if host is not None and served:
-            bitmaps = await self._base_bitmaps(active, host, served, tracker, base)
+            bitmaps = await self._base_bitmaps(active, host, served)
             active.cleanup.push_async_callback(self._end, host)
-            bitmap = f"{tracker}.{point.id}" if tracker else ""
+            bitmap = active.reading.new if active.reading.reader else ""
             switch = await running.prepare_served(
                 host, active.layer, served, self._scratch, active.scratch, bitmap
             )
@@ -471,14 +527,12 @@ class PointsInTime(Participant):
         guest: RunningGuest,
         disks: Mapping[str, Disk],
         task_log: TaskLog,
-        tracker: str,
-        base: str,
     ) -> None:
         point, keys = active.point, [key for key in disks if key != "tpmstate0"]
         other = self._active.get((point.vmid, active.layer.other))
         is_beside = other is not None and other.guest is guest and not other.point.ended.is_set()
         exported = list(other.point.disks.values()) if other is not None and is_beside else []
-        base_bitmaps = await self._base_bitmaps(active, guest, keys, tracker, base)
+        base_bitmaps = await self._base_bitmaps(active, guest, keys)
         tpm = disks["tpmstate0"].volume if "tpmstate0" in disks else None
         tpm_state = None
         if tpm is not None:
@@ -488,7 +542,7 @@ class PointsInTime(Participant):
         async with Quiesce(self._manager, guest, task_log) as quiesce:
             await running.begin(
                 guest, active.layer, keys, self._scratch, active.scratch, quiesce,
-                f"{tracker}.{point.id}" if tracker else "",
+                active.reading.new if active.reading.reader else "",
                 tpm_state,
             )  # fmt: skip
             point.at = time.time()
@@ -569,6 +623,15 @@ class PointsInTime(Participant):
             return failure.unreadable(error)
         scratch_error = await asyncio.to_thread(failure.write_error, active.scratch[0].fileno())
         return failure.not_preserved(self._scratch, scratch_error, time.monotonic() - active.began)
+
+
+def _samples(disk: PointDisk, changed: BlockSet) -> dict[int, str]:
+    """Returns the digests of a few of the changed blocks. This call blocks."""
+    ranges = list(itertools.islice(changed.ranges(), 10_000))
+    chosen = ranges[:: -(-len(ranges) // SAMPLES)]
+    offsets = {end for at, size in chosen for end in (at, at + size - BLOCK_BYTES)}
+    with disk.open(recorded=False) as source:
+        return at_rest.digests(source, offsets)
 
 
 async def _nothing_pending() -> list[Pending]:

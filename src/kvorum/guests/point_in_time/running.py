@@ -33,11 +33,13 @@ from typing import IO, Any, NamedTuple
 from kvorum.core import durable
 from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.qemu import block_nodes, nbd_server
+from kvorum.guests.qemu.dirty_bitmaps import adding, recording
 from kvorum.guests.qemu.disk_host import Command, DiskHost
 from kvorum.guests.qemu.disks import fd_set
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.snapshots.quiesce import Quiesce
+from kvorum.guests.tracking import intent_log
 
 COPY_DEADLINE_S = 25
 """How long a guest's write may wait while QEMU copies the data that the write will overwrite.
@@ -46,7 +48,6 @@ If copying takes longer, the write goes ahead, and the point-in-time view of the
 time covers the whole request, including the read from the guest's disk. It is shorter than the 30 s after
 which Linux aborts a request to a SCSI or SATA disk.
 """
-GRANULARITY_BYTES = 64 << 10
 _UNCONNECTED = b"01"
 """The state of a listening socket in /proc/net/unix (proc_net(5))."""
 _FIRST_FD_SET = 20_000
@@ -97,14 +98,12 @@ async def begin(
     stacked = _keys_of(await guest.used_nodes(), layer.other.filter) & {*keys}
     disks = dict(await block_nodes.inserted(monitor, [key for key in keys if key not in stacked]))
     existing = await block_nodes.query_nodes(monitor) if stacked else {}
-    disks |= {key: existing[_disk_node(existing, key)] for key in stacked}
+    disks |= {key: existing[block_nodes.disk_node(existing, key)] for key in stacked}
     nodes = {key: str(disk["node-name"]) for key, disk in disks.items()}
-    bases = dict(nodes)
     if guest.record.synchronous:  # QEMU can't put a switch below a filter later
         async with guest.rewiring:
-            switched = await block_nodes.add_switches(monitor, {*keys} - stacked - {"efidisk0"})
-        bases |= {key: block_nodes.switch_name(node) for key, node in switched.items()}
-    await _add_filters(guest, layer, disks, stacked, bases, scratch, files)
+            await block_nodes.add_switches(monitor, {*keys} - stacked - {"efidisk0"})
+    await _add_filters(guest, layer, disks, stacked, scratch, files)
     written = {*await block_nodes.with_device(monitor, keys), *stacked} if "efidisk0" in keys else keys
     await quiesce.freeze()
     commands = [*(guest.using(key, layer.filter + key) for key in written), *_tracking(nodes, bitmap_name)]
@@ -124,10 +123,8 @@ async def prepare_served(
     """Like ``begin``, for a container's volumes. Returns the last step, which needs frozen file systems."""
     stacked = _keys_of(await host.used_nodes(), layer.other.filter) & {*keys}
     existing = await block_nodes.query_nodes(host.monitor)
-    nodes = {key: _disk_node(existing, key) for key in keys}
-    await _add_filters(
-        host, layer, {key: existing[nodes[key]] for key in keys}, stacked, nodes, scratch, files
-    )
+    nodes = {key: block_nodes.disk_node(existing, key) for key in keys}
+    await _add_filters(host, layer, {key: existing[nodes[key]] for key in keys}, stacked, scratch, files)
     commands = [*_tracking(nodes, bitmap_name), *(host.using(key, layer.filter + key) for key in keys)]
     return partial(_execute, host.monitor, commands)
 
@@ -137,18 +134,26 @@ async def _add_filters(
     layer: Layer,
     disks: Mapping[str, Mapping[str, Any]],
     stacked: Collection[str],
-    bases: Mapping[str, str],
     scratch: Path,
     files: list[IO[bytes]],
 ) -> None:
     """Give each disk a filter that nothing uses yet: above its base, or above the other layer's filter."""
-    monitor = guest.monitor
+    monitor, used = guest.monitor, await guest.used_nodes()
+    existing = await block_nodes.query_nodes(monitor)
     for key, disk in disks.items():
+        own = [
+            str(disk["node-name"]),
+            block_nodes.base_node(existing, key),
+            *intent_log.filters(existing, key),
+        ]
+        base = next((name for name in own if name in used), own[0])
+        for stale in () if key in stacked else {*own[2:]} - {base}:  # ``end`` must find only one log
+            await monitor.execute("blockdev-del", {"node-name": stale})
         await _add_file(files, _scratch_file, scratch, int(disk["image"]["virtual-size"]))
         filter_node = {
             "driver": "copy-before-write",
             "node-name": layer.filter + key,
-            "file": layer.link + key if key in stacked else bases[key],
+            "file": layer.link + key if key in stacked else base,
             "target": layer.scratch + key,
             # Drop the guest's trims, which a disk may always do. Otherwise QEMU would first copy each trimmed
             # range, and one fstrim covers all free space of a file system.
@@ -163,10 +168,7 @@ async def _add_filters(
 
 def _tracking(nodes: Mapping[str, str], name: str) -> list[Command]:
     """Returns the command that gives these block nodes the dirty bitmap ``name``, unless that is empty."""
-    bitmap = {"name": name, "granularity": GRANULARITY_BYTES}
-    actions = [
-        {"type": "block-dirty-bitmap-add", "data": {"node": node, **bitmap}} for node in nodes.values()
-    ]
+    actions = [adding(node, name) for node in nodes.values()]
     return [("transaction", {"actions": actions})] if name else []
 
 
@@ -187,7 +189,7 @@ async def export(guest: DiskHost, layer: Layer, names: Mapping[str, str], bitmap
         # The view itself rejects writes. The export is writable only because ``NbdClient.forget`` needs trim.
         arguments["writable"] = key != "tpmstate0"
         if key in bitmaps:
-            arguments["bitmaps"] = [{"node": _disk_node(nodes, key), "name": bitmaps[key]}]
+            arguments["bitmaps"] = [{"node": block_nodes.disk_node(nodes, key), "name": bitmaps[key]}]
         commands.append(("block-export-add", arguments))
     await _execute(guest.monitor, commands)
 
@@ -295,7 +297,7 @@ async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, keep: str 
     nodes = await block_nodes.query_nodes(monitor)
     bitmaps = _dirty_bitmaps(nodes, keys)
     old = [
-        {"node": _disk_node(nodes, key), "name": name}
+        {"node": block_nodes.disk_node(nodes, key), "name": name}
         for key, names in bitmaps.items()
         for name in names
         if name.startswith(f"{tracker}.") and name != keep
@@ -305,15 +307,10 @@ async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, keep: str 
 
 
 def _dirty_bitmaps(nodes: Mapping[str, Mapping[str, Any]], keys: Sequence[str]) -> dict[str, dict[str, int]]:
-    by_disk: dict[str, dict[str, int]] = {}
-    for key in keys:
-        node = next((nodes[name] for name in block_nodes.names(key) if name in nodes), {})
-        bitmaps: Sequence[Mapping[str, Any]] = node.get("dirty-bitmaps", ())
-        by_disk[key] = {
-            str(bitmap.get("name", "")): int(bitmap.get("count", 0)) for bitmap in bitmaps
-            if bitmap.get("recording") and not bitmap.get("inconsistent")
-        }  # fmt: skip
-    return by_disk
+    return {
+        key: recording(next((nodes[name] for name in block_nodes.names(key) if name in nodes), {}))
+        for key in keys
+    }
 
 
 async def _execute(monitor: Monitor, commands: Sequence[Command]) -> None:
@@ -328,17 +325,8 @@ def _delete_commands(nodes: Collection[str], prefix: str) -> list[Command]:
 
 
 def _base_node(nodes: Collection[str], key: str) -> str:
-    """Returns the block node on which the lowest filter lies: the disk's switch, or else the disk."""
-    disk = block_nodes.below_switch(nodes, key)
-    return block_nodes.switch_name(disk) if disk else _disk_node(nodes, key)
-
-
-def _disk_node(nodes: Collection[str], key: str) -> str:
-    """Returns the name of the block node that holds a disk's data, ignoring any filter above it."""
-    for name in block_nodes.names(key):
-        if name in nodes:
-            return name
-    raise GuestError(f"QEMU no longer has the disk '{key}'")
+    """Returns the block node on which the lowest filter lies: the disk's log, its switch, or the disk."""
+    return next(iter(intent_log.filters(nodes, key)), "") or block_nodes.base_node(nodes, key)
 
 
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *commands: Command) -> None:

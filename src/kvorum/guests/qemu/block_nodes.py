@@ -25,6 +25,8 @@ from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.synchronous.nodes import Node, Part, raw
 from kvorum.storage.images.protocol import RbdAddress
 
+LOG_FILTER = "log-filter-"
+"""The prefix of the filter above a replicated disk and its switch (``tracking.intent_log``)."""
 _SWITCH = "sync-"
 _DEVICES = {"efidisk0": "/machine/system.flash1"}
 
@@ -89,13 +91,27 @@ def below_switch(nodes: Collection[str], key: str) -> str:
     return next((name for name in names(key) if switch_name(name) in nodes), "")
 
 
+def disk_node(nodes: Collection[str], key: str) -> str:
+    """Returns the block node that holds a disk's data, ignoring all above it. Raises ``GuestError``."""
+    for name in names(key):
+        if name in nodes:
+            return name
+    raise GuestError(f"QEMU no longer has the disk '{key}'")
+
+
+def base_node(nodes: Collection[str], key: str) -> str:
+    """Returns the block node on which the lowest filter lies: the disk's switch, or else the disk."""
+    disk = below_switch(nodes, key)
+    return switch_name(disk) if disk else disk_node(nodes, key)
+
+
 def set_drive_arguments(key: str, node: str) -> dict[str, object]:
     """Returns the arguments of the ``qom-set`` that makes a disk's device use another block node."""
     return {"path": _DEVICES.get(key, f"/machine/peripheral/{key}"), "property": "drive", "value": node}
 
 
 async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping[str, Any]]:
-    """Returns the ``inserted`` entry of ``query-block`` for each disk in ``keys``, ignoring a switch.
+    """Returns the ``inserted`` entry of ``query-block`` for each disk in ``keys``, below a switch or a log.
 
     Raises ``GuestError`` if QEMU lacks one of the disks.
     """
@@ -107,6 +123,9 @@ async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping
             disk = (await query_nodes(monitor)).get(node_name(key))
         if disk is not None and disk["node-name"].startswith(_SWITCH):
             disk = (await query_nodes(monitor))[disk["node-name"].removeprefix(_SWITCH)]
+        if disk is not None and disk["node-name"].startswith(LOG_FILTER):
+            nodes = await query_nodes(monitor)
+            disk = nodes[disk_node(nodes, key)]
         if disk is None:
             raise GuestError(
                 f"the running VM has no disk '{key}'; if its configuration has one, stop and start the VM"

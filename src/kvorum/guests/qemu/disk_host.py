@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from kvorum.guests.qemu.process import Process
@@ -43,3 +44,9 @@ class DiskHost(Protocol):
 
     async def root_node(self, key: str) -> str:
         """Returns the block node that QEMU's commands for a disk's snapshots must name."""
+
+    def inserting_filter(self, key: str) -> AbstractAsyncContextManager[None]:
+        """Get a disk ready for a filter, which the block puts above it."""
+
+    async def keep_bitmaps(self) -> None:
+        """Have the ``PERIOD`` bitmaps read at QEMU's orderly end."""

@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import AsyncIterator, Mapping
 
+from kvorum.guests.block_set import BlockSet
 from kvorum.guests.config import Disk, Nic
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.obstacles import Obstacle
-from kvorum.guests.qemu import block_nodes, io_errors
+from kvorum.guests.qemu import block_nodes, dirty_bitmaps, io_errors
 from kvorum.guests.qemu.disk_host import Command
 from kvorum.guests.qemu.heartbeat import run_heartbeat
 from kvorum.guests.qemu.memory_statistics import MemoryStatistics
@@ -28,6 +30,7 @@ log = logging.getLogger(__name__)
 
 QUIT_DEADLINE_S = 3.0
 KILL_DEADLINE_S = 10.0
+BITMAPS_DEADLINE_S = 3.0
 _STATUS_EVENTS = {
     "STOP": "paused",
     "RESUME": "running",
@@ -73,6 +76,13 @@ class RunningGuest:
         """Whether a write to the guest's synchronous replica has failed. Only the release may then resume."""
         self.rewiring = asyncio.Lock()
         """Held by whoever changes the block graph beside another operation, as a point in time does."""
+        self.has_shut_down = asyncio.Event()
+        """Set when the guest has switched itself off. After ``keep_bitmaps``, QEMU waits for ``stop``."""
+        self._keeps_bitmaps = False
+        self._last_bitmaps: Mapping[str, BlockSet] = {}
+        self._has_run = True
+        """Whether the guest may have written since ``stop`` has paused it."""
+        self._stopping = asyncio.Lock()
         self.balloon_mib = 0
         """The size that this daemon last asked the guest to have; 0 if it has not asked."""
         self.lacks: dict[str, Obstacle] = {}
@@ -129,7 +139,7 @@ class RunningGuest:
 
     @property
     def version(self) -> str:
-        """See ``DiskHost``, also for the next five members."""
+        """See ``DiskHost``, also for the next seven members."""
         return self.record.version
 
     @property
@@ -155,6 +165,34 @@ class RunningGuest:
         """Returns a disk's block node, after removing its switch."""
         return await block_nodes.uncovered(self.monitor, key)
 
+    @contextlib.asynccontextmanager
+    async def inserting_filter(self, key: str) -> AsyncIterator[None]:
+        """QEMU can't put a switch below a filter later."""
+        async with self.rewiring:
+            if self.record.synchronous:
+                await block_nodes.add_switches(self.monitor, [key])
+        yield
+
+    async def keep_bitmaps(self) -> None:
+        """Let QEMU outlive its guest."""
+        if not self._has_run:
+            raise QmpLost(f"VM {self.vmid}: QEMU is ending")
+        if not self._keeps_bitmaps:
+            await self.monitor.execute("set-action", {"shutdown": "pause"})
+            self._keeps_bitmaps = True
+
+    @property
+    def last_bitmaps(self) -> Mapping[str, BlockSet]:
+        """After QEMU's end: its ``PERIOD`` bitmaps, if they are whole, and if each write has succeeded."""
+        return {} if self._has_run or self.io_error_message or self.waits_for_replica else self._last_bitmaps
+
+    async def _read_last_bitmaps(self) -> None:
+        async with self._stopping:
+            if self._has_run:
+                self._has_run, self._last_bitmaps = False, {}
+                await self.monitor.execute("stop")
+                self._last_bitmaps = await dirty_bitmaps.read_periods(self.monitor)
+
     def lack_warning(self, key: str) -> str:
         """Returns the line for a task's log about a device in ``lacks``."""
         return f"WARN: {key}: {self.lacks[key].message}; VM {self.vmid} gets the device when it appears"
@@ -162,6 +200,8 @@ class RunningGuest:
     async def refresh(self, deadline_s: float = DEADLINE_S) -> str:
         """Ask QEMU for the status. Raises like ``Monitor.execute``."""
         self.status = (await self.monitor.execute("query-status", deadline_s=deadline_s))["status"]
+        if self.status == "shutdown":
+            self.has_shut_down.set()
         if self.status == "io-error" and not self.io_error_message:
             self._record_io_error(
                 io_errors.message_from_status(self.config, await self.monitor.execute("query-block"))
@@ -205,6 +245,11 @@ class RunningGuest:
         Raises ``GuestError`` if even SIGKILL does not end it.
         """
         self.end_reason = self.end_reason or reason
+        if (self._keeps_bitmaps or self.has_shut_down.is_set()) and not (self.hang or self.io_error_message):
+            reading = asyncio.create_task(self._read_last_bitmaps(), name=f"bitmaps {self.vmid}")
+            reading.add_done_callback(lambda task: task.cancelled() or task.exception())  # as after a crash
+            self._tasks.add(reading)
+            await asyncio.wait([reading], timeout=BITMAPS_DEADLINE_S)
         try:
             await self.monitor.execute("quit", deadline_s=QUIT_DEADLINE_S)
         except QmpLost:
@@ -243,9 +288,12 @@ class RunningGuest:
             with contextlib.suppress(QmpLost):
                 while True:
                     event = await events.next()
+                    self._has_run |= event.name == "RESUME"
                     match event.name:
                         case "SHUTDOWN":
                             self.end_reason = self.end_reason or str(event.data.get("reason", "shutdown"))
+                            if event.data.get("guest") or event.data.get("reason") == "host-qmp-system-reset":
+                                self.has_shut_down.set()
                         case "QUORUM_REPORT_BAD":
                             self.waits_for_replica |= bool(failed_replica(event.data, self.replica_session))
                         case "BLOCK_IO_ERROR":

@@ -38,6 +38,7 @@ from kvorum.guests.snapshots.memory_file import for_loading
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.snapshots.tree import Snapshot, Step
+from kvorum.guests.tracking.record import SNAPSHOT
 from kvorum.guests.vm.config import VmConfig
 from kvorum.guests.vm.machine.devices import check_memory_can_be_saved
 from kvorum.guests.volumes.settling import MarkedGuests, alive, run_to_completion, warn_on_error
@@ -112,6 +113,7 @@ class Snapshots:
                 self._check_memory(self._registry.vm_config(vmid))
             if with_memory and guest is None:
                 log.line(f"{config.label} is not running, so the snapshot has no memory")
+            await self._manager.starter.tracker.before_snapshot(vmid, name)
             try:
                 await self._registry.replace(config, locked, who=who)
                 if guest is None:
@@ -263,10 +265,11 @@ class Snapshots:
             and vmid in volumes_of(self._manager).attachments()
         ):
             raise GuestError(f"the volumes of {config.label} are still mounted")
-        await self._closed(vmid).roll_back(snapshot.disks, snapshot.name, log)
+        volumes = {key: disk.file for key, disk in snapshot.disks.items()}
+        async with self._manager.starter.tracker.rolling_back(vmid, f"{SNAPSHOT}.{snapshot.name}", volumes):
+            await self._closed(vmid).roll_back(snapshot.disks, snapshot.name, log)
         after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
-        rolled_back = [disk.file for disk in snapshot.disks.values()]
-        await self._registry.replace(config, after, who="root@pam", rewritten=rolled_back)
+        await self._registry.replace(config, after, who="root@pam", rewritten=volumes.values())
 
     async def _resume_from_memory(
         self, config: VmConfig, snapshot: Snapshot, volume: VolumeId, log: TaskLog

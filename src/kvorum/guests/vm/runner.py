@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequ
 
 import msgspec
 
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.guests.lifecycle import disk_faults, next_start
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -142,7 +143,8 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
 
     async def until_ended(self, guest: RunningGuest) -> Crash | None:
         process = guest.process
-        await process.ended.wait()
+        async with cancelled_on_exit(asyncio.create_task(_end_after_shutdown(guest))):
+            await process.ended.wait()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(5.0):
                 await guest.monitor.closed.wait()
@@ -154,6 +156,7 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
 
     async def release(self, guest: RunningGuest) -> str:
         await guest.end_helpers()
+        await self._starter.tracker.closed(guest.vmid, guest.last_bitmaps)
         await self._starter.release(guest.vmid)
         if self._manager.running(guest.vmid) is guest:
             self._starter.files.remove(guest.vmid)
@@ -203,3 +206,15 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
             accelerator=guest.record.accelerator,
             version=guest.record.version,
         )
+
+
+async def _end_after_shutdown(guest: RunningGuest) -> None:
+    """End a QEMU that outlives its guest for its dirty bitmaps, unless the setting ``args`` asks for that."""
+    while "shutdown" not in guest.config.text("args"):
+        await guest.has_shut_down.wait()
+        with contextlib.suppress(KvorumError):  # QEMU is ending, or still flushes its disks
+            if await guest.refresh() == "shutdown":
+                await guest.stop("guest-shutdown")
+            guest.has_shut_down.clear()
+        await guest.process.wait(1.0)
+        await asyncio.sleep(0)

@@ -38,11 +38,6 @@ QUIET_S = 0.9
 
 So a script that stops a guest and then starts, migrates or destroys it does not wait for a run.
 """
-RECHECK_S = 3600.0
-"""A scheduled run compares a stopped guest's disks again after this time, although nothing seems changed.
-
-A tool outside Kvorum may have written to a block device, which leaves no trace.
-"""
 ANNOUNCEMENT_S = 15.0
 """How long a run waits until the target has told the cluster about the new restore point."""
 
@@ -61,15 +56,7 @@ class _Traces(NamedTuple):
 
     settings: Mapping[str, str]
     times: object
-    """When each image was last written."""
-
-
-class _Checked(NamedTuple):
-    """The last comparison of a stopped guest's disks with its replica."""
-
-    traces: _Traces
-    at: float
-    """The time by the monotonic clock."""
+    """When each image was last written, and how often the tracker has noticed a write."""
 
 
 class Follower:
@@ -95,7 +82,8 @@ class Follower:
         """Each changed guest's look and count of operations, and the monotonic time since which they hold."""
         self._was_usable: dict[str, bool] = {}
         """Whether each job's replica has been usable since the job last began a run, or was last made due."""
-        self._checked: dict[str, _Checked] = {}
+        self._checked: dict[str, _Traces] = {}
+        """The traces of each stopped guest when its replica got everything."""
         self._verifications: dict[str, Verification] = {}
 
     @contextlib.contextmanager
@@ -145,7 +133,7 @@ class Follower:
         if verification := self._verifications.get(job.id) if forced else None:
             verification.is_unchanged = self._is_idle(job, traces)
         checked = self._checked.pop(job.id, None)
-        if checked and traces and checked.traces.times != traces.times and self._is_marked(job):
+        if checked and traces and checked.times != traces.times and self._is_marked(job):
             await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
         try:
             sent = await self._sessions.run(job, log, extra=extra, verification=verification)
@@ -162,7 +150,7 @@ class Follower:
         if look.stopped is not None and self._manager.running(job.vmid) is None:
             marked = await self._marks.set(job.vmid, job.id, sent.at, look.stopped)
         if marked and traces is not None:
-            self._checked[job.id] = _Checked(traces, time.monotonic())
+            self._checked[job.id] = traces
         # A run waits only if the state changes its kind, because frequent runs and migrations can't wait.
         if marked or not self._is_usable(job):
             await self.until_announced(job, sent.at)
@@ -218,10 +206,7 @@ class Follower:
         return (state := self._reader.of_job(job)) is not None and state.is_marked
 
     def _is_idle(self, job: Job, traces: _Traces | None) -> bool:
-        checked = self._checked.get(job.id)
-        if checked is None or checked.traces != traces or time.monotonic() - checked.at > RECHECK_S:
-            return False
-        return self._is_marked(job)
+        return traces is not None and self._checked.get(job.id) == traces and self._is_marked(job)
 
     def _look(self, vmid: int, borrowed: Collection[int]) -> _Look:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)
@@ -240,10 +225,11 @@ class Follower:
 
     async def _traces(self, vmid: int) -> _Traces:
         config, paths = self._manager.registry.config(vmid), []
+        writes = await self._manager.starter.tracker.foreign_writes(vmid)
         for disk in replicated(config, self._storages).values():
             if disk.volume is not None and (storage := self._storages.of(disk.volume)).capabilities.files:
                 paths.append(storage.file(disk.volume))
         with contextlib.suppress(OSError):  # the run reports a missing image
             times = await asyncio.to_thread(lambda: [path.stat().st_mtime_ns for path in paths])
-            return _Traces(config.settings, times)
+            return _Traces(config.settings, (times, writes))
         return _Traces(config.settings, object())

@@ -6,14 +6,11 @@ import contextlib
 import functools
 from collections.abc import Collection, Mapping
 
-from kvorum.core.errors import KvorumError
 from kvorum.core.features import SYNC_REPLICATION
 from kvorum.corosync import Configuration, DocumentError
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.gate import Kind, Operation
-from kvorum.guests.gate.kinds import Disks
+from kvorum.guests.gate import Operation
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 
@@ -58,21 +55,6 @@ def leaves_sync(operation: Operation, settings: Mapping[str, str]) -> bool:
 
     Only a change of the configuration needs the guest's present ``settings``.
     """
-    rules = operation.kind.rules
-    if operation.kind is Kind.CLEAN_UP and operation.removes:
-        return any(map(is_disk_key, operation.removes))
-    if operation.kind is Kind.CONFIGURE:
-        new = {**operation.drives, **operation.changes}
-        old = {key: settings[key] for key in settings.keys() & {*new, *operation.removes}}
-        return operation.destroys or any(
-            is_disk_key(key) and not _is_cd(text) for key, text in (*old.items(), *new.items())
-        )
-    return rules.disks not in (Disks.NOTHING, Disks.READ) and not (
-        rules.stays_in_sync or operation.stays_in_sync
+    return operation.needs_disks(settings) and not (
+        operation.kind.rules.stays_in_sync or operation.stays_in_sync
     )
-
-
-def _is_cd(text: str) -> bool:
-    with contextlib.suppress(ValueError, KvorumError):
-        return Disk.parse(text).is_cdrom
-    return False

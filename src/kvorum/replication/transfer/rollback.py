@@ -22,6 +22,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests import GuestConfig, GuestManager, storage_daemon
+from kvorum.guests.block_set import BlockSet
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.errors import DiskDamaged
 from kvorum.guests.gate import Kind, Operation, Origin, locked
@@ -36,7 +37,7 @@ from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replicas import ReplicationError
-from kvorum.replication.transfer.source import MIB, Sender, replicated, size_of
+from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix, replicated, size_of
 from kvorum.storage import StorageError, Storages
 
 LOCK = "rollback"
@@ -129,12 +130,18 @@ class Rollback:
                 saved = await self._save(job, id, log)
                 await self._set_unsaved_marker(vmid, unsaved=False)
             async with self._manager.gate.hold(operation):
+                # The target may return its volumes to the point. So after a failure, nothing is known.
+                volumes = {key: disk.file for key, disk in replicated(config, self._storages).items()}
                 async with (
+                    self._manager.starter.tracker.rolling_back(
+                        vmid, f"{bitmap_prefix(job.id)}.{id}", volumes
+                    ) as suspects,
                     self._open_point_disks(job, id) as remote,
                     self._open_guest_disks(config, remote, log) as local,
                 ):
                     extents = {
-                        key: await self._differing_ranges(job, local[key], remote[key]) for key in local
+                        key: await self._differing_ranges(job, local[key], remote[key], suspects.get(key))
+                        for key in local
                     }
                     size = sum(extent.length for ranges in extents.values() for extent in ranges)
                     log.line(f"receiving {size / MIB:.1f} MiB of differences")
@@ -267,7 +274,9 @@ class Rollback:
             await stack.enter_async_context(storage_daemon.serving(server, nodes))
             yield {key: PointDisk(key, path) for key in nodes}
 
-    async def _differing_ranges(self, job: Job, local: PointDisk, remote: PointDisk) -> list[Extent]:
+    async def _differing_ranges(
+        self, job: Job, local: PointDisk, remote: PointDisk, suspects: BlockSet | None
+    ) -> list[Extent]:
         """Returns the ranges in which a guest's disk differs from its copy in a restore point.
 
         ``local`` is the guest's disk, and ``remote`` is the copy. Raises ``ReplicationError`` if the disk is
@@ -281,7 +290,7 @@ class Rollback:
                 "restore point; enlarge it first: "
                 f"'{'qm disk' if is_vm else 'pct'} resize {job.vmid} {local.key} {render_size(point_size)}'"
             )
-        return await self._sender.differences(job, local, point_size)
+        return await self._sender.differences(job, local, point_size, suspects)
 
 
 def _clear_end(disk: PointDisk, point_disk: PointDisk) -> None:

@@ -32,6 +32,7 @@ from kvorum.guests.point_in_time import (
     PointsInTime,
 )
 from kvorum.guests.rate import RateLimiter
+from kvorum.guests.tracking.record import REPLICATION
 from kvorum.guests.transport.remote import Connections
 from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import Peers, TaskLog
@@ -161,7 +162,8 @@ class Sender:
         ids = await disk_ids.assign(self._manager.store, file, [disk.file for disk in disks.values()])
         last_epoch, base = self._last_points.pop((job.id, job.target), (None, ""))
         if last_epoch != epoch:  # the guest may have been on another node since
-            base = await self._base(job)
+            origin = (await self._points.tracker.record(job.vmid)).origin
+            base = await self._base(job) or origin.partition(f"{bitmap_prefix(job.id)}.")[2]
         if not keep_point and self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
                 f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
@@ -173,6 +175,7 @@ class Sender:
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
+                history=job.points + 2, sends_nothing=in_sync is not None and in_sync.capture is None,
             ) as point:  # fmt: skip
                 begin = partial(self._begin, job, point, ids, epoch, base, in_sync)
                 if in_sync is None:
@@ -546,7 +549,7 @@ async def _changes(point: PointInTime, base: str, ready: Ready, key: str) -> lis
 
 def bitmap_prefix(id: str) -> str:
     """Returns the name prefix of a job's dirty bitmaps: ``replication-100-0`` for the job ``100-0``."""
-    return f"replication-{id}"
+    return REPLICATION + id
 
 
 def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:

@@ -35,6 +35,7 @@ from kvorum.guests.qemu.open_volumes import GuestVolumes
 from kvorum.guests.qemu.process import Process, start_time
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.running import LogLine
+from kvorum.guests.tracking.tracker import Tracker
 from kvorum.storage import OpenVolume, Storages, has_file
 from kvorum.storage.host.guest_devices import BACKEND
 from kvorum.storage.host.own_thread import in_own_thread
@@ -60,6 +61,7 @@ class Node:
     volumes: GuestVolumes
     drives: Drives
     qemu_binary: Callable[[], str]
+    tracker: Tracker
 
 
 class Attachment:
@@ -106,6 +108,7 @@ class Attachment:
         # Only root may enter: here, a container's set-user-id programs belong to the node's root.
         self.folder.mkdir(mode=0o700, exist_ok=True)
         self.save()
+        await self._node.tracker.before_opening(self.vmid)
         has_nbd = await in_own_thread(kernel_nbd.is_loaded)
         for mount in wanted:
             assert mount.volume is not None
@@ -126,6 +129,10 @@ class Attachment:
                     entry, opened
                 )
                 self._note(entry.key, device=device, sequence=devices.sequence(device))
+        volumes = {entry.key: entry.volume for entry in self.record.entries}
+        await self._node.tracker.opened(
+            self.vmid, volumes, self.server, logs=self.record.purpose is Purpose.RUN
+        )
 
     async def _connect_direct(self, entry: Entry, opened: OpenVolume) -> str:
         direct_io = await self._node.drives.check(self.vmid, entry.key, disk_of(entry.volume), opened)
@@ -232,6 +239,7 @@ class Attachment:
         if self.server is not None:
             await self.server.detach()
         self.server = None
+        await self._node.tracker.void(self.vmid)
         for entry in self._served():
             with self.explaining(entry.key, entry.volume):
                 # Another activation could wait for a program that reads the stalled device, such as LVM.
@@ -330,7 +338,10 @@ class Attachment:
                 helper.signal(signal.SIGKILL)  # on SIGTERM, it would wait for an unmount
                 await helper.wait(LET_GO_S)
             if self.server is not None:
+                is_tracked = (await self._node.tracker.record(self.vmid)).disks and not self.loss
+                last = await self.server.last_bitmaps() if is_tracked else {}
                 await self.server.end(patience_s)
+                await self._node.tracker.closed(self.vmid, last)
             await self._node.volumes.close_all(self.vmid)
             self._remove_files()
 

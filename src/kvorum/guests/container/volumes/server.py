@@ -13,9 +13,10 @@ import signal
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from kvorum.guests.block_set import BlockSet
 from kvorum.guests.config import Disk
 from kvorum.guests.errors import GuestError, QmpLost, StartFailed
-from kvorum.guests.qemu import descriptors, nbd_server
+from kvorum.guests.qemu import descriptors, dirty_bitmaps, nbd_server
 from kvorum.guests.qemu.disk_host import Command
 from kvorum.guests.qemu.disks import Drive, node_name
 from kvorum.guests.qemu.heartbeat import NoMonitor
@@ -112,6 +113,20 @@ class Server:
     async def root_node(self, key: str) -> str:
         """Returns a volume's top node."""
         return top_node(key)
+
+    def inserting_filter(self, key: str) -> contextlib.AbstractAsyncContextManager[None]:
+        """A volume is always ready."""
+        return contextlib.nullcontext()
+
+    async def keep_bitmaps(self) -> None:
+        """This QEMU always outlives its container."""
+
+    async def last_bitmaps(self) -> dict[str, BlockSet]:
+        """Returns the ``PERIOD`` bitmaps of the disconnected volumes, or none after an error."""
+        with contextlib.suppress(GuestError):
+            await self.connect()
+            return await dirty_bitmaps.read_periods(self.monitor)
+        return {}
 
     async def listen(self) -> None:
         """Wait for a new QEMU, and start its NBD server."""

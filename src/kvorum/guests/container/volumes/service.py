@@ -30,6 +30,7 @@ from kvorum.guests.qemu.host_resources import HostResources
 from kvorum.guests.qemu.open_volumes import GuestVolumes
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.running import LogLine
+from kvorum.guests.tracking.tracker import Tracker
 from kvorum.storage import Storages
 from kvorum.storage.kind import OnReserve
 from kvorum.storage.roles.allocation import Allocation
@@ -58,11 +59,12 @@ class ContainerVolumes:
         directory: Path,
         qemu_binary: Callable[[], str],
         is_replicated: Callable[[int], bool],
+        tracker: Tracker,
     ) -> None:
         files = RunFiles(directory.resolve())  # the kernel's mount table has real paths
         volumes = GuestVolumes(storages, files, GuestType.CONTAINER)
         self._node = Node(
-            storages, resources, files, volumes, Drives(resources, storages, volumes), qemu_binary
+            storages, resources, files, volumes, Drives(resources, storages, volumes), qemu_binary, tracker
         )
         self.directory = files.directory
         self._storages = storages
@@ -70,8 +72,6 @@ class ContainerVolumes:
         self._attachments: dict[int, Attachment] = {}
         self._unwanted: set[int] = set()
         """The containers whose volumes are attached, although nobody uses them."""
-        self._lingering: dict[int, bool] = {}
-        """The containers within ``lingering``, each with whether its volumes are unmounted by now."""
         self._keepers: dict[int, asyncio.Task[None]] = {}
         self._has_read_records = False
         self.finisher = Finisher(
@@ -133,31 +133,14 @@ class ContainerVolumes:
         """
         if (attachment := self.attachment(vmid)) is None or attachment.record.purpose is Purpose.ADMIN:
             return ""
-        if vmid in self._lingering and not force and attachment.server is not None:
-            with contextlib.suppress(GuestError):
-                async with attachment.closing:
-                    await attachment.unmount(PATIENCE_S, by_force=False)
-                if vmid in self._lingering and not attachment.loss:  # the block may have ended meanwhile
-                    self._lingering[vmid] = True
-                    return ""
         try:
             await self._close(vmid, FORCED_PATIENCE_S if force else PATIENCE_S, by_force=True)
         except GuestError as error:
             log.error("%s", error)
         return "its storage did not answer" if attachment.loss is None else attachment.loss
 
-    @contextlib.asynccontextmanager
-    async def lingering(self, vmid: int) -> AsyncIterator[None]:
-        """If the container shuts down within the block, keep its QEMU and its dirty bitmaps meanwhile."""
-        self._lingering[vmid] = False
-        try:
-            yield
-        finally:
-            if self._lingering.pop(vmid):
-                await asyncio.shield(self.release(vmid))
-
     def in_use(self, vmid: int) -> Attachment | None:
-        """Returns the volumes of a container that runs, or that is ``lingering``."""
+        """Returns the volumes of a container that runs."""
         found = self.attachment(vmid)
         is_run = found is not None and found.record.purpose is Purpose.RUN and vmid not in self._unwanted
         return found if is_run else None
@@ -287,9 +270,7 @@ class ContainerVolumes:
             raise GuestError(f"CT {vmid} has no root volume; set one: pct set {vmid} --rootfs STORAGE:VOLUME")
         if os.geteuid() != 0:
             raise GuestError(f"CT {vmid}: only root can mount volumes; install Kvorum's package on a node")
-        if self._lingering.get(vmid):
-            self._lingering[vmid] = False
-        elif (earlier := self.attachment(vmid)) is not None and vmid not in self._unwanted:
+        if (earlier := self.attachment(vmid)) is not None and vmid not in self._unwanted:
             remedy = (
                 f"run 'pct unmount {vmid}'" if earlier.record.purpose is Purpose.ADMIN else "stop it first"
             )

@@ -36,6 +36,7 @@ from kvorum.guests.qemu.process import Process, last_output, set_affinity, start
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record, with_cpu
 from kvorum.guests.qemu.throttle import limited
+from kvorum.guests.tracking.tracker import Tracker
 from kvorum.guests.vm.config import VmConfig, cpu_models
 from kvorum.guests.vm.machine import extra_arguments
 from kvorum.guests.vm.machine.accelerator import Accelerator
@@ -103,6 +104,7 @@ class QemuStarter:
         host_devices: HostDevices,
         is_synchronous: Callable[[int], bool],
         card_filter: CardFilter,
+        tracker: Tracker,
     ) -> None:
         """``check_not_elsewhere`` runs before each start, and raises ``KvorumError`` to prevent it.
 
@@ -112,6 +114,7 @@ class QemuStarter:
         """
         self.resources = resources
         self.card_filter = card_filter
+        self.tracker = tracker
         self.storages = storages
         self.files = files
         self.volumes = GuestVolumes(storages, files, GuestType.VM)
@@ -221,21 +224,27 @@ class QemuStarter:
                     self, config, until_spawned, until_ready, only_disks, bool(source), sizes, incoming,
                     self._is_synchronous(config.vmid),
                 )  # fmt: skip
-                return await self._run(launch, announcer, options)
+                return await self._run(launch, announcer, options, is_tracked=not source)
         except BaseException:
             await self.release(config.vmid)
             self.files.remove(config.vmid)
             raise
 
-    async def _run(self, launch: Launch, announcer: Announcer | None, options: StartOptions) -> RunningGuest:
+    async def _run(
+        self, launch: Launch, announcer: Announcer | None, options: StartOptions, *, is_tracked: bool
+    ) -> RunningGuest:
         """Start QEMU and its helpers, and wait until QEMU answers. Kills them after an error."""
         qemu, helpers = None, dict[str, Process]()
+        if is_tracked:
+            await self.tracker.before_opening(launch.config.vmid)
         try:
             with launch.until_spawned:
                 qemu = await self._launch(launch, helpers, announcer, options)
             guest = await self._finish_start(launch, qemu, helpers, options)
             await locks.hand_to_qemu(guest.monitor, launch.lock_fds)
             await self.drives.record_use(launch.config.disks.values())
+            if is_tracked:  # while QEMU waits for saved memory, it can't write to a log
+                await self.tracker.opened(guest.vmid, guest.drives, guest, logs=not options["incoming"])
             return guest
         except BaseException:
             await asyncio.shield(_kill([*filter(None, [qemu]), *helpers.values()]))
