@@ -71,8 +71,8 @@ class Site(ABC):
         """Returns the node and the id of each file in the folders of disk images, without asking Kvorum."""
 
     @abstractmethod
-    async def names(self, node: str, folder: str) -> list[str]:
-        """Returns the names in a folder of /etc/pve."""
+    async def failovers(self, node: str) -> list[str]:
+        """Returns the records of copies that list a failover."""
 
     @abstractmethod
     async def move(self, node: str, source: str, target: str) -> None:

@@ -630,7 +630,7 @@ class Walk:
 
         async def remains() -> list[str]:
             jobs, services = await api.jobs(), await api.services()
-            records = await self._site.names(api.healthy_node(), "ha/failover")
+            records = await self._site.failovers(api.healthy_node())
             return [
                 *(
                     f"job {job} does not succeed"

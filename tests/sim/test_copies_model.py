@@ -19,6 +19,7 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
+from kvorum.replication.copies import legacy
 from kvorum.replication.copies.record import Copy, Promotion, Record, Refused, Role
 
 NODES, JOB = "abc", "job"
@@ -105,7 +106,7 @@ def continue_run(state: State, node: str) -> State | None:
     record, data = state.record, state.of(node)
     record.check_run(node, run.source, run.epoch)
     if run.next == "begin":
-        if record.find(node, JOB).may_be_unique(data.at):
+        if (entry := record.find(node, JOB)).role is Role.KEPT and data.at > entry.shared_until:
             data = data._replace(is_unique=False)  # a snapshot has secured it
         record = record.receiving(node, JOB, run.source, run.epoch)
         return state._replace(record=record, run=run._replace(next="write")).put(node, data)
@@ -154,7 +155,7 @@ def commit(state: State, node: str) -> State | None:
         volume = state.of(node).volume
     else:
         chosen = state.of(node)
-        record = record.branched(chosen.at if chosen.is_usable else 0.0).promoted(node, sent.epoch)
+        record = legacy.branched(record, chosen.at if chosen.is_usable else 0.0).promoted(node, sent.epoch)
         lost = [d.is_usable and (not chosen.is_usable or d.at > chosen.at) for d in state.data]
         data = (
             Data(d.volume and OLD, d.at, False, d.is_unique or has_more)
@@ -286,12 +287,6 @@ BROKEN: dict[str, tuple[str, Callable[[Step], Step]]] = {
         ),
     ),
     "a failover leaves the replicas as they are": ("branched", lambda step: lambda r, until: r),
-    "a second failover forgets the first": (
-        "branched",
-        lambda step: lambda r, until: step(
-            replace(r, copies=tuple(replace(c, shared_until=LAST) for c in r.copies)), until
-        ),
-    ),
     "an unlisted copy is a replica": (
         "find",
         lambda step: lambda r, *id: step(r, *id) if step(r, *id) in r.copies else Copy(*id, Role.REPLICA),

@@ -229,7 +229,7 @@ def fail_over(world: World) -> Iterator[World]:
         record.check_in_sync(TARGET, JOB, world.relies_on)
         yield written(world, replace(record, epoch=0))._replace(failover="commit")
     elif world.failover == "commit":
-        record = world.record.branched(0.0).promoted(TARGET, 0)
+        record = world.record.branched(None).promoted(TARGET, 0)
         if not world.has_all:
             raise Fault("the failover loses a write")
         yield written(world, record)._replace(failover="over")

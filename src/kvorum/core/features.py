@@ -25,7 +25,7 @@ from dataclasses import asdict, dataclass, field
 
 NODE_RECORD_KEY = "node"
 """The key under which a node publishes its status, version and features in the store."""
-OLDEST_PEER = "0.3"
+OLDEST_PEER = "0.4"
 """The oldest release beside which HA, migration and replication work. That is the previous release.
 
 Beside an older one, only the store, quorum, the page and running guests must work. So HA, migration and

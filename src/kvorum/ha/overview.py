@@ -19,7 +19,7 @@ from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport, Waiver
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Cause
 from kvorum.interface import Opaque
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.record import Failover
 
 
 class MaintenanceRow(TypedDict):

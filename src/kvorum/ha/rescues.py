@@ -15,7 +15,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import owners
 from kvorum.ha.managed import GuestStates
 from kvorum.replication.copies import failover
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.jobs.config import Job, jobs, jobs_of
 from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.jobs.freshness_reader import FreshnessReader

@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 
 from kvorum.core.sections import Section
-from kvorum.replication.copies import failover, off_nodes, primary
+from kvorum.replication.copies import legacy, off_nodes, primary
 from kvorum.replication.jobs import checks
 from kvorum.replication.jobs import config as jobs
-from kvorum.replication.jobs.freshness_reader import MARKS
+from kvorum.replication.jobs.freshness import MARKS
 from kvorum.store.cluster_files import (
     ClusterFile,
     Listed,
@@ -57,10 +57,10 @@ FILES = (
     ),
     ClusterFile(
         f"{primary.FOLDER}/{{vmid}}",
-        rename_node=partial(rename_in_json, fields=("primary", "node", "by")),
+        rename_node=partial(rename_in_json, fields=("primary", "node", "by", *_ENDS)),
         remove_node=lambda text, node: primary.without_node(text, node.name),
     ),
     ClusterFile(off_nodes.path("{node}")),
-    ClusterFile(f"{failover.FOLDER}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),
+    ClusterFile(f"{legacy.JOURNAL}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),
     ClusterFile(f"{MARKS}/{{vmid}}", rename_node=partial(rename_in_json, fields=("node",))),
 )

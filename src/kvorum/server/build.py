@@ -180,6 +180,7 @@ from kvorum.protection.backup_lister import BackupLister
 from kvorum.protection.setup.steps import Steps
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication import service as replication_service
+from kvorum.replication.copies import problems as copy_problems
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import PrimaryGuard
@@ -190,6 +191,7 @@ from kvorum.replication.copies.last_state import FailoverClaims, LastStateClaims
 from kvorum.replication.copies.primary import PrimaryClaims
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.recovery import Recoveries
+from kvorum.replication.copies.tenures import Tenures
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import jobs_of, sync_job
@@ -633,11 +635,15 @@ def _replication(
         folder,
         is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
         before_run=lambda request: last_states.before_run(request),
+        after_run=lambda request: last_states.after_run(request),
     )
+    tenures = Tenures(manager, state / "primaries")
     add(Receiver, receiver)
     last_states: LastStates = add(
         LastStates,
-        LastStates(manager, storages, receiver, state / "last-states", lambda vmid: inventory.doubt(vmid)),
+        LastStates(
+            manager, storages, receiver, tenures, state / "last-states", lambda vmid: inventory.doubt(vmid)
+        ),
     )
     inventory: Inventory = add(Inventory, Inventory(manager, storages, base.peers, receiver, last_states))
     history = base.services.get(FailureHistory)
@@ -690,6 +696,7 @@ def _watch_replicas(base: _Base, conditions: Conditions) -> None:
     reader, is_due, announcement = get(FreshnessReader), get(Runner).is_due, get(Failovers).announcement
     outdated, alone = OutdatedReplicas(store, reader), GuestsAlone(store, reader)
     checks.add("replication", lambda: find_problems(store, reader, is_due, announcement.left_out))
+    checks.add("kept-copies", partial(copy_problems.find_problems, store, base.storages, get(LastStates)))
     checks.add("sync-replication", alone.problems)
     conditions.add("replica-outdated", outdated.find, outdated.event)
     conditions.add("replica-not-in-sync", alone.find, alone.event)

@@ -107,7 +107,7 @@ class Client(guests_world.Node):
         return programs.run((*enter, *command), deadline_s, stdin, environment)
 
     async def publish(self) -> None:
-        record = features.own_advertised("0.3.0")
+        record = features.own_advertised("0.4.0")
         await self.store.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record))
         guests = statistics.encode_records(self.manager.records(), compressed=False)
         await self.store.publish(statistics.KEY, guests)

@@ -32,6 +32,7 @@ from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes, running_cluster
 from kvorum.core.errors import HandledBy
 from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.interface import Identity
+from kvorum.replication.copies import failover
 from kvorum.store import Rename
 
 ROOT = Identity("root@pam")
@@ -77,9 +78,9 @@ class OneProcess(Site):
     def volumes(self) -> list[tuple[str, str]]:
         return volumes_in({name: self.local(name) for name in NAMES}, self.shared)
 
-    async def names(self, node: str, folder: str) -> list[str]:
+    async def failovers(self, node: str) -> list[str]:
         store = self._cluster.store
-        return list(store.names(folder)) if store.read(folder) else []
+        return [str(each.vmid) for each in failover.read_all(store)]
 
     async def move(self, node: str, source: str, target: str) -> None:
         await self._cluster.store.transact([Rename(source, target)])

@@ -126,8 +126,8 @@ class LabSite(Site):
     async def _run(self, node: str, *argv: str, check: bool = True) -> str:
         return (await asyncio.to_thread(self._lab.exec, node, argv, timeout_s=120, check=check)).stdout
 
-    async def names(self, node: str, folder: str) -> list[str]:
-        return (await self._run(node, "ls", f"/etc/pve/{folder}", check=False)).split()
+    async def failovers(self, node: str) -> list[str]:
+        return (await self._run(node, "grep", "-rls", "failovers", "/etc/pve/copies", check=False)).split()
 
     async def move(self, node: str, source: str, target: str) -> None:
         await self._run(node, "mv", f"/etc/pve/{source}", f"/etc/pve/{target}")

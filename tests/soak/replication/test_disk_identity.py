@@ -24,7 +24,7 @@ def holders(cluster: ThreeNodes, vmid: int = 100) -> set[str]:
     needs = contents.read_needs(cluster.store, cluster.config(vmid))
     assert needs is not None
     copies = announcement.decode_value(cluster["n3"].store.published(announcement.KEY))
-    return {node for node in copies if contents.newest(needs, vmid, copies[node])} - {cluster.node_of(vmid)}
+    return {node for node in copies if contents.complete(needs, vmid, copies[node])} - {cluster.node_of(vmid)}
 
 
 @pytest.fixture(autouse=True)

@@ -19,6 +19,7 @@ from kvorum.ha.reports import crm_reports
 from kvorum.replication.copies import failover, failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.storage import Storages
@@ -75,7 +76,7 @@ async def test_an_unusable_replica_gives_way_to_the_next_one_or_to_the_source(
         102: lambda: away.rename(cluster.root / "away"),
     }
 
-    async def after_fault(promoter: Promoter, *arguments: Any, **options: Any) -> failover.Failover:
+    async def after_fault(promoter: Promoter, *arguments: Any, **options: Any) -> Failover:
         record = arguments[2]
         if record.target == "n2" and record.vmid in faults:
             faults.pop(record.vmid)()
@@ -141,7 +142,7 @@ async def test_a_pending_failover_survives_a_restart_and_ends_with_its_guest(
     with pytest.raises(KvorumError, match="last state of scsi0 of VM 103"):
         await cluster.run("DELETE", f"/nodes/n1/storage/local/content/local:103/{old_disk.name}")
     await cluster.run_replication(102)
-    await until(lambda: not store.names(failover.FOLDER))
+    await until(lambda: not failover.read_all(store))
 
 
 async def test_only_ha_starts_a_guest_whose_source_dies_during_its_migration(

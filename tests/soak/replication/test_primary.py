@@ -14,7 +14,6 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import disk_ids
 from kvorum.replication.copies import failover, legacy, primary, promotion
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.record import Role
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.source import Sender
@@ -211,9 +210,9 @@ async def test_disks_that_the_store_has_forgotten_are_a_copy_that_can_be_cloned_
     await three_nodes.write(100, 9)
     await three_nodes["n2"].kill()
     three_nodes.set_online("n1", True)
-    await store.transact([Delete("nodes/n2/qemu-server/100.conf"), Delete(failover.path(100)), *earlier])
+    await store.transact([Delete("nodes/n2/qemu-server/100.conf"), *earlier])
     await asyncio.gather(three_nodes["n1"].boot(), three_nodes["n2"].boot())
-    (disks,) = await copies(three_nodes, ("disks", "n2"))
+    (disks,) = await copies(three_nodes, ("last-state", "n2"))
     assert await content(three_nodes, disks) == 9
     await recover(three_nodes, disks)
     (state,) = await copies(three_nodes, ("last-state", "n1"))
@@ -230,7 +229,7 @@ async def test_a_restore_away_from_the_primary_makes_a_new_one_and_keeps_the_oth
     await three_nodes["n1"].kill()
     await mv(three_nodes, "n3")
     await three_nodes.run("POST", "/nodes/n3/qemu", {"vmid": 100, "force": 1, "archive": backup["volid"]})
-    files = [three_nodes.store.read(path) for path in ("nodes/n3/qemu-server/100.conf", failover.path(100))]
+    files = [three_nodes.store.read(path) for path in ("nodes/n3/qemu-server/100.conf", primary.path(100))]
     assert len({file.version for file in files}) == 1, "a crash must not part the new disks from their role"
     await power(three_nodes, "start")
     await three_nodes.run_replication(100)
@@ -303,29 +302,16 @@ async def test_a_replica_may_be_the_last_copy_while_the_node_of_the_primary_does
         await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
 
 
-async def test_a_migration_to_an_older_node_leaves_the_jobs_to_that_node(three_nodes: ThreeNodes) -> None:
-    """Kvorum 0.3 drops the record of the promoted replica only when it turns the job itself."""
-    three_nodes.patch.setattr(legacy, "is_over", lambda store: False)
-    three_nodes.patch.setattr(legacy, "turns_jobs_itself", lambda store, node: node == "n2")
-    await replicated(three_nodes)
-    three_nodes["n2"].service(CopyKeeper).follow = AsyncMock()
-    options = {"target": "n2", "online": 1, "with-local-disks": 1}
-    await three_nodes.run("POST", "/nodes/n1/qemu/100/migrate", options)
-    assert (jobs(three_nodes.store)["100-0"].target, primary.node_of(three_nodes.store, 100)) == ("n2", "n2")
-    (replica,) = await copies(three_nodes, ("replica", "n1"))
-    assert await content(three_nodes, replica) == 8
-
-
 async def test_an_upgrade_does_not_trust_the_old_traces_of_a_guest_without_a_job(
     three_nodes: ThreeNodes,
 ) -> None:
     store = three_nodes.store
     await three_nodes.create(100, "n3", scsi0=LOCAL)
     await store.write(disk_ids.path(100), '{"local:100/vm-100-disk-0.qcow2": {"id": "a", "node": "n1"}}')
-    assert legacy.derived(store, 100, has_copies=True).primary == "n3"
+    assert legacy.derived(store, 100, None, has_copies=True).primary == "n3"
 
 
-async def test_the_record_is_derived_beside_an_older_node_and_stored_after_its_upgrade(
+async def test_the_copies_from_beside_an_older_node_stay_after_its_upgrade(
     three_nodes: ThreeNodes,
 ) -> None:
     store, is_over = three_nodes.store, legacy.is_over
@@ -334,7 +320,6 @@ async def test_the_record_is_derived_beside_an_older_node_and_stored_after_its_u
     await three_nodes.run(
         "POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1, "with-local-disks": 1}
     )
-    assert [(id.node, id.left) for id in disk_ids.read(store, 100).values()] == [("n2", "n1")]
     await three_nodes.run_replication(100)
     await three_nodes.write(100, 9)
     await three_nodes["n2"].kill()
@@ -343,12 +328,12 @@ async def test_the_record_is_derived_beside_an_older_node_and_stored_after_its_u
     await three_nodes.run_replication(100)
     await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1})
     await until(lambda: failover.read(store, 100) is None)
-    assert not store.names(primary.FOLDER)
+    assert not primary.history(store, 100).timelines
 
     three_nodes.patch.setattr(legacy, "is_over", is_over)
     await three_nodes["n2"].restart_daemon()
     await until(
-        lambda: roles(three_nodes) == {"primary": "n1", "n2 100-0": Role.KEPT, "n2 last-state": Role.KEPT}
+        lambda: roles(three_nodes) == {"primary": "n1", "n2 100-0": Role.REPLICA, "n2 last-state": Role.KEPT}
     )
     await three_nodes.replicate(100, "n2")
     _, state = await copies(three_nodes, ("replica", "n2"), ("last-state", "n2"))

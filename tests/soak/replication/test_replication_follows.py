@@ -20,8 +20,8 @@ from kvorum.ha.reports import crm_reports
 from kvorum.ha.waits import Cause
 from kvorum.interface import Identity
 from kvorum.replication.copies import failover
-from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
-from kvorum.replication.jobs.freshness_reader import FreshnessReader, mark_path
+from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable, mark_path
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver

@@ -59,6 +59,7 @@ exec /usr/bin/qemu-img "$@"
 
 
 def failover_record(world: World, vmid: int) -> dict[str, Any]:
+    """Reads the journal, which has the failovers while a node has the previous release."""
     record: dict[str, Any] = json.loads(world.cluster.run_ok("n1", "cat", f"/etc/pve/ha/failover/{vmid}"))
     return record
 

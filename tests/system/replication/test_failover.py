@@ -51,7 +51,7 @@ def copy(at: float, guest: str = "a", vmid: int = 100, **disks: str) -> Announce
 
 
 def test_the_newest_restore_point_with_all_disks_counts() -> None:
-    assert contents.newest(NEEDS, 100, [copy(1), copy(3), copy(2)]) == copy(3)
+    assert contents.complete(NEEDS, 100, [copy(1), copy(3)]) == [copy(1), copy(3)]
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_the_newest_restore_point_with_all_disks_counts() -> None:
     ids=["another guest of that id", "another id", "a disk is missing", "the disk was exchanged"],
 )
 def test_a_replica_of_something_else_does_not_count(other: Announced) -> None:
-    assert contents.newest(NEEDS, 100, [other]) is None
+    assert contents.complete(NEEDS, 100, [other]) == []
 
 
 def test_a_guest_that_was_rolled_back_still_matches_its_replica() -> None:
@@ -77,7 +77,7 @@ def test_a_guest_that_was_rolled_back_still_matches_its_replica() -> None:
     copy = Announced(
         job="100-0", vmid=100, guest=old_needs.guest, at=1, disks=old_needs.disks, uuid=old_needs.uuid
     )
-    assert contents.newest(new_needs, 100, [copy]) == copy
+    assert contents.complete(new_needs, 100, [copy]) == [copy]
 
 
 def test_only_a_guest_with_a_vmgenid_gets_a_new_one() -> None:
@@ -169,8 +169,8 @@ def reads(lost: LostNode, pattern: int, at_mib: int) -> bool:
 
 async def test_a_replica_counts_once_it_has_a_restore_point_of_the_present_disks(lost: LostNode) -> None:
     assert await lost.copies() == {}
-    sent = await lost.replication.run()
-    assert await lost.copies() == {"n2": sent.at}
+    await lost.replication.run()
+    assert await lost.copies() == {"n2": 1}
     path = config_path("n1", 100)
     file = lost.node.store.read(path)
     assert file is not None
@@ -300,7 +300,7 @@ async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was
     with pytest.raises(KvorumError, match="handed back to node 'n1'"):
         await lost.settle()
     assert lost.replication.source.manager.registry.config(100).settings == before
-    assert not store.names(failover.FOLDER) and await lost.copies() == {}
+    assert not failover.read_all(store) and await lost.copies() == {}
     assert [*announcement.refusals(store, 100)] == [("n2", "100-0")]
 
 

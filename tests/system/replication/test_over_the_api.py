@@ -18,10 +18,9 @@ from kvorum.guests import GuestManager
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.vm.config import VmConfig
 from kvorum.interface import Context, Identity, Peers
-from kvorum.replication.copies import failover, legacy
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies import failover, legacy, primary
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.record import Record
+from kvorum.replication.copies.record import Failover, Record
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import points
 from kvorum.replication.methods.jobs import ReplicationId
@@ -40,7 +39,11 @@ MIB = 1 << 20
 @pytest.fixture(autouse=True)
 def replicates_to_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     """The only node is both ends of the job, which the record of copies would forbid."""
+    monkeypatch.setattr(
+        primary, "_write", lambda edit, vmid, new, _: legacy.write_journal(edit, vmid, new.failovers)
+    )
     monkeypatch.setattr(legacy, "is_over", lambda store: False)
+    monkeypatch.setattr(primary, "begin", AsyncMock(return_value=None))
     monkeypatch.setattr(Record, "check_run", Mock())
     monkeypatch.setattr(CopyKeeper, "settle", AsyncMock())
 
@@ -115,7 +118,7 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
             vmid=100, job="100-0", source="n2", target="n1", at=sent.at, lost_s=1.0, guest=needs.guest,
             volumes=needs.disks,
         )  # fmt: skip
-        write = Write(failover.path(100), msgspec.json.encode(record))
+        write = Write(legacy.journal_path(100), msgspec.json.encode(record))
         await store.transact([Write.of(path, f"lock: rollback\n{text}"), write])
         await services.get(NodeGuests).start(100, Lines())
         try:

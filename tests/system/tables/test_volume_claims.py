@@ -31,9 +31,10 @@ from kvorum.guests.status.statistics import read_records
 from kvorum.guests.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
 from kvorum.guests.volumes.unfinished import Note, Unfinished
 from kvorum.moving import hold
-from kvorum.replication.copies import failover, primary
+from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.last_state import LastState
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.target import Receiver
@@ -383,15 +384,16 @@ async def snapshotted_by_a_tool(case: Case) -> AsyncIterator[None]:
 
 @contextlib.asynccontextmanager
 async def failed_over(case: Case) -> AsyncIterator[None]:
-    record = failover.Failover(
+    record = Failover(
         vmid=OTHER + 2, job=f"{OTHER + 2}-0", source="n1", target="n2", at=0, lost_s=0, settled=True,
         volumes={"scsi0": str(case.volume)},
     )  # fmt: skip
     record, guest = msgspec.structs.replace(record, untidy=True), config_path("gone", record.vmid)
     await case.cluster.store.write(guest, "memory: 32\n")  # on a node that does not end the failover
-    await case.cluster.store.write(failover.path(record.vmid), msgspec.json.encode(record).decode())
+    await case.cluster.store.write(legacy.journal_path(record.vmid), msgspec.json.encode(record).decode())
     yield
-    await case.cluster.store.transact([Delete(failover.path(record.vmid)), Delete(guest)])
+    store = case.cluster.store
+    await store.transact([Delete(path) for path in (*primary.paths(record.vmid), guest) if store.read(path)])
 
 
 @contextlib.asynccontextmanager

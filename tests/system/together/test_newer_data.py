@@ -14,6 +14,11 @@ from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.guests import GuestManager, config_path, disk_ids
 from kvorum.replication.copies import failover, primary
+from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.problems import find_problems
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.transfer.source import Sender
+from kvorum.storage import Storages
 from kvorum.store import Delete, Write
 
 
@@ -33,6 +38,58 @@ async def fail_over(cluster: ThreeNodes, lost: str, target: str) -> None:
         await power(cluster, "start")
 
 
+async def kept_problems(cluster: ThreeNodes) -> list[str]:
+    codes = set()
+    for node in (cluster["n1"], cluster["n2"]):
+        found = await find_problems(
+            node.service(GuestManager).store, *map(node.service, (Storages, LastStates))
+        )
+        codes |= {problem.code for problem in found}
+    return sorted(codes - {"replica-kept-space"})
+
+
+async def test_a_replica_is_kept_after_a_doubt_or_a_difference_but_not_after_a_power_cut(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster, store = three_nodes, three_nodes.store
+    await replicated(cluster)
+    await cluster["n1"].kill()
+    await cluster["n1"].boot()
+    await power(cluster, "start")
+    await cluster.run_replication(100)
+    record = store.read(primary.path(100))
+    await cluster.run_replication(100)
+    assert store.read(primary.path(100)) == record, "a routine run writes nothing"
+    await copies(cluster, ("replica", "n2"))
+
+    await cluster.write(100, 5)
+    await primary.doubt(cluster["n1"].service(GuestManager).store, 100)
+    assert await kept_problems(cluster) == ["replica-kept-doubted"]
+    await cluster.run_replication(100)
+    name = await cluster["n1"].service(Sender).call(jobs(store)["100-0"], "keep")
+    await cluster.write(100, 6)
+    await cluster.run_replication(100)
+    assert await kept_problems(cluster) == ["replica-kept-differs", "replica-kept-doubted"]
+    rows = await copies(cluster, ("last-state", "n2"), ("last-state", "n2"), kind="last-state")
+    for newid, row in enumerate(rows, 101):
+        assert await cloned(cluster, row, newid) == (5 if row["copy"] == name else 8)
+        await delete(cluster, row)
+    assert await kept_problems(cluster) == []
+
+
+async def test_a_failover_that_loses_nothing_leaves_nothing(world: World) -> None:
+    cluster = world.cluster
+    await cluster.create(100, scsi0="local:0.01,format=raw")
+    await world.add_job()
+    await until(lambda: world.state.is_marked)
+    for lost, target in (("n1", "n2"), ("n2", "n1")):  # first stopped, and then in sync
+        await fail_over(cluster, lost, target)
+        await cluster[lost].boot()
+        await until(lambda: world.state.session and failover.read(cluster.store, 100) is None)
+        await copies(cluster, kind="last-state")
+        assert len(cluster[lost].images()) == 1
+
+
 async def test_deleting_a_last_state_spares_newer_disks_in_the_same_volume(three_nodes: ThreeNodes) -> None:
     cluster, store = three_nodes, three_nodes.store
     await replicated(cluster)
@@ -45,14 +102,15 @@ async def test_deleting_a_last_state_spares_newer_disks_in_the_same_volume(three
     await cluster.write(100, 9)
     await cluster["n1"].kill()
     cluster.set_online("n2", True)  # it adopts the store as it knows it
-    await store.transact([Delete(config_path("n1", 100)), Delete(failover.path(100)), *known_to_n2])
+    await store.transact([Delete(config_path("n1", 100)), *known_to_n2])
     await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
     for node in ("n2", "n1"):
         await cluster[node].boot()
-    [old] = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    new, old = await copies(cluster, ("last-state", "n1"), ("last-state", "n1"), kind="last-state")
+    assert await kept_problems(cluster) == ["replica-kept-undone"]
     await delete(cluster, old)
     rows = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["node"] == "n1"]
-    assert [row["kind"] for row in rows] == ["disks"]
+    assert [row["copy"] for row in rows] == [new["copy"]]
     assert await cloned(cluster, rows[0], 101, node="n1") == 9
 
 

@@ -16,8 +16,8 @@ from kvorum.core.errors import DeadlineExceeded
 from kvorum.interface import Context, Identity, Services
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Copy, Record, Role, Sync
-from kvorum.replication.jobs.freshness import Mark
-from kvorum.replication.jobs.freshness_reader import mark_path, read_mark
+from kvorum.replication.jobs.freshness import Mark, mark_path
+from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.store import Member, Membership, Store, Write
 from kvorum.store.memory import MemoryStore
 

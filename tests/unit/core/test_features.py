@@ -121,7 +121,7 @@ def test_each_feature_name_is_unique() -> None:
 @pytest.mark.parametrize(
     ("version", "online", "named"),
     [
-        ("0.3.0", True, ""),
+        ("0.4.0", True, ""),
         ("0.10.0", False, ""),
         ("", True, ""),
         ("0.2.0", True, "n2 has 0.2.0. Upgrade n2."),
@@ -131,5 +131,5 @@ def test_each_feature_name_is_unique() -> None:
 )
 def test_a_node_before_the_previous_release_is_too_old(version: str, online: bool, named: str) -> None:
     message = NodeVersions([NodeVersion("n2", online, Advertised(version))]).too_old_message("Migration")
-    assert message.startswith(f"Migration needs Kvorum 0.3 or later on all nodes; {named}") == bool(named)
+    assert message.startswith(f"Migration needs Kvorum 0.4 or later on all nodes; {named}") == bool(named)
     assert bool(message) == bool(named)

@@ -41,7 +41,7 @@ class Guest:
     def counts(self, copy: Announced) -> bool:
         needs = contents.read_needs(self.store, self.registry.config(100))
         assert needs is not None
-        return contents.newest(needs, 100, [copy]) is not None
+        return bool(contents.complete(needs, 100, [copy]))
 
     async def become(
         self, text: str, moved: Mapping[str, str] | None = None, rewritten: tuple[str, ...] = ()

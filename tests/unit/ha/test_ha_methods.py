@@ -28,8 +28,8 @@ from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
 from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
 from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
-from kvorum.replication.copies import failover
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies import failover, legacy
+from kvorum.replication.copies.record import Failover
 from kvorum.server import packages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -101,7 +101,7 @@ async def api(tmp_path: Path) -> Api:
     for vmid, text in GUESTS.items():
         await store.write(config_path("n1", vmid), text)
     for node in ("n2", "n3"):
-        await store.write(version_file_path(node), render_version_file(own_advertised("0.3.0")))
+        await store.write(version_file_path(node), render_version_file(own_advertised("0.4.0")))
     return Api(store, tmp_path)
 
 
@@ -161,7 +161,7 @@ async def test_a_guest_that_ha_cannot_manage_is_refused(
 
 async def test_a_node_of_an_older_version_is_named(api: Api) -> None:
     await api.store.write(version_file_path("n3"), render_version_file(Advertised("0.1.0")))
-    with pytest.raises(KvorumError, match=r"0\.3 or later on all nodes; n3 has 0\.1\.0\. Upgrade n3\."):
+    with pytest.raises(KvorumError, match=r"0\.4 or later on all nodes; n3 has 0\.1\.0\. Upgrade n3\."):
         await api("POST", "resources", sid="100")
 
 
@@ -201,15 +201,15 @@ async def test_status_shows_the_data_loss_of_a_guest_that_started_from_its_repli
     await api("POST", "resources", sid="100")
     record = Failover(vmid=100, job="100-0", source="n2", target="n1", at=1_700_000_000.0, lost_s=12.4)
     for untrue in (record, msgspec.structs.replace(record, settled=True, guest="of an earlier VM 100")):
-        await api.store.write(failover.path(100), msgspec.json.encode(untrue))
+        await api.store.write(legacy.journal_path(100), msgspec.json.encode(untrue))
         assert not any("kvorum-failover" in row for row in await api("GET", "status/current"))
     record = msgspec.structs.replace(record, settled=True)
-    await api.store.write(failover.path(100), msgspec.json.encode(record))
+    await api.store.write(legacy.journal_path(100), msgspec.json.encode(record))
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:100"]["kvorum-failover"] == {"node": "n2", "point": 1_700_000_000, "lost": 12.4}
     damaged = msgspec.structs.replace(record, damaged=True)
     assert failover.fingerprint(damaged) == failover.fingerprint(record)
-    await api.store.write(failover.path(100), msgspec.json.encode(damaged))
+    await api.store.write(legacy.journal_path(100), msgspec.json.encode(damaged))
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:100"]["kvorum-failover"]["damaged"]
 

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 
+import msgspec
+
 from kvorum.ha import notices
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import primary
+from kvorum.replication.copies.record import Failover, Record
 from kvorum.store import MakeDirectory
 from kvorum.store.memory import MemoryStore
 
@@ -99,8 +102,8 @@ async def test_the_recovered_guests_of_a_node_are_reported_once_and_together() -
     cluster = Recovery()
     await cluster.store.write("nodes/n1/qemu-server/100.conf", "name: web\n")
     await cluster.sees(0, 0)
-    record = failover.Failover(vmid=100, job="100-0", source="n2", target="n1", at=1.0, lost_s=88.2)
-    await cluster.store.transact([MakeDirectory(failover.FOLDER), failover.stored(100, [record])])
+    record = Failover(vmid=100, job="100-0", source="n2", target="n1", at=1.0, lost_s=88.2)
+    await cluster.store.write(primary.path(100), msgspec.json.encode(Record("n2", failovers=(record,))))
     await cluster.sees(1, 0)
     assert not cluster.texts
     await cluster.sees(1, 1)

@@ -20,7 +20,8 @@ from kvorum.ha.manager import decide
 from kvorum.ha.model import Disarm, ManagerStatus, Node, NodeState, Request, Resource, State, Status
 from kvorum.ha.round import Facts, Lock, Takeover
 from kvorum.ha.sentences import sentence
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, legacy, primary
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import MakeDirectory, Operation, Rename, Write
@@ -133,7 +134,9 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     assert not events and not crm._facts.replicas.outcomes(), "the guest does not use its replica yet"
     begun = failover.read(store, 100)
     assert begun is not None
-    await store.transact([failover.added(store, msgspec.structs.replace(begun, settled=True))])
+    await primary.update(
+        store, 100, lambda now: now.failing_over(msgspec.structs.replace(begun, settled=True))
+    )
     (event,) = crm._facts.replicas.outcomes()
     assert not crm._facts.replicas.outcomes()
     assert "the last 12 s before node n1 failed are lost" in sentence(event)
@@ -148,12 +151,12 @@ async def test_a_guest_whose_new_node_fails_before_the_start_can_still_return_to
     assert needs is not None
     copy = Announced(job="100-1", vmid=100, guest=needs.guest, at=100.0, disks=needs.disks)
     await store.publish(announcement.KEY, announcement.encode([copy]))
-    first = failover.Failover(vmid=100, job="100-0", source="n1", target="n2", at=105.0, lost_s=5.0)
+    first = Failover(vmid=100, job="100-0", source="n1", target="n2", at=105.0, lost_s=5.0)
     await store.transact(
         [
             Rename(FROM, TO),
             Write.of(TO, f"lock: {failover.LOCK}\n{text}"),
-            Write(failover.path(100), msgspec.json.encode(first)),
+            Write(legacy.journal_path(100), msgspec.json.encode(first)),
         ]
     )
     file = store.read(TO)

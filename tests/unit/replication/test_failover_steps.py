@@ -9,7 +9,6 @@ from dataclasses import replace
 import msgspec
 
 from kvorum.replication.copies import failover
-from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.failover_steps import (
     ATTEMPTS,
     LONGEST_PAUSE_S,
@@ -18,7 +17,7 @@ from kvorum.replication.copies.failover_steps import (
     next_step,
     refused,
 )
-from kvorum.store.memory import MemoryStore
+from kvorum.replication.copies.record import Failover, Record
 
 NODES = ("n1", "n2", "n3")
 BEGUN = Failover(vmid=100, job="100-0", source="n1", target="n2", at=1.0, lost_s=2.0)
@@ -68,16 +67,11 @@ def test_a_restore_point_that_keeps_failing_is_tried_ever_more_rarely() -> None:
     assert refused(refusals[-1], msgspec.structs.replace(BEGUN, at=9.0), "full", 0.0).check_at == 15
 
 
-async def test_a_second_failover_keeps_the_record_of_the_first_even_if_it_is_undone() -> None:
-    store, second = MemoryStore("n3"), msgspec.structs.replace(BEGUN, source="n2", target="n3")
-    for record in (SWITCHED, second):
-        await store.transact([failover.added(store, record)])
-    latest = failover.read(store, 100)
-    assert failover.chain(latest) == (second, SWITCHED) and latest is not None
-    await store.transact([failover.without(store, latest)])
-    assert failover.read(store, 100) == SWITCHED
-    await store.transact([failover.without(store, SWITCHED)])
-    assert not store.names(failover.FOLDER)
+def test_a_second_failover_keeps_the_record_of_the_first_even_if_it_is_undone() -> None:
+    second = msgspec.structs.replace(BEGUN, source="n2", target="n3")
+    record = Record("n2").failing_over(SWITCHED).failing_over(second)
+    assert record.failovers == (second, SWITCHED)
+    assert record.forgetting(second).failovers == (SWITCHED,)
 
 
 def test_the_names_of_a_last_state_are_those_that_version_0_2_has_chosen() -> None:

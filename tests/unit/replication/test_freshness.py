@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.guests import config_path
 from kvorum.guests.vm.config import VmConfig
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, legacy
 from kvorum.replication.jobs.age_limit import is_too_old
 from kvorum.replication.jobs.freshness import Freshness, Mark, Neglect, Unusable
 from kvorum.replication.jobs.freshness_reader import (
@@ -151,6 +151,6 @@ async def test_a_mark_with_an_impossible_time_counts_for_nothing(until: str) -> 
 
 async def test_records_that_are_not_utf8_count_as_missing() -> None:
     store = MemoryStore("n1")
-    for path in (mark_path(100), failover.path(100)):
+    for path in (mark_path(100), legacy.journal_path(100)):
         await store.transact([Write(path, b'{"node": "\xe4", "job": "\xe4"}')])
     assert read_mark(store, 100) is None and failover.read(store, 100) is None

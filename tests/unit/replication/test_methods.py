@@ -152,7 +152,7 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
         events.append(event)
 
     manager = Mock(store=ctx.store, registry=Registry(ctx.store))
-    keeper = CopyKeeper(manager, receiver, Mock(), Mock(has_all_names=AsyncMock(return_value=True)), Mock())
+    keeper = CopyKeeper(manager, receiver, Mock(), Mock(), Mock())
     runner = Runner(ctx.store, sender, SimpleNamespace(forget=forget), keeper, notify, lambda: None)
     work = asyncio.create_task(runner.run_forever())
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
@@ -170,6 +170,7 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
     [event] = events
     assert (event.type, event.fields["job-id"], event.data["error"]) == ("replication", "100-0", "no route")
     # The guest has come from n2, so the replica goes there now.
+    await ctx.store.write("copies/100", '{"primary": "n1"}')
     await ctx.store.write(FILE, "local: 100-0\n\ttarget n1\n\tsource n2\n")
     await runner._reconcile()
     assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n"

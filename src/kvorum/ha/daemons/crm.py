@@ -41,7 +41,7 @@ from kvorum.ha.sentences import LOGGED, cause, sentence
 from kvorum.ha.status_file import FILE, render_status
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Wait
-from kvorum.replication.copies import failover, off_nodes
+from kvorum.replication.copies import off_nodes, primary
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 log = logging.getLogger(__name__)
@@ -370,7 +370,7 @@ class Crm:
                     configs[decision.sid][1], decision, self._ran_until(decision.sid, decision.source)
                 )
                 operations += replica_operations
-                expected.add(failover.path(vmid_of(decision.sid)))
+                expected.update(primary.paths(vmid_of(decision.sid)))
         operations += self._off_records(decisions)
         fenced = [each for each in decisions.takeovers if each.sid in configs and not each.is_damaged]
         operations += map(takeover.permit, fenced)

@@ -27,13 +27,13 @@ from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
 from kvorum.ha.sentences import loss_clause
 from kvorum.replication.copies import failover, primary
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.jobs import age_limit
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import announcement, carried, contents
 from kvorum.replication.transfer.contents import Announced, Needs
 from kvorum.replication.transfer.replica import same_guest
-from kvorum.store import File, Operation, Rename, Store, Write
+from kvorum.store import Edit, File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"
 Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
@@ -62,8 +62,8 @@ class ReplicaFacts:
         self._freshness = FreshnessReader(store)
         self._shared = Memo(contents.shared_storages)
         self._needs: MemoEach[int, _NeedsInputs, Needs | None] = MemoEach(_needs)
-        self._awaited: dict[int, Failover] = {}
-        """The failovers whose outcome has not been reported yet."""
+        self._awaited: dict[int, tuple[Failover, set[str]]] = {}
+        """The failovers whose outcome has not been reported yet, each with the guest's earlier ones."""
 
     def keep_only(self, vmids: Container[int]) -> None:
         """Drop what is cached about other guests."""
@@ -72,24 +72,20 @@ class ReplicaFacts:
     def copies(self, vmid: int, file: File) -> dict[str, float] | None:
         """Returns the nodes that have a complete replica of a guest, as the value for ``Resource.copies``.
 
-        Each node is mapped to the time of its newest restore point. The guest's ``origin`` is included too,
-        with the time ``math.inf``. A replica that is in sync counts as the newest.
+        Each node is mapped to its replica's rank, and the newest has the highest. The guest's ``origin`` is
+        included too, with the rank ``math.inf``.
 
         ``file`` is the guest's configuration. Returns ``None`` if every node can access the guest's disks.
         """
         needs = self.needs(vmid, file)
         if needs is None:
             return None
-        complete = self._complete(vmid, needs)
-        times = {node: copy.at for node, copy in complete.items()}
-        if any(copy.session for copy in complete.values()):
-            in_sync = [state.node for state in self._freshness.of(vmid) if state.session]
-            times |= {node: max(times.values()) + 1 for node in in_sync if node in times}
+        ranks = {node: rank for rank, node, _ in self._ranked(vmid, needs)}
         if (record := failover.unfinished(self._store, vmid)) is not None:
-            times.setdefault(record.target, record.at)
+            ranks.setdefault(record.target, max(ranks.values(), default=0.0) + 1)  # it was HA's choice
         else:
-            times.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
-        return times | ({origin: math.inf} if (origin := self.origin(vmid, file)) else {})
+            ranks.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
+        return ranks | ({origin: math.inf} if (origin := self.origin(vmid, file)) else {})
 
     def origin(self, vmid: int, file: File) -> str:
         """Returns the node with a guest's primary, or "" if that is the guest's own node.
@@ -169,7 +165,8 @@ class ReplicaFacts:
             lock = begun.lock
         if (record := failover.unfinished(store, vmid)) is not None:
             if decision.target == record.source:
-                return failover.undone(store, record, file, record.source), None
+                primary.forget(edit := Edit(store), record)
+                return [*failover.handed_back(record, file, record.source), *edit.operations], None
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
             decision = replace(decision, source=record.source, is_damaged=record.damaged)
             last_heartbeat = record.last_heartbeat
@@ -183,31 +180,44 @@ class ReplicaFacts:
         lag_s = state.behind_s(last_heartbeat) if state is not None else last_heartbeat - copy.at
         lost_s = age_limit.lost_s(None if state is not None and state.loses_nothing else lag_s)
         operations, record = _from_replica(file, decision, needs, copy, (last_heartbeat, lost_s), lock)
-        record = msgspec.structs.replace(record, session=state.session if state is not None else "")
-        self._awaited[vmid] = record
-        return [*operations, failover.added(store, record)], record
+        order = msgspec.structs.replace(record, session=state.session if state is not None else "")
+        self._await(order)
+        return [*operations, *primary.operations(store, vmid, lambda now: now.failing_over(order))], order
+
+    def _await(self, order: Failover) -> None:
+        earlier = {
+            failover.fingerprint(each) for each in failover.of(self._store, order.vmid) if each.settled
+        }
+        self._awaited[order.vmid] = order, earlier
 
     def outcomes(self) -> list[Event]:
         """Returns the events of each failover that was completed or refused since the last call."""
         records, events = {record.vmid: record for record in failover.read_all(self._store)}, []
-        for vmid, begun in self._awaited.items():
+        for vmid, (begun, earlier) in self._awaited.items():
             record, sid = records.get(vmid), sid_of(vmid, Registry(self._store).type_of(vmid))
             if record is not None and record.settled and record.source == begun.source:
-                if record.at >= begun.at:
+                if failover.fingerprint(record) not in earlier:
                     events += [replica_used(sid, record), *lost_snapshots(sid, record)]
             elif reason := announcement.refusals(self._store, vmid).get((begun.target, begun.job)):
                 is_over = record is None or record.settled or record.target != begun.target
                 facts = {"service": sid, "node": begun.source, "reason": reason}
                 events += [Event("failover_undone", facts)] if is_over else []
-        self._awaited = {vmid: record for vmid, record in records.items() if not record.settled}
+        self._awaited = {}
+        for record in (each for each in records.values() if not each.settled):
+            self._await(record)
         return events
 
     def _complete(self, vmid: int, needs: Needs) -> dict[str, Announced]:
-        newest = {
-            node: contents.newest(needs, vmid, copies)
-            for node, copies in self._freshness.copies().get(vmid, {}).items()
-        }
-        return {node: copy for node, copy in newest.items() if copy is not None}
+        return {node: copy for _, node, copy in self._ranked(vmid, needs)}
+
+    def _ranked(self, vmid: int, needs: Needs) -> list[tuple[float, str, Announced]]:
+        """Returns the complete replicas with their ranks and nodes, the newest last."""
+        announced = self._freshness.copies().get(vmid, {})
+        found = [
+            (node, copy) for node, own in announced.items() for copy in contents.complete(needs, vmid, own)
+        ]
+        ranks = primary.ranks(primary.stored(self._store, vmid), [copy for _, copy in found])
+        return sorted(((rank, *each) for rank, each in zip(ranks, found, strict=True)), key=lambda e: e[0])
 
 
 def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:

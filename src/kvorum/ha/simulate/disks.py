@@ -94,7 +94,7 @@ class Disks:
         needs, times = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():
             copy = self._copies.get((name, sid))
-            if copy is not None and host.power and not host.frozen and contents.newest(needs, 0, [copy]):
+            if copy is not None and host.power and not host.frozen and contents.complete(needs, 0, [copy]):
                 times[name] = copy.at
         if sid in self.waiting:
             times[self.waiting[sid]] = math.inf

@@ -24,11 +24,11 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import config_file, missing_folders
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, failover_steps, primary
-from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import LocalCopy, Promoter
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.announcement import Announcement
@@ -99,7 +99,7 @@ class Failovers:
             while True:
                 wake.clear()
                 early_s = next_publish - time.monotonic()
-                if self._store.names(failover.FOLDER):
+                if failover.read_all(self._store):
                     self.finisher.needs_recovery.set()
                 if early_s <= 0:
                     next_publish = time.monotonic() + MIN_PUBLISH_INTERVAL_S
@@ -112,8 +112,13 @@ class Failovers:
             watcher.cancel()
 
     async def _watch(self, wake: asyncio.Event) -> None:
-        async for _ in self._store.watch(failover.FOLDER):
-            wake.set()
+        async def watch(folder: str) -> None:
+            async for _ in self._store.watch(folder):
+                wake.set()
+
+        async with asyncio.TaskGroup() as group:
+            for folder in failover.FOLDERS:
+                group.create_task(watch(folder))
 
     async def _publish(self) -> None:
         """Tell the other nodes which replicas this node has, and why it has refused others.
@@ -122,7 +127,7 @@ class Failovers:
         """
         async with self._publishing:
             replicas = await asyncio.to_thread(self._receiver.replicas.existing)
-            replicas = [each for each in replicas if not primary.promoted_volumes(self._store, each)]
+            replicas = [each for each in replicas if not primary.is_promoted(self._store, each)]
             self._copies.keep_only({replica.job for replica in replicas})
             copies = [copy for replica in replicas if (copy := self._copies.of(replica.job, replica))]
             newer = {c.job for c in copies if c.job in self._refusals and c.at != self._refusals[c.job].at}
@@ -142,7 +147,7 @@ class Failovers:
         if data != published or (now - published_at >= PUBLISH_INTERVAL_S and data != announcement.EMPTY):
             await self._store.publish(key, data, announcement.TTL_S)
             self._last_published[key] = (now, data)
-        if data != published and self._store.names(failover.FOLDER):
+        if data != published and failover.read_all(self._store):
             self.finisher.needs_recovery.set()  # a new replica may end a failover from this node
 
     async def _check_refused(self) -> None:
@@ -181,7 +186,7 @@ class Failovers:
                 failures=failures,
                 replicates_back=job is not None and job.target == record.source,
                 replicated_back=needs is None
-                or contents.newest(needs, vmid, announced.get(record.source, ())) is not None,
+                or bool(contents.complete(needs, vmid, announced.get(record.source, ()))),
             )
         return next_step(record, replace(now, source_exists=record.source in store.membership.nodes))
 
@@ -267,12 +272,12 @@ class Failovers:
 
         def change(edit: Edit) -> None:
             edit.check_unchanged(file)
-            edit.original(failover.path(vmid))
             if failover.read(store, vmid) != record:
                 raise Conflict(
                     f"the failover of {self._manager.label(vmid)} has changed in the meantime; try again"
                 )
-            edit.add(*missing_folders(store, node), *failover.undone(store, record, file, node))
+            primary.forget(edit, record)
+            edit.add(*missing_folders(store, node), *failover.handed_back(record, file, node))
 
         await edit_files(store, change, who=ROOT)
         if step is Step.UNDO:
@@ -309,7 +314,7 @@ class Failovers:
                     return await self._promoter.tidy(record, log)
             case Step.HAND_OVER:
                 await self._receiver.release_promoted(vmid)
-                await self._last_states.secure(record)
+                await self._last_states.secure(vmid, record)
                 await self._forget(record)
             case Step.FORGET:
                 await self._forget(record)
@@ -318,11 +323,7 @@ class Failovers:
         return True
 
     async def _forget(self, record: Failover) -> None:
-        def change(edit: Edit) -> None:
-            if edit.exists(failover.path(record.vmid)):
-                edit.add(failover.without(self._store, record))
-
-        await edit_files(self._store, change, who=ROOT)
+        await edit_files(self._store, lambda edit: primary.forget(edit, record), who=ROOT)
         self._switched_at.pop(record.vmid, None)
 
 

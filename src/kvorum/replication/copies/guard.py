@@ -23,8 +23,8 @@ from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.registry import path_on
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import failover, off_nodes, primary
-from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.keeper import CopyKeeper
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import FILE, changed, jobs_of
 from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
@@ -48,10 +48,8 @@ class PrimaryGuard(Participant):
             raise ReplicationError(refusal)
 
     async def before_start(self, operation: Operation, log: TaskLog) -> None:
-        if self._refusal(operation) and not failover.pending(self._store, operation.vmid):
-            await self._keeper.follow(operation.vmid)
-            if refusal := self._refusal(operation):
-                await self._recoveries.use_at_start(operation, refusal, log)
+        if (refusal := self._refusal(operation)) and not failover.pending(self._store, operation.vmid):
+            await self._recoveries.use_at_start(operation, refusal, log)
 
     async def prepare(self, operation: Operation) -> None:
         vmid, store, kind = operation.vmid, self._store, operation.kind
@@ -66,6 +64,10 @@ class PrimaryGuard(Participant):
                 await self._keeper.release(vmid)
         if kind is Kind.START:
             await off_nodes.forget(store, [store.node])
+            await self._keeper.tenures.note(vmid)
+        if kind is Kind.MIGRATE and record is not None and record.primary == store.node:
+            await self._keeper.tenures.end(vmid)
+            self._keeper.finisher.needs_recovery.set()  # the guest may stay
         if kind in (Kind.CREATE, Kind.RESTORE) and self._registry.owner(vmid) is None:
             await self._disown_copies(vmid, operation.who)
         config = self._away(vmid) if writes_primary or kind is Kind.CONFIGURE else None
@@ -116,7 +118,7 @@ class PrimaryGuard(Participant):
                     settings = {"disable": "1", "comment": row.options.get("comment") or why}
                     edit.write(FILE, changed(edit.text(FILE), row.id, settings))
             primary.follow_jobs(edit, vmid, store.node, store.node)
-            edit.delete(primary.path(vmid))  # an unlisted copy is kept
+            primary.disown(edit, vmid)
 
         if jobs_of(store, vmid) or store.read(primary.path(vmid)) is not None:
             await edit_files(store, change, who=who)
@@ -158,4 +160,6 @@ def _declare_primary(edit: Edit, file: File, config: GuestConfig) -> None:
         settled=True, volumes=volumes, guest=read_identity(store, config), uuid=uuid_of(before),
         lost_at=now, is_voluntary=store.membership.is_online(source),
     )  # fmt: skip
-    primary.promote(edit, file, primary.Move(node, config, {}, None, 0.0, record if volumes else None))
+    primary.promote(
+        edit, file, primary.Move(node, config, {}, None, primary.Branch(), record if volumes else None)
+    )

@@ -97,7 +97,7 @@ class Inventory:
         node, config, epoch = self._store.node, self.config(vmid), primary.epoch_of(self._store, vmid)
         disks, states = self._local_disks(config), await self._last_states.of(vmid)
         replicas = await asyncio.to_thread(self._replicas.of, vmid)
-        replicas = [each for each in replicas if not primary.promoted_volumes(self._store, each)]
+        replicas = [each for each in replicas if not primary.is_promoted(self._store, each)]
         needs = None
         if config is not None:
             ids = disk_ids.read(self._store, vmid)
@@ -125,8 +125,7 @@ class Inventory:
             copies += [copy] if copy.volumes else []
         is_primary = primary.node_of(self._store, vmid) in ("", node)
         present = await self._existing(disks if is_primary else self._unlisted(vmid, disks, replicas, states))
-        # Kvorum 0.3 would take any such volumes for the primary.
-        if present and (is_primary or primary.is_in_force(self._store, vmid)):
+        if present:
             volumes = {key: (volume, "") for key, volume in present.items()}
             stamps = await self._stamps(present)
             if is_primary or not _are_the_sources_files(stamps, replicas):
@@ -147,16 +146,11 @@ class Inventory:
             record is not None and record.find(self._store.node, replica.job).session == replica.last_session
         )
 
-    async def has_all_names(self, vmid: int) -> bool:
-        """Returns whether this node has a volume for each disk, and none of them is part of a last state."""
-        disks, states = self._local_disks(self.config(vmid)), await self._last_states.of(vmid)
-        return await self._existing(self._unlisted(vmid, disks, (), states)) == disks
-
     def _unlisted(
         self, vmid: int, disks: Mapping[str, str], replicas: Iterable[Replica], states: Iterable[LastState]
     ) -> dict[str, str]:
         """Returns the disks whose names are not those of another copy's volumes on this node."""
-        failovers = failover.chain(failover.read(self._store, vmid))
+        failovers = failover.of(self._store, vmid)
         known = {
             name for each in failovers if each.source == self._store.node for name in each.volumes.values()
         }

@@ -28,7 +28,7 @@ class JoblessReplicas(Keeper):
         ]
 
     def _is_left_over(self, replica: Replica) -> bool:
-        if primary.promoted_volumes(self._store, replica):
+        if primary.is_promoted(self._store, replica):
             return False  # its record goes when the promotion is complete
         job = jobs(self._store).get(replica.job)
         if job is not None and job.target == self._store.node:

@@ -11,12 +11,13 @@ import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
 from kvorum.guests import GuestManager, disk_ids
-from kvorum.guests.configs import parse_config
 from kvorum.guests.errors import StillInSync
-from kvorum.replication.copies import failover, legacy, off_nodes, primary
+from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.point_snapshots import removal
@@ -28,6 +29,7 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import identities
 from kvorum.store import Edit, edit_files
+from kvorum.store.node_versions import old_manager_message
 
 RETRY_S = 1.0
 UPGRADE_S = 5.0
@@ -48,6 +50,7 @@ class CopyKeeper:
         self._manager, self._store, self._promoter = manager, manager.store, promoter
         self._receiver, self._replicas = receiver, receiver.replicas
         self._inventory, self._last_states = inventory, last_states
+        self.tenures = last_states.tenures
         self.finisher = Finisher(
             "copies of guests", self._keep_all, _nothing, asyncio.Event(), Urgency.BEFORE_GUESTS,
             retry_s=RETRY_S, follows_membership=True,
@@ -61,9 +64,9 @@ class CopyKeeper:
                 self.finisher.needs_recovery.set()
 
         async with asyncio.TaskGroup() as group:
-            for prefix in (primary.FOLDER, FILE, failover.FOLDER, off_nodes.FOLDER):
+            for prefix in (*failover.FOLDERS, FILE, disk_ids.FOLDER, off_nodes.FOLDER):
                 group.create_task(watch(prefix))
-            while not legacy.is_over(self._store):
+            while old_manager_message(self._store):
                 await asyncio.sleep(UPGRADE_S)  # the store has no event for published values
                 self.finisher.needs_recovery.set()
 
@@ -77,7 +80,9 @@ class CopyKeeper:
         for state in states:
             own_states[state.vmid].append(state)
         failed_over = (each.vmid for each in failover.read_all(store))
-        for vmid in sorted({*own_replicas, *own_states, *failed_over, *primary.vmids(store)}):
+        for vmid in sorted(
+            {*own_replicas, *own_states, *failed_over, *await self.tenures.all(), *primary.vmids(store)}
+        ):
             try:
                 await self._keep(vmid, own_replicas[vmid], own_states[vmid])
             except KvorumError as error:
@@ -87,21 +92,21 @@ class CopyKeeper:
 
     async def _keep(self, vmid: int, replicas: Sequence[Replica], states: Sequence[LastState]) -> None:
         """Do what one guest needs. ``replicas`` and ``states`` may be outdated; they only spare work."""
-        store, failovers = self._store, failover.chain(failover.read(self._store, vmid))
-        if any(primary.promoted_volumes(store, replica) for replica in replicas):
+        store, failovers = self._store, failover.of(self._store, vmid)
+        if not await self.tenures.note(vmid):
+            self.finisher.needs_recovery.set()
+        if any(primary.is_promoted(store, replica) for replica in replicas):
             await self._receiver.release_promoted(vmid)
         if replicas and not any(each.untidy for each in failovers):  # a failover does this after the start
             await self.settle(vmid)
-        for each in failovers:
-            if each.settled and each.source == store.node != primary.node_of(store, vmid):
-                await self._last_states.secure(each)
+        await self._last_states.secure(vmid)
         for replica in (each for each in replicas if each.points and not each.abandoned):
             if replica.job not in jobs(store) and self._manager.registry.owner(vmid) is None:
                 async with self._receiver.exclusive(replica.job):
                     await self._replicas.abandon(replica.job)
         record = primary.stored(store, vmid)
-        if record is None and not ((replicas or states) and primary.is_in_force(store, vmid)):
-            return
+        if record is None and (not (replicas or states) or old_manager_message(store)):
+            return  # nodes that are too old would move the guest among themselves without the record
         if record is None or self._listed(vmid, record, replicas, states) != record or not record.copies:
             await self._list(vmid)
 
@@ -121,15 +126,15 @@ class CopyKeeper:
         await edit_files(self._store, change, who=primary.ROOT)
 
     def _listed(
-        self, vmid: int, record: Record, replicas: Iterable[Replica], states: Iterable[LastState]
+        self, vmid: int, record: Record, replicas: Sequence[Replica], states: Iterable[LastState]
     ) -> Record:
         """Returns the record with this node's copies, and without a promotion that it has given up."""
         store, node = self._store, self._store.node
-        failovers = [each for each in failover.chain(failover.read(store, vmid)) if each.source == node]
+        failovers = [each for each in failover.of(store, vmid) if each.source == node]
         names = {
             each.job
             for each in replicas
-            if not (self._receiver.is_earlier(each) or primary.promoted_volumes(store, each))
+            if not (self._receiver.is_earlier(each) or primary.is_promoted(store, each))
         }
         names |= {e.snapshot for e in states if not identities.is_earlier(store, vmid, e.identity, e.at)}
         expected = {job.id for job in jobs_of(store, vmid) if job.target == node != record.primary}
@@ -137,6 +142,9 @@ class CopyKeeper:
         for copy in record.copies:
             if copy.node == node and copy.name not in names | expected:
                 record = record.without(node, copy.name)
+        for taken in record.taken:
+            if taken.node == node and all(each.job != taken.name for each in replicas):
+                record = replace(record, taken=tuple(each for each in record.taken if each != taken))
         for name in names:
             record = record.listing(record.find(node, name))
         if record.promotion is not None and record.promotion.by == node:
@@ -148,22 +156,12 @@ class CopyKeeper:
     async def follow(self, vmid: int) -> None:
         """Make a guest's jobs start here, if it is here with its primary. Raises ``KvorumError``."""
         store, node = self._store, self._store.node
-        if await self._has_arrived_untraced(vmid) and (file := store.read(self._manager.registry.path(vmid))):
-            move = primary.Move(node, parse_config(vmid, file.text), disk_ids.read(store, vmid), None)
-            await edit_files(store, lambda edit: primary.promote(edit, file, move), who=primary.ROOT)
 
         def change(edit: Edit) -> None:
             if primary.node_of(store, vmid) == node and edit.exists(self._manager.registry.path(vmid)):
                 primary.follow_jobs(edit, vmid, node, node)
 
         await edit_files(store, change, who=primary.ROOT)
-
-    async def _has_arrived_untraced(self, vmid: int) -> bool:
-        """Returns whether Kvorum 0.3 has migrated a guest here whose disks have no ids (``legacy``)."""
-        store = self._store
-        if primary.node_of(store, vmid) in ("", store.node) or primary.is_in_force(store, vmid):
-            return False
-        return legacy.may_arrive_untraced(store, vmid) and await self._inventory.has_all_names(vmid)
 
     async def settle(self, vmid: int) -> None:
         """Complete the move of a guest whose primary and configuration are here. Raises ``KvorumError``.
@@ -189,11 +187,11 @@ class CopyKeeper:
 
         The caller holds the guest's mutex. Raises ``KvorumError``.
         """
-        failovers = failover.chain(failover.read(self._store, vmid))
+        failovers = failover.of(self._store, vmid)
         if not self._is_here(vmid) or any(each.untidy for each in failovers):
             return
         for replica in await asyncio.to_thread(self._replicas.of, vmid):
-            if primary.promoted_volumes(self._store, replica):
+            if primary.is_promoted(self._store, replica):
                 async with self._receiver.exclusive(replica.job):
                     await self._promoter.release_replica(replica.job, DaemonLog())
 
@@ -219,7 +217,7 @@ class CopyKeeper:
         if replica is None:
             return False
         job = jobs(self._store).get(replica.job)
-        return bool(primary.promoted_volumes(self._store, replica)) or (job is not None and not job.removing)
+        return primary.is_promoted(self._store, replica) or (job is not None and not job.removing)
 
     async def remove_with_job(self, job: Job) -> bool:
         """Remove the replica of a deleted job. Returns ``False`` while it may be the guest's last copy.
@@ -231,6 +229,8 @@ class CopyKeeper:
         if owner is not None and not (owner == node and store.membership.is_online(owner)):
             return False
         await self.settle(vmid)
+        if owner is not None and node != store.node:
+            await self._last_states.keep_if_unique(job.id)
         with contextlib.suppress(Refused):  # a migration is about to use the replica
             await self._receiver.remove(job.id, node)
             return True

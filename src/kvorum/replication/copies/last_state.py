@@ -8,7 +8,8 @@ gets a snapshot and then becomes a volume of the new replica, so replication sen
 snapshot preserves the last state until an administrator removes it. If a disk's format does not support
 snapshots, the disk stays unchanged, and the replica gets a copy of it. The whole disk is then the last state.
 
-A replica that is newer than the copy to which the VM has failed over becomes a last state in the same way.
+A replica that the primary is not known to contain becomes a last state in the same way. A last state goes by
+itself only if the primary contains it, and this node has a complete replica again.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import calendar
 import contextlib
-import math
+import itertools
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -27,6 +28,7 @@ from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests import GuestManager
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
@@ -38,8 +40,12 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import present_disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import failover, primary
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies import failover, legacy, primary
+from kvorum.replication.copies.record import LAST_STATE_NAME, Failover, Role, last_state_name
+from kvorum.replication.copies.states import Relation, State, relation
+from kvorum.replication.copies.survey import Reason
+from kvorum.replication.copies.tenures import Tenure, Tenures
+from kvorum.replication.jobs.config import jobs_of
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
 from kvorum.replication.transfer.replicas import KEPT, ReplicationError
@@ -84,12 +90,26 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     """The VM's snapshots from before the failover. The volumes keep them as long as the last state."""
     identity: str = ""
     """The VM's identity (``storage.identities``)."""
+    state: State | None = None
+    point: str = ""
+    """The id of the restore point or session that it preserves, if it was a replica."""
+    reason: str = ""
+    """A ``Reason``, or "" after a failover."""
+    size: int = 0
+    """The bytes of data that it has, or 0 if that is unknown. A snapshot shares some with its volume."""
+    has_tenures: bool = False
+    """Whether this node has kept a ``Tenure`` for each later use of the volumes as the primary."""
+
+    @property
+    def all_volumes(self) -> list[str]:
+        """The volumes that have its data."""
+        return [*self.volumes.values(), *self.unchanged_volumes.values()]
 
     @property
     def at(self) -> float:
         """When the VM failed over, in Unix seconds; 0 if the snapshot's name has no time."""
         try:
-            return calendar.timegm(time.strptime(self.snapshot, failover.LAST_STATE_NAME))
+            return calendar.timegm(time.strptime(self.snapshot, LAST_STATE_NAME))
         except ValueError:
             return 0.0
 
@@ -150,11 +170,12 @@ class LastStates(Keeper):
         manager: GuestManager,
         storages: Storages,
         receiver: Receiver,
+        tenures: Tenures,
         folder: Path,
         doubt: Callable[[int], Awaitable[str]],
     ) -> None:
         """``doubt`` returns why a VM's last state may be its last copy, or "" if the VM has its disks."""
-        self._doubt = doubt
+        self._doubt, self.tenures = doubt, tenures
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
         self._conversions: dict[str, asyncio.Task[None]] = {}
         """The running ``_convert_to_replica`` tasks, by job id."""
@@ -165,12 +186,12 @@ class LastStates(Keeper):
 
     async def of(self, vmid: int) -> list[LastState]:
         """Returns a VM's last states on this node."""
-        return [state for state in await self.all() if state.vmid == vmid]
+        return await asyncio.to_thread(self._read, f"{vmid}-")
 
     async def vanished(self, state: LastState) -> set[str]:
         """Returns the deleted volumes of a last state. One on a storage that fails counts as present."""
         gone = set()
-        for name in (*state.volumes.values(), *state.unchanged_volumes.values()):
+        for name in state.all_volumes:
             with contextlib.suppress(StorageError, TimeoutError):
                 volume = VolumeId.parse(name)
                 async with asyncio.timeout(CONTENT_DEADLINE_S):
@@ -178,24 +199,99 @@ class LastStates(Keeper):
                         gone.add(name)
         return gone
 
-    async def secure(self, record: Failover) -> None:
-        """Make sure that a ``LastState`` keeps the disks that a VM has left here. Raises ``KvorumError``.
+    async def secure(self, vmid: int, ending: Failover | None = None, *, held: str | None = None) -> None:
+        """Make sure that last states keep the disks that a VM has left here. Raises ``KvorumError``.
 
-        A volume that the VM names is in use again if this node has its primary.
+        ``ending`` is a failover that is about to be forgotten. The caller holds the replica of job ``held``.
         """
-        store = self._manager.store
-        intent = self._intent(_last_state(record, {}, {}))
-        if await asyncio.to_thread(intent.read) is not None:
+        store, node = self._manager.store, self._manager.store.node
+        is_away = primary.node_of(store, vmid) != node
+        own = [each for each in failover.of(store, vmid) if each.settled and each.source == node]
+        for each in own if is_away else filter(None, [ending]):
+            if await self._recorded(each) is None:
+                async with self._holding(each.job, held):
+                    await self._secure_failover(each)
+        if is_away and vmid in await self.tenures.all():
+            job = next((job.id for job in jobs_of(store, vmid) if job.target == node), "")
+            async with self._holding(job, held):
+                await self._end_tenure(vmid, job, own)
+
+    def _holding(self, job: str, held: str | None) -> contextlib.AbstractAsyncContextManager[None]:
+        return contextlib.nullcontext() if job == held else self._receiver.exclusive(job, while_served=True)
+
+    async def _recorded(self, record: Failover) -> LastState | None:
+        return await asyncio.to_thread(self._intent(_last_state(record, {}, {})).read)
+
+    async def _secure_failover(self, record: Failover) -> None:
+        """A volume that the VM names is in use again if this node has its primary."""
+        store, vmid = self._manager.store, record.vmid
+        if record.job in self._conversions or await self._recorded(record) is not None:
             return
-        async with self._receiver.exclusive(record.job, while_served=True):
-            if record.job in self._conversions or await asyncio.to_thread(intent.read) is not None:
-                return
-            file = self._manager.registry.find_file(record.vmid)
-            is_primary = primary.node_of(store, record.vmid) in ("", store.node)
-            in_use = names_in(file.text) if file is not None and is_primary else frozenset()
-            left = {key: name for key, name in (await self._old_disks(record)).items() if name not in in_use}
-            if left:
-                await durable.in_thread(self._write_record, record, {}, left)
+        file = self._manager.registry.find_file(vmid)
+        is_primary = primary.node_of(store, vmid) in ("", store.node)
+        in_use = names_in(file.text) if file is not None and is_primary else frozenset()
+        if left := {key: name for key, name in (await self._old_disks(record)).items() if name not in in_use}:
+            # With forced quorum, the VM may have gone on here without the others' knowledge.
+            tenure = (await self.tenures.all()).get(vmid)
+            state = record.state if tenure is not None and self._is_contained(vmid, tenure.state) else None
+            await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state))
+
+    async def _end_tenure(self, vmid: int, job: str, failovers: Iterable[Failover]) -> None:
+        """Keep the disks of a primary that this node had, if the store does not know how it has left."""
+        store, tenure = self._manager.store, (await self.tenures.all()).get(vmid)
+        record, owner = primary.read(store, vmid), self._manager.registry.owner(vmid)
+        if tenure is None or (
+            record and store.node in (record.primary, record.promotion and record.promotion.node)
+        ):
+            return
+        known = {name for state in await self.of(vmid) for name in state.unchanged_volumes.values()}
+        for each in failovers:
+            known.update(each.volumes.values() if await self._recorded(each) is None else ())
+        if record is not None and owner is not None and known.isdisjoint(tenure.volumes.values()):
+            await self._keep_forgotten(tenure, job)
+        await self.tenures.end(vmid)
+
+    async def _keep_forgotten(self, tenure: Tenure, job: str) -> None:
+        vmid, replicas = tenure.vmid, self._receiver.replicas
+        storages = {entry.id for entry in self._storages.config().entries}
+        ids = {key: VolumeId.parse(name) for key, name in tenure.volumes.items()}
+        left = {
+            k: str(id)
+            for k, id in ids.items()
+            if id.storage in storages and await self._storages.of(id).exists(id)
+        }
+        for replica in await asyncio.to_thread(replicas.of, vmid):
+            if {*left.values()} & {
+                *replica.all_volumes
+            }:  # it was promoted, which the store has forgotten too
+                await replicas.remove(replica.job, keeping=names_in(tenure.config))
+        if left:
+            state = LastState(
+                vmid=vmid, job=job, snapshot=await self._free_name(vmid, time.time()), unchanged_volumes=left,
+                uuid=tenure.uuid, config=tenure.config, identity=tenure.identity, reason=Reason.UNDONE,
+            )  # fmt: skip
+            await self._add(state)
+
+    async def _add(self, state: LastState) -> None:
+        """Write the record of a new last state, whose volumes have just its content."""
+        size = 0
+        with contextlib.suppress(StorageError, TimeoutError):
+            async with asyncio.timeout(CONTENT_DEADLINE_S):
+                disks = {
+                    id: await self._storages.of(id).size(id) for id in map(VolumeId.parse, state.all_volumes)
+                }
+                size = sum([await self._storages.volumes.data_bytes(*each) for each in disks.items()])
+        state = msgspec.structs.replace(state, size=size, has_tenures=True)
+        await durable.in_thread(self._intent(state).write, state)
+
+    async def _free_name(self, vmid: int, at: float) -> str:
+        """Returns a name for a new last state. Two states may have the same time."""
+        taken = {state.snapshot for state in await self.of(vmid)}
+        taken |= {each.last_state for each in failover.of(self._manager.store, vmid)}
+        return next(name for name in map(last_state_name, itertools.count(at)) if name not in taken)
+
+    def _is_contained(self, vmid: int, state: State | None) -> bool:
+        return relation(primary.history(self._manager.store, vmid), state) is Relation.CONTAINED
 
     async def _old_disks(self, record: Failover) -> dict[str, str]:
         """Returns the existing volumes of a failover's old disks, by key. Damaged ones count too.
@@ -220,44 +316,86 @@ class LastStates(Keeper):
 
     async def before_run(self, request: Request) -> None:
         """Secure what a run would overwrite. The caller holds the job's replica. Raises ``KvorumError``."""
-        await self._keep_newer_replica(request)
+        await self.secure(request.vmid, held=request.job)
+        replica = await self._receiver.replicas.current(request.job)
+        if replica is not None and same_guest(replica, request):  # the run sets any other one aside
+            await self._keep_if_unique(replica)
         await self._reuse_old_disks(request)
 
-    async def _keep_newer_replica(self, request: Request) -> None:
-        """Keep a replica's newest restore point as a last state, if the VM has lost some of its data."""
-        store, replicas = self._manager.store, self._receiver.replicas
-        record, replica = primary.read(store, request.vmid), await replicas.current(request.job)
-        if record is None or replica is None or (point := replica.newest) is None or replica.abandoned:
-            return
-        entry, ids = record.find(store.node, request.job), {disk.id for disk in request.disks}
-        # The ids tell whether the history has branched. A restore point of Kvorum 0.2 has none.
-        goes_on = not ids.isdisjoint(point.ids.values()) or not (point.ids or entry.shared_until)
-        # A sealed session may have gone on after its point's time, because its end can be unknown.
-        if goes_on or not entry.may_be_unique(math.inf if point.session else point.at):
-            return
-        if not same_guest(replica, request):
-            return  # the run sets it aside
-        name, volumes = failover.last_state_name(point.at), dict[str, str]()
-        state = LastState(
-            vmid=replica.vmid, job=replica.job, snapshot=name, uuid=replica.uuid, config=point.config,
-            identity=replica.identity,
-        )  # fmt: skip
-        if await asyncio.to_thread(self._intent(state).read) is not None:
-            return
+    async def after_run(self, request: Request) -> None:
+        """Delete the old disks that have nothing of their own, now that this node has a complete replica.
+
+        The caller holds the job's replica, which has no session. Raises ``KvorumError``.
+        """
+        store, vmid, job = self._manager.store, request.vmid, request.job
+        for state in await self.of(vmid):
+            is_spare = state.job == job and not state.point and not self._receiver.replicas.is_held(job)
+            if is_spare and request.state is not None and self._is_contained(vmid, state.state):
+                await self._receiver.stop_serving(job)
+                async with primary.removing(store, vmid, state.snapshot, request.source):
+                    await self._remove(state, DaemonLog())
+                    await durable.in_thread(self._intent(state).remove)
+
+    async def keep(self, job: str) -> str:
+        """Keep a replica's newest state, in which a verification has found a difference.
+
+        Ends the job's session and run. Returns the copy's name, or "". Raises ``KvorumError``.
+        """
+        async with self._receiver.exclusive(job):
+            replica = await self._own_replica(job)
+            return "" if replica is None else await self._keep(replica, Reason.DIFFERS)
+
+    async def keep_if_unique(self, job: str) -> None:
+        """Secure what the removal of a job's replica would destroy. Raises ``KvorumError``."""
+        replica = await self._own_replica(job)
+        if replica is not None and primary.is_unique(self._manager.store, replica):
+            async with self._receiver.exclusive(job):
+                if (replica := await self._own_replica(job)) is not None:
+                    await self._keep_if_unique(replica)
+
+    async def _own_replica(self, job: str) -> Replica | None:
+        replica = await self._receiver.own_replica(job)
+        return None if replica is None or primary.is_promoted(self._manager.store, replica) else replica
+
+    async def _keep_if_unique(self, replica: Replica) -> None:
+        store = self._manager.store
+        record = primary.read(store, replica.vmid)
+        if record is not None and not replica.abandoned and primary.is_unique(store, replica):
+            entry = record.find(store.node, replica.job)
+            is_surprise = entry.is_doubted or entry.role is Role.REPLICA  # a failover has told of its loss
+            await self._keep(replica, Reason.DOUBTED if is_surprise else "")
+
+    async def _keep(self, replica: Replica, reason: str) -> str:
+        """Preserve a replica's newest state in snapshots, unless that is done. Returns their name, or ""."""
+        if (point := replica.newest) is None:
+            return ""
+        replicas, content = self._receiver.replicas, replica.session or point.id
+        if done := [state.snapshot for state in await self.of(replica.vmid) if state.point == content]:
+            return done[0]
+        name, volumes = await self._free_name(replica.vmid, point.at), dict[str, str]()
         await self._receiver.stop_serving(replica.job)
+        await durable.in_thread(replicas.register, replica)  # a run that has begun can't build on a rollback
         await replicas.forget_sizes(replica.job)
         for key, volume in point.disks.items():
             id = VolumeId.parse(volume)
-            kind = self._storages.of(id)
-            found = await Snapshots.of(kind).snapshots(id) if await self._exists(id) else frozenset()
-            if name not in found and point.snapshot in found:
+            snapshots = Snapshots.of(self._storages.of(id))
+            found = await snapshots.snapshots(id) if await self._exists(id) else frozenset()
+            if point.snapshot not in found:
+                continue
+            if name in found:  # from an interrupted attempt
+                await snapshots.delete_snapshot(id, name)
+            if not replica.session:  # if its seal has failed, only the volumes have a session's writes
                 await replicas.roll_back_volume(replica, volume, point)
-                await Snapshots.of(kind).snapshot(id, name)
-            volumes |= {key: volume} if found & {name, point.snapshot} else {}
-        if volumes:
-            await durable.in_thread(
-                self._intent(state).write, msgspec.structs.replace(state, volumes=volumes)
-            )
+            await snapshots.snapshot(id, name)
+            volumes[key] = volume
+        if not volumes:
+            return ""
+        state = LastState(
+            vmid=replica.vmid, job=replica.job, snapshot=name, volumes=volumes, uuid=replica.uuid,
+            config=point.config, identity=replica.identity, state=replica.state, point=content, reason=reason,
+        )  # fmt: skip
+        await self._add(state)
+        return name
 
     async def _reuse_old_disks(self, request: Request) -> None:
         """Turn a VM's old disks into its new replica, if the VM has failed over from this node.
@@ -275,6 +413,9 @@ class LastStates(Keeper):
             replica = await self._receiver.replicas.current(job)
             if replica is not None and (replica.volumes or replica.points):
                 return
+            later = (each for each in await self.of(record.vmid) if each.reason == Reason.UNDONE)
+            if {name for each in later for name in each.all_volumes} & {*record.volumes.values()}:
+                return  # the VM has used these volumes again since that failover
             if self._manager.running(request.vmid) is not None:
                 raise ReplicationError(
                     f"{self._manager.label(request.vmid)} still runs on node '{record.source}', from its "
@@ -471,7 +612,7 @@ class LastStates(Keeper):
         leftovers = []
         for state in await asyncio.to_thread(self._read):
             volumes, why = (
-                [*state.volumes.values(), *state.unchanged_volumes.values()],
+                state.all_volumes,
                 about_copies(state.vmid, self._manager.type_of(state.vmid)),
             )
             if await self.vanished(state) >= {*volumes}:
@@ -521,6 +662,7 @@ class LastStates(Keeper):
 
         ``home`` is the primary's node at the time when the caller decided that the last state may go.
         """
+        await self.secure(state.vmid)  # newer content of its volumes then has a claim of its own
         async with contextlib.AsyncExitStack() as locks:
             # After migrations, the volumes may belong to the replica of another job than ``state.job``.
             replicas = await asyncio.to_thread(self._receiver.replicas.all)
@@ -538,17 +680,16 @@ class LastStates(Keeper):
         lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
         snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
-        # While the guest is on another node, a volume with its disk's name is a copy of its own (``disks``).
-        anywhere = self._manager.registry.find_file(state.vmid)
-        left_disks = names_in(anywhere.text) if anywhere is not None else frozenset()
+        is_unnoted = not state.has_tenures and self._manager.registry.owner(state.vmid) is not None
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
             newer = {each for replica in replicas for each in replica.snapshots.get(name, {})}
+            is_unknown = is_unnoted and legacy.may_have_been_primary(name)
             if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
                 present = await present_disks(self._manager, self._storages, state.vmid)
                 for snapshot in snapshots:
                     await present.delete(disks, snapshot, log)
-            elif (name in left_disks and await self._exists(volume)) or await self._release(state, volume):
+            elif (is_unknown and await self._exists(volume)) or await self._release(state, volume):
                 try:
                     for snapshot in (each for each in snapshots if each not in newer):
                         await Snapshots.of(self._storages.of(volume)).delete_snapshot(volume, snapshot)
@@ -571,18 +712,24 @@ class LastStates(Keeper):
             return error.reasons
         return ""
 
-    def _read(self) -> list[LastState]:
-        return [state for _, state in read_all(self._folder, LastState) if isinstance(state, LastState)]
+    def _read(self, prefix: str = "") -> list[LastState]:
+        found = read_all(self._folder, LastState, prefix=prefix)
+        return [state for _, state in found if isinstance(state, LastState)]
 
     def _write_record(
         self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]
     ) -> None:
+        intent = self._intent(new := self._new(record))
+        intent.write(
+            msgspec.structs.replace(intent.read() or new, volumes=volumes, unchanged_volumes=unchanged)
+        )
+
+    def _new(self, record: Failover) -> LastState:
         file = self._manager.registry.find_file(record.vmid)
-        state = msgspec.structs.replace(
-            _last_state(record, volumes, unchanged), uuid=record.uuid, config=file.text if file else "",
+        return msgspec.structs.replace(
+            _last_state(record, {}, {}), uuid=record.uuid, config=file.text if file else "",
             identity=self._receiver.identity(record.vmid),
         )  # fmt: skip
-        self._intent(state).write(state)
 
     def _intent(self, state: LastState) -> Intent[LastState]:
         return Intent(self._folder / f"{state.id}{SUFFIX}", LastState)

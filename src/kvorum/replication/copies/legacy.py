@@ -1,103 +1,154 @@
-"""Stands in for the record of copies while a node has Kvorum 0.3, and until the record is first written.
+"""Reads what earlier releases have stored about copies, and writes what a node with Kvorum 0.4 needs.
 
-Such a node changes a guest's primary without writing the record. So no record is stored until all nodes have
-the feature ``COPY_RECORDS``. Meanwhile, ``derived`` reads the primary from the traces that 0.3 leaves, and
-``with_nodes`` leaves the same traces. A derived record has the epoch 0, as the runs of 0.3 have.
+Such a node drops the fields that it does not know whenever it writes the record. So until all nodes have the
+feature ``DISK_STATES``, states get no ids, and failovers stay in the *journal*, ``ha/failover/VMID``. Copies
+without an id are ordered by their times, as 0.4 does it. No other module does that.
+
+Releases before 0.4 have stored no record. ``derived`` reads it from their traces.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import math
+from collections.abc import Collection, Iterable, Sequence
 
-from msgspec.structs import replace
+import msgspec
+from msgspec.structs import asdict, replace
 
-from kvorum.core.features import COPY_RECORDS
+from kvorum.core.features import DISK_STATES
 from kvorum.guests import disk_ids
-from kvorum.guests.disk_ids import DiskId, Ids
+from kvorum.guests.disk_ids import Ids
 from kvorum.guests.registry import Registry
-from kvorum.replication.copies import failover
-from kvorum.replication.copies.record import Copy, Record, Role
-from kvorum.replication.copies.survey import KeptCopy, Survey
+from kvorum.replication.copies.record import Copy, Failover, Record, Role
+from kvorum.replication.copies.states import Relation
 from kvorum.replication.jobs.config import jobs_of
-from kvorum.store import Store
+from kvorum.replication.transfer.replica import PREFIX, Replica
+from kvorum.store import Edit, File, Store
 from kvorum.store.node_versions import node_versions
+
+JOURNAL = "ha/failover"
 
 
 def is_over(store: Store) -> bool:
-    """Returns whether all nodes write the record."""
-    return node_versions(store).all_have(COPY_RECORDS)
+    """Returns whether all nodes know the whole record."""
+    return node_versions(store).all_have(DISK_STATES)
 
 
-def turns_jobs_itself(store: Store, node: str) -> bool:
-    """Returns whether a node has 0.3, which releases a promoted replica only while its job is not turned."""
-    return not node_versions(store).has(node, COPY_RECORDS)
+# The journal
 
 
-def derived(store: Store, vmid: int, *, has_copies: bool = False) -> Record | None:
+class _Entry(Failover, frozen=True, kw_only=True):
+    earlier: tuple[Failover, ...] = ()
+
+
+def journal_path(vmid: int) -> str:
+    """Returns the path of a guest's journal in the store."""
+    return f"{JOURNAL}/{vmid}"
+
+
+def journal(file: File | None) -> tuple[Failover, ...]:
+    """Returns the failovers in a journal, the latest first. A damaged one has none."""
+    if file is None:
+        return ()
+    try:
+        latest = msgspec.json.decode(file.data, type=Failover)
+        return (latest, *msgspec.json.decode(file.data, type=_Entry).earlier)
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        return ()
+
+
+def write_journal(edit: Edit, vmid: int, failovers: Sequence[Failover]) -> None:
+    """Replace a guest's journal."""
+    path = journal_path(vmid)
+    if not failovers:
+        edit.delete(path)
+    elif journal(edit.original(path)) != tuple(failovers):
+        edit.write(path, msgspec.json.encode(_Entry(**asdict(failovers[0]), earlier=tuple(failovers[1:]))))
+
+
+# Copies without an id
+
+
+def branched(record: Record, at: float) -> Record:
+    """Like ``Record.branched``, for a copy that has all writes up to the time ``at``."""
+
+    def timed(before: Copy, after: Copy) -> Copy:
+        return replace(
+            after, shared_until=at if before.role is Role.REPLICA else min(at, before.shared_until)
+        )
+
+    after = record.branched(None)
+    return replace(after, copies=tuple(map(timed, record.copies, after.copies)))
+
+
+def relation(entry: Copy, replica: Replica, ids: Collection[str]) -> Relation:
+    """Returns how a replica relates to the primary, whose disks have these ``ids``."""
+    point = replica.points[-1]
+    # The ids tell whether the history has branched. A restore point of Kvorum 0.2 has none.
+    goes_on = not {*ids}.isdisjoint(point.ids.values()) or not (point.ids or entry.shared_until)
+    is_older = point.at <= entry.shared_until and not replica.last_session  # a session's end can be unknown
+    is_contained = not entry.is_doubted and (entry.role is not Role.KEPT or goes_on or is_older)
+    return Relation.CONTAINED if is_contained else Relation.UNKNOWN
+
+
+def ranks(times: Sequence[float], in_sync: Sequence[bool]) -> list[float]:
+    """Like ``states.ranks``. A replica that is in sync is the newest, whatever its time."""
+    top = max(times, default=-math.inf) + 1
+    return [top if is_top else at for at, is_top in zip(times, in_sync, strict=True)]
+
+
+def taken(replica: Replica, node: str, failovers: Iterable[Failover]) -> set[str]:
+    """Returns the volumes that a guest has left on ``node`` since a replica's last run.
+
+    It stands in for ``Record.taken``. A later replica can have the same names, but is newer.
+    """
+    own = (each for each in failovers if each.source == node and replica.state is None)
+    later = (each for each in own if 0 < replica.at <= max(each.at, each.last_heartbeat))
+    return {name for each in later for name in each.volumes.values()}
+
+
+def may_have_been_primary(volume: str) -> bool:
+    """Returns whether a guest may have written to a volume while its node kept no ``Tenure``."""
+    return f"-{PREFIX}" not in volume
+
+
+# Guests without a stored record
+
+
+def derived(store: Store, vmid: int, pending: Failover | None, *, has_copies: bool = False) -> Record | None:
     """Returns the record that a guest would have, or ``None`` if it needs none.
 
-    ``has_copies`` says that the caller knows of a copy, although the guest may have no job any more.
+    ``pending`` is the result of ``failover.unfinished``. ``has_copies`` says that the caller knows of a copy,
+    although the guest may have no job any more.
     """
-    jobs, failovers = jobs_of(store, vmid), failover.chain(failover.read(store, vmid))
+    jobs, failovers = jobs_of(store, vmid), journal(store.read(journal_path(vmid)))
     if not (jobs or failovers or has_copies) or (owner := Registry(store).owner(vmid)) is None:
         return None
     sources = {job.source for job in jobs} & {*store.membership.nodes}
     # Without a job, 0.3 starts a guest from disks that were copied by hand, and no run corrects the traces.
-    traced = _traced_primary(store, vmid) if jobs or failovers else ""
+    traced = pending.source if pending else _traced_primary(store, vmid) if jobs or failovers else ""
     primary = traced or (owner if owner in sources else min(sources, default=owner))
     record = Record(primary)
     for job in (job for job in jobs if job.target != primary):
         record = record.listing(Copy(job.target, job.id, Role.REPLICA))
     for each in (each for each in reversed(failovers) if each.settled):
-        record = record.branched(each.at)
+        record = branched(record, each.at)
         if each.volumes:
             record = record.listing(Copy(each.source, each.last_state, Role.KEPT))
     return record
 
 
 def _traced_primary(store: Store, vmid: int) -> str:
-    """Returns the primary's node according to a pending failover or the disks' ids, or "".
+    """Returns the primary's node according to the disks' ids, or "".
 
     A migration of 0.3 writes the ids in its commit, but turns the jobs later.
     """
-    if (pending := failover.unfinished(store, vmid)) is not None:
-        return pending.source
     sources = {job.source for job in jobs_of(store, vmid)} - {""}
     ids = (disk_ids.read(store, vmid) or {}).values()
     nodes = {id.node for id in ids if not sources or sources & {id.node, id.left}} & {*store.membership.nodes}
     return nodes.pop() if len(nodes) == 1 else ""
 
 
-def may_arrive_untraced(store: Store, vmid: int) -> bool:
-    """Returns whether a migration of 0.3 would leave no trace, because the guest's disks have no ids yet."""
-    return not any(id.id or id.node for id in (disk_ids.read(store, vmid) or {}).values())
-
-
-def with_nodes(ids: Ids, volumes: Collection[str], old: str, new: str) -> Ids:
-    """Returns the ids with the trace of a promotion from node ``old`` to node ``new``."""
-    traced = {**dict.fromkeys(volumes, DiskId()), **ids}
-    return {volume: replace(id, node=new, left=old if old != new else "") for volume, id in traced.items()}
-
-
 def without_nodes(ids: Ids) -> Ids:
     """Returns the ids without traces. They would become false, because no promotion updates them any more."""
     return {volume: replace(id, node="", left="") for volume, id in ids.items()}
-
-
-def endangered_jobs(survey: Survey, copy: KeptCopy) -> dict[str, str]:
-    """Returns the jobs that might overwrite a newer or different replica once the guest uses ``copy``.
-
-    Each job's id is mapped to the reason. A target with 0.3 would not keep such a replica as a last state.
-    """
-    reasons = {}
-    for job in survey.jobs:
-        if job.disabled or job.removing or job.target in (copy.node, survey.primary):
-            continue
-        if (holding := survey.holdings.get(job.target)) is None:
-            reasons[job.id] = f"node '{job.target}' does not answer, and may have a newer replica"
-            continue
-        for other in holding.copies:
-            differs = other.at > copy.at or other.source != copy.source
-            if (other.kind, other.job) == ("replica", job.id) and differs:
-                reasons[job.id] = f"its next run would overwrite {other.describe(survey.now)}"
-    return reasons

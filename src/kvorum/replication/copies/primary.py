@@ -13,50 +13,50 @@ A guest gets the file with its first copy, and loses it when it has neither a jo
 from __future__ import annotations
 
 import contextlib
-import functools
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+import secrets
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from kvorum.core import plain_text
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.registry import Registry, missing_folders
-from kvorum.replication.copies import failover, legacy
-from kvorum.replication.copies.failover import Failover
-from kvorum.replication.copies.record import Copy, Promotion, Record, Refused, Role
+from kvorum.replication.copies import failover, legacy, states
+from kvorum.replication.copies import record as records
+from kvorum.replication.copies.record import Copy, Failover, Promotion, Record, Refused, Role, Taken
+from kvorum.replication.copies.states import History, Relation, State
+from kvorum.replication.jobs import freshness
 from kvorum.replication.jobs.config import FILE, changed, jobs, jobs_of, turned
-from kvorum.replication.transfer.contents import local_volumes
 from kvorum.replication.transfer.replica import Replica
 from kvorum.storage.claims import Claim, Claimant, names_in
-from kvorum.store import Edit, File, Rename, Store, Write, edit_files
+from kvorum.store import Edit, File, Operation, Rename, Store, Write, edit_files
 
-FOLDER = "copies"
+FOLDER, path = records.FOLDER, records.path
 ROOT = "root@pam"
-
-
-def path(vmid: int) -> str:
-    """Returns the path of a guest's record in the store."""
-    return f"{FOLDER}/{vmid}"
 
 
 def stored(store: Store, vmid: int) -> Record | None:
     """Returns a guest's record if the store has a valid one."""
     file = store.read(path(vmid))
-    return None if file is None else _decode(file.data)
+    return None if file is None else records.decode(file.data)
 
 
 def read(store: Store, vmid: int) -> Record | None:
     """Returns a guest's record, or ``None`` if the guest has neither a job nor another copy."""
-    return stored(store, vmid) or legacy.derived(store, vmid)
+    return stored(store, vmid) or legacy.derived(store, vmid, failover.unfinished(store, vmid))
 
 
-def is_in_force(store: Store, vmid: int) -> bool:
-    """Returns whether changes of a guest's record are stored, and all nodes obey them (see ``legacy``)."""
-    return store.read(path(vmid)) is not None or legacy.is_over(store)
+def history(store: Store, vmid: int) -> History:
+    """Returns the ancestors of a guest's primary."""
+    record = stored(store, vmid)
+    return History() if record is None else record.history
 
 
 def node_of(store: Store, vmid: int) -> str:
@@ -85,31 +85,57 @@ def vmids(store: Store) -> set[int]:
     return {int(name) for name in store.names(FOLDER) if name.isdecimal()}
 
 
-@functools.lru_cache(maxsize=4096)
-def _decode(data: bytes) -> Record | None:
-    try:
-        return msgspec.json.decode(data, type=Record)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
-        return None
-
-
 def _encode(record: Record) -> str:
     return msgspec.json.encode(record).decode() + "\n"
 
 
-def promoted_volumes(store: Store, replica: Replica) -> set[str]:
-    """Returns the volumes of a replica on this node that have become its guest's disks.
+def taken_from(store: Store, replica: Replica) -> set[str]:
+    """Returns the volumes that a promotion has taken from a replica on this node.
 
-    The replica's own record outlives the commit of a promotion. These volumes are the primary, or they were
-    when this node failed. A later replica can have the same names, but its restore point is newer than that.
+    The replica's own record outlives the commit. Whatever that record says, the primary is never part of it.
     """
-    vmid, named = replica.vmid, set[str]()
-    if node_of(store, vmid) == store.node and (file := Registry(store).find_file(vmid)) is not None:
-        named |= names_in(file.text)
-    for each in failover.chain(failover.read(store, vmid)):
-        if each.source == store.node and 0 < replica.at <= max(each.at, each.last_heartbeat):
-            named |= {*each.volumes.values()}
-    return named & {*replica.all_volumes}
+    vmid, node, record = replica.vmid, store.node, read(store, replica.vmid) or Record("")
+    volumes = {
+        v for each in record.taken if (each.node, each.name) == (node, replica.job) for v in each.volumes
+    }
+    if record.primary == node and (file := Registry(store).find_file(vmid)) is not None:
+        volumes |= names_in(file.text)
+    return (volumes | legacy.taken(replica, node, failover.of(store, vmid))) & {*replica.all_volumes}
+
+
+def is_promoted(store: Store, replica: Replica) -> bool:
+    """Returns whether a replica on this node has become its guest's disks."""
+    return bool(taken_from(store, replica))
+
+
+def is_unique(store: Store, replica: Replica) -> bool:
+    """Returns whether a replica on this node may have writes that its guest's primary lacks."""
+    if not replica.points or (record := read(store, replica.vmid)) is None:
+        return bool(replica.points)
+    if replica.state is not None:
+        return states.relation(record.ancestry, replica.state) is not Relation.CONTAINED
+    ids = [each.id for each in (disk_ids.read(store, replica.vmid) or {}).values()]
+    return legacy.relation(record.find(store.node, replica.job), replica, ids) is not Relation.CONTAINED
+
+
+class Ranked(Protocol):
+    """A copy, as its node describes it."""
+
+    @property
+    def state(self) -> State | None: ...
+    @property
+    def at(self) -> float: ...
+    @property
+    def session(self) -> str: ...
+
+
+def ranks(record: Record | None, copies: Sequence[Ranked]) -> Sequence[float]:
+    """Returns a number for each of a guest's copies. The newest one gets the highest."""
+    record, known = record or Record(""), [copy.state for copy in copies if copy.state is not None]
+    if len(known) == len(copies):
+        return states.ranks(record.ancestry, known)
+    session = record.in_sync.session if record.in_sync else None
+    return legacy.ranks([copy.at for copy in copies], [copy.session == session for copy in copies])
 
 
 # Changes
@@ -118,18 +144,23 @@ def promoted_volumes(store: Store, replica: Replica) -> set[str]:
 def _original(edit: Edit, vmid: int) -> Record | None:
     """Returns the record that an edit changes. The edit fails if somebody changes the primary first."""
     store = edit.store
-    if (file := edit.original(path(vmid))) is not None and (record := _decode(file.data)) is not None:
-        return record
-    if (config := Registry(store).find_file(vmid)) is not None:
-        edit.original(config.path)
-    return legacy.derived(store, vmid, has_copies=config is not None)
+    edit.original(legacy.journal_path(vmid))
+    if (file := edit.original(path(vmid))) is None or (record := records.decode(file.data)) is None:
+        if (config := Registry(store).find_file(vmid)) is not None:
+            edit.original(config.path)
+        record = legacy.derived(store, vmid, failover.unfinished(store, vmid), has_copies=config is not None)
+    return record and replace(record, failovers=failover.of(store, vmid))
 
 
 def _write(edit: Edit, vmid: int, record: Record, owner: str | None) -> None:
-    if record.copies or record.promotion or record.primary != owner or jobs_of(edit.store, vmid):
-        edit.update(path(vmid), _encode(record))
-    else:
+    is_needed = record.copies or record.promotion or record.failovers or record.primary != owner
+    in_journal = bool(record.failovers) and not legacy.is_over(edit.store)
+    legacy.write_journal(edit, vmid, record.failovers if in_journal else ())
+    record = replace(record, failovers=()) if in_journal else record
+    if not (is_needed or record.taken or jobs_of(edit.store, vmid)):
         edit.delete(path(vmid))
+    elif records.decode(plain_text.encode(edit.text(path(vmid)))) != record:
+        edit.write(path(vmid), _encode(record))
 
 
 @contextlib.contextmanager
@@ -150,8 +181,6 @@ def apply(edit: Edit, vmid: int, step: Callable[[Record], Record]) -> Record | N
         return None
     with about(vmid):
         after = step(record)
-    if not is_in_force(edit.store, vmid):
-        return record
     _write(edit, vmid, after, Registry(edit.store).owner(vmid))
     return after
 
@@ -159,6 +188,50 @@ def apply(edit: Edit, vmid: int, step: Callable[[Record], Record]) -> Record | N
 async def update(store: Store, vmid: int, step: Callable[[Record], Record], who: str = ROOT) -> Record | None:
     """Like ``apply``, but in a transaction of its own. It writes nothing if nothing changes."""
     return await edit_files(store, lambda edit: apply(edit, vmid, step), who=who)
+
+
+def operations(store: Store, vmid: int, step: Callable[[Record], Record]) -> list[Operation]:
+    """Like ``apply``, for a transaction that expects the files ``paths`` to be unchanged."""
+    apply(edit := Edit(store), vmid, step)
+    return edit.operations
+
+
+def paths(vmid: int) -> tuple[str, ...]:
+    """Returns the files that a change of a guest's record may write."""
+    return path(vmid), legacy.journal_path(vmid)
+
+
+def forget(edit: Edit, ended: Failover) -> None:
+    """Remove a failover, also one whose guest is gone."""
+    if apply(edit, ended.vmid, lambda record: record.forgetting(ended)) is None:
+        rest = [each for each in failover.of(edit.store, ended.vmid) if each != ended]
+        legacy.write_journal(edit, ended.vmid, rest)
+
+
+def disown(edit: Edit, vmid: int) -> None:
+    """Empty the record of an id that a new guest on this node gets. An unlisted copy is kept."""
+    if (record := _original(edit, vmid)) is not None and record.failovers:  # they protect old disks
+        _write(edit, vmid, Record(edit.store.node, failovers=record.failovers, taken=record.taken), None)
+    else:
+        edit.delete(path(vmid))
+
+
+async def doubt(store: Store, vmid: int) -> None:
+    """Record that the primary on this node can't show that it descends from its replicas' last states.
+
+    Each such state is then kept before a run overwrites it, and no replica counts as complete or in sync.
+    Call this before any run reads the ids of the doubtful disks. Raises ``KvorumError``.
+    """
+
+    def change(edit: Edit) -> None:
+        if read(store, vmid) is None:
+            return
+        apply(edit, vmid, lambda record: record.gone_back(store.node))
+        edit.delete(freshness.mark_path(vmid))
+        if not legacy.is_over(store):
+            disk_ids.write(edit, vmid, {})  # Kvorum 0.4 keeps only a replica whose disks' ids have ended
+
+    await edit_files(store, change, who=ROOT)
 
 
 @contextlib.asynccontextmanager
@@ -178,10 +251,11 @@ def without_node(text: str, node: str) -> str:
 
     A primary on that node stays, because no other copy may pass for it.
     """
-    if (record := _decode(plain_text.encode(text))) is None or all(c.node != node for c in record.copies):
+    if (record := records.decode(plain_text.encode(text))) is None:
         return text
     copies = tuple(copy for copy in record.copies if copy.node != node)
-    return _encode(msgspec.structs.replace(record, copies=copies))
+    after = replace(record, copies=copies, taken=tuple(each for each in record.taken if each.node != node))
+    return text if after == record else _encode(after)
 
 
 def follow_jobs(edit: Edit, vmid: int, old: str, new: str) -> None:
@@ -197,6 +271,15 @@ def follow_jobs(edit: Edit, vmid: int, old: str, new: str) -> None:
 
 
 @dataclass(frozen=True, slots=True)
+class Branch:
+    """The state from which a guest goes on in place of its primary. By default, it is unknown."""
+
+    state: State | None = None
+    at: float = 0.0
+    """For ``legacy``: the time of a restore point whose state has no id."""
+
+
+@dataclass(frozen=True, slots=True)
 class Move:
     """What the commit of a promotion writes."""
 
@@ -207,8 +290,8 @@ class Move:
     """The ids of the guest's disks afterwards."""
     epoch: int | None
     """The result of ``begin``. It is ``None`` if no copy had to be prepared."""
-    shared_until: float | None = None
-    """The time up to which the copy has the old primary's writes. It is ``None`` if it has all of them."""
+    branch: Branch | None = None
+    """It is ``None`` for a migration, in which the old primary hands over all its writes."""
     failover: Failover | None = None
     """Lists the disks that the old primary's node must keep as a last state."""
     turns: tuple[str, str] | None = None
@@ -222,8 +305,13 @@ async def begin(store: Store, vmid: int, promotion: Promotion, who: str = ROOT) 
     """
     if read(store, vmid) is None and not promotion.name:
         return None
+    promotion = replace(promotion, tag=_new_tag(store))
     record = await update(store, vmid, lambda record: record.promoting(promotion), who)
     return record.epoch if record is not None and record.promotion == promotion else None
+
+
+def _new_tag(store: Store) -> str:
+    return secrets.token_hex(8) if legacy.is_over(store) else ""
 
 
 def promote(edit: Edit, file: File, move: Move) -> None:
@@ -237,38 +325,37 @@ def promote(edit: Edit, file: File, move: Move) -> None:
     assert before is not None, "the guest exists"
     has_record = read(store, vmid) is not None or move.failover is not None
     old = before.primary if has_record else file.path.split("/")[1]
-    if is_stored := is_in_force(store, vmid):
-        with about(vmid):
-            _write(edit, vmid, _promoted(store, before, move), node)
+    with about(vmid):
+        _write(edit, vmid, _promoted(store, before, move), node)
     if (target := GuestType.of_path(file.path).config_path(node, vmid)) != file.path:
         edit.add(*missing_folders(store, node), Rename(file.path, target))
     edit.add(Write.of(target, move.config.document.render()))
-    if is_stored or not legacy.turns_jobs_itself(store, node):
-        follow_jobs(edit, vmid, old, node)
-    if move.ids is not None and is_stored:
+    follow_jobs(edit, vmid, old, node)
+    if move.ids is not None:
         disk_ids.write(edit, vmid, legacy.without_nodes(move.ids))
-    elif move.ids is not None:
-        disk_ids.write(edit, vmid, legacy.with_nodes(move.ids, local_volumes(store, move.config), old, node))
-    if move.failover is not None:
-        edit.original(failover.path(vmid))
-        edit.add(failover.added(store, move.failover))
 
 
 def _promoted(store: Store, record: Record, move: Move) -> Record:
-    """Returns the record after a commit. The old primary becomes a replica only if nothing was lost."""
+    """Returns the record after a commit. The old primary becomes a replica only in a migration."""
     old, node, epoch, entries = record.primary, move.node, move.epoch, list[Copy]()
     if epoch is None:
-        record = record.promoting(Promotion(node, "", store.node))
+        record = record.promoting(Promotion(node, "", store.node, _new_tag(store)))
         epoch = record.epoch
+    if record.promotion is not None and (name := record.promotion.name):
+        volumes = sorted({str(ref.volume) for ref in volume_references(move.config) if ref.is_owned})
+        record = replace(record, taken=(*record.taken, Taken(node, name, tuple(volumes))))
     if move.turns is not None:
         return record.turned(node, epoch, *move.turns)
-    if move.shared_until is not None:
-        record = record.branched(move.shared_until)
+    if (branch := move.branch) is not None:
+        record = record.branched(branch.state) if branch.state else legacy.branched(record, branch.at)
     elif old != node:
         turning = [job for job in jobs_of(store, move.config.vmid) if job.target == node and not job.removing]
         entries = [Copy(old, job.id, Role.REPLICA) for job in turning]
-    if move.failover is not None and move.failover.volumes:
-        entries = [Copy(move.failover.source, move.failover.last_state, Role.KEPT)]
+    if (new := move.failover) is not None:
+        while record.find(new.source, new.last_state) in record.copies:  # a clock may have stepped back
+            new = replace(new, lost_at=new.last_heartbeat + 1)
+        record = record.failing_over(new)
+        entries = [Copy(new.source, new.last_state, Role.KEPT)] if new.volumes else entries
     return record.promoted(node, epoch, entries)
 
 

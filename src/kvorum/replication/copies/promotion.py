@@ -23,7 +23,7 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_cloudinit
@@ -37,8 +37,7 @@ from kvorum.guests.snapshots.disks import present_disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import failover, primary
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
     delete_point_snapshots,
@@ -46,8 +45,10 @@ from kvorum.replication.copies.point_snapshots import (
     with_earlier_points,
     with_lost_snapshots,
 )
-from kvorum.replication.copies.primary import Move
-from kvorum.replication.copies.record import Promotion, Record
+from kvorum.replication.copies.primary import Branch, Move
+from kvorum.replication.copies.record import Failover, Promotion, Record
+from kvorum.replication.copies.states import State
+from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.carried import TPM
 from kvorum.replication.transfer.replica import Replica, with_labels
@@ -114,14 +115,14 @@ class Promoter:
             _check_in_sync(store, copy, record)
         judge = CopyJudge(store, record.source)
         before = parse_config(vmid, file.text, file.path)
-        earlier, shared_until = _earlier_disks(store, before, copy, log)
+        earlier, branch = _earlier_disks(store, before, copy, log)
         # A guest that has no other node still has its disks here, and they keep their names.
         named = copy.disks.keys() - earlier if record.source != store.node else set()
         shared = contents.read_shared_storages(store)
         named &= local_disks(before, shared).keys()
         copy = await self._prepare(copy, before, named, log)
         replica = copy.replica
-        goes_back = replica is not None and not (earlier or shared_until)
+        goes_back = replica is not None and not earlier and branch is None
         wanted = with_lost_snapshots(before, replica, shared) if replica and goes_back else before
         held = carried.Holding() if replica is None else await self._holding(wanted, shared, replica)
         disks = {key: disk for key, disk in copy.disks.items() if key not in earlier}
@@ -147,8 +148,9 @@ class Promoter:
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
                 after = tree.with_volumes_renamed(after, {state.file: str(raw)})
             guest = contents.read_identity(store, after)
-            record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest)
-            move = Move(store.node, after, {}, epoch, shared_until, record)
+            left = _state_left(store, record, copy, branch)
+            record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
+            move = Move(store.node, after, {}, epoch, branch or Branch(), record)
             async with self._committing:
                 await commit(store, file, move, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))
@@ -164,7 +166,7 @@ class Promoter:
             return copy
         replica = await self._names.settled(copy.replica.job)
         assert replica.newest is not None
-        if primary.promoted_volumes(self._store, replica):
+        if primary.is_promoted(self._store, replica):
             raise ReplicationError(
                 f"this restore point is inside the present disks of VM {replica.vmid}, and would overwrite "
                 f"them; 'pvesr copies {replica.vmid}' lists the other copies"
@@ -211,13 +213,7 @@ class Promoter:
                 await disks.delete(shared, name, log)
         if config.template:
             await self._make_bases(config, local)
-
-        def mark_tidy(edit: Edit) -> None:
-            if edit.exists(failover.path(vmid)):
-                records = failover.chain(failover.read(store, vmid))
-                edit.add(failover.stored(vmid, [failover.tidied(each) for each in records]))
-
-        await edit_files(store, mark_tidy, who="root@pam")
+        await primary.update(store, vmid, Record.tidied)
         return True
 
     def _has_snapshots(self, disk: Disk) -> bool:
@@ -243,7 +239,7 @@ class Promoter:
         """
         replicas = self._replicas
         replica = await replicas.current(job)
-        if replica is None or not primary.promoted_volumes(self._store, replica):
+        if replica is None or not primary.is_promoted(self._store, replica):
             return True
         if replicas.is_held(job):
             return False
@@ -278,24 +274,35 @@ def _check_in_sync(store: Store, copy: LocalCopy, record: Failover) -> None:
 
 def _earlier_disks(
     store: Store, config: GuestConfig, copy: LocalCopy, log: TaskLog
-) -> tuple[list[str], float]:
+) -> tuple[list[str], Branch | None]:
     """Returns the keys under which a replica has another disk than the guest, and warns about them.
 
     If the replica has none of the present disks, it is a whole earlier state of the guest. Only an
     administrator chooses such a replica, so its disks are used.
 
-    Also returns the time up to which the copy certainly has all the data of the guest's replicas, or 0.
+    Also returns where the guest's history branches, if the copy is a replica of its present disks.
     """
     needs = contents.read_needs(store, config)
     if needs is None or copy.replica is None or (point := contents.copy_of(copy.replica)) is None:
-        return [], 0.0
+        return [], None
     if not (held := contents.held(needs, point)):
         log.warn(f"the replica is from before the last restore, rollback or failover of {config.label}")
-        return [], 0.0
+        return [], None
     keys = sorted(needs.disks.keys() & copy.disks.keys() - held.keys())
     for key in keys:
         log.warn(f"{key}: the replica has an earlier disk, which the VM keeps as an unused disk")
-    return keys, 0.0 if keys else copy.at
+    lacks = any(disk_ids.of(needs.ids, needs.disks[key]).id for key in needs.disks.keys() - held.keys())
+    return keys, Branch() if keys or lacks else Branch(point.state, point.at)
+
+
+def _state_left(store: Store, record: Failover, copy: LocalCopy, branch: Branch | None) -> State | None:
+    """Returns the state of the disks on a lost node, if they have nothing that the copy lacks."""
+    if branch is None or record.damaged or record.is_voluntary or record.stale_snapshots:
+        return None
+    mark = read_mark(store, record.vmid)
+    points = mark.points if mark is not None and (mark.node, mark.until) == (record.source, None) else {}
+    is_in_sync = record.session and TPM not in copy.disks  # a session does not cover a TPM's newest keys
+    return branch.state if is_in_sync or points.get(copy.name) == copy.at else None
 
 
 def _with_losses(

@@ -19,6 +19,8 @@ on its way then fails. Each step returns the record for one transaction of the s
 
 from __future__ import annotations
 
+import functools
+import time
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 
@@ -26,6 +28,12 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.replication.copies.states import History, State
+from kvorum.replication.transfer.replica import Labels
+
+FOLDER = "copies"
+NO_HISTORY = History()
+LAST_STATE_NAME = "last-state-%Y%m%d-%H%M%S"
 
 
 class Refused(KvorumError):
@@ -61,18 +69,16 @@ class Copy(msgspec.Struct, frozen=True, omit_defaults=True):
     """The id of a replica's job, or the name of a last state."""
     role: Role
     shared_until: float = 0.0
-    """For a kept replica: the primary has its data up to this time, in Unix seconds. Newer data is unique."""
+    """Only for ``legacy``: the primary has a kept replica's data up to this time, in Unix seconds."""
     sync: Sync | None = None
     """The latest session of a synchronous replica."""
+    is_doubted: bool = False
+    """Whether the primary may have lost writes that this replica has."""
 
     @property
     def session(self) -> str:
         """The session in which the replica is in sync, or "" if it is not."""
         return self.sync.session if self.sync is not None and self.sync.until is None else ""
-
-    def may_be_unique(self, at: float) -> bool:
-        """Returns whether the copy's data of the time ``at`` must be secured before a run overwrites it."""
-        return self.role is Role.KEPT and at > self.shared_until
 
 
 class Promotion(msgspec.Struct, frozen=True):
@@ -83,6 +89,83 @@ class Promotion(msgspec.Struct, frozen=True):
     """The copy's name. It is empty for new volumes, and for volumes that have no entry."""
     by: str
     """The node that commits: the source of a migration, or else the copy's node."""
+    tag: str = ""
+    """The tag of the timeline that the commit begins."""
+
+
+class Failover(msgspec.Struct, frozen=True, kw_only=True):
+    """The record of a guest's failover to a replica.
+
+    Other versions of Kvorum read it, so fields may only be added, and only at the end (``fingerprint``).
+    """
+
+    vmid: int
+    job: str
+    source: str
+    """The lost node."""
+    target: str
+    at: float
+    """The time of the restore point, in Unix seconds."""
+    lost_s: float
+    """The seconds of writes that the restore point may lack, up to the lost node's last heartbeat."""
+    settled: bool = False
+    """Whether the guest has been switched to the replica's disks."""
+    lock: str = ""
+    """The lock that the guest's configuration had when its node was lost, or an empty string."""
+    guest: str = ""
+    """A hash that distinguishes the guest from earlier guests with the same id (see ``identity``)."""
+    volumes: Mapping[str, str] = {}
+    """The guest's local disks on the lost node, as a mapping from disk key to volume id.
+
+    The switch adds the volumes that the guest leaves behind, under keys such as ``unused0``.
+    """
+    uuid: str = ""
+    """The guest's SMBIOS UUID."""
+    untidy: bool = False
+    """Whether the guest's new node still has to clean up after the switch."""
+    lost_at: float = 0.0
+    """The time of the lost node's last heartbeat in Unix seconds, or 0 if it is not known."""
+    stale_snapshots: tuple[str, ...] = ()
+    """The snapshots that the guest has lost. Its shared disks and its old disks may still contain them."""
+    kept_snapshots: Mapping[str, Labels] = {}
+    """The snapshots that the guest has kept, by their volumes on the lost node."""
+    damaged: bool = False
+    """Whether a disk on ``source`` was missing or damaged. The node itself has then not failed."""
+    is_voluntary: bool = False
+    """Whether an administrator has chosen the copy while ``source`` was online."""
+    session: str = ""
+    """The session in which the replica is in sync. The failover then takes no older restore point."""
+    state: State | None = None
+    """The state of the disks on ``source``, if it is known. That is so if the replica lacked nothing."""
+
+    @property
+    def last_heartbeat(self) -> float:
+        """The time of the lost node's last heartbeat. A record of Kvorum 0.2 has no ``lost_at``."""
+        return self.lost_at or self.at + self.lost_s
+
+    @property
+    def lost_whole_s(self) -> int:
+        """``lost_s`` as users read it. It is 0 only if nothing is lost."""
+        return max(1, round(self.lost_s)) if self.lost_s else 0
+
+    @property
+    def last_state(self) -> str:
+        """The name of the last state that the lost node keeps."""
+        return last_state_name(self.last_heartbeat)
+
+
+def last_state_name(at: float) -> str:
+    """Returns the name of a last state of the time ``at``, as in ``last-state-20300131-235959`` (in UTC)."""
+    return time.strftime(LAST_STATE_NAME, time.gmtime(at))
+
+
+class Taken(msgspec.Struct, frozen=True):
+    """Says that a copy was promoted. It stays until its node has dropped its own record of the copy."""
+
+    node: str
+    name: str
+    volumes: tuple[str, ...]
+    """The guest's volumes at the commit."""
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -94,6 +177,16 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """Rises when a promotion begins, and again when it commits."""
     copies: tuple[Copy, ...] = ()
     promotion: Promotion | None = None
+    history: History = NO_HISTORY
+    failovers: tuple[Failover, ...] = ()
+    """The failovers after which a node has yet to clean up, the latest first."""
+    taken: tuple[Taken, ...] = ()
+
+    @property
+    def ancestry(self) -> History:
+        """The history as it would be if the standing session ended now. States are compared in this one."""
+        copy = self.in_sync
+        return self.history.begun(copy.session) if copy and self.history.timelines else self.history
 
     def find(self, node: str, name: str) -> Copy:
         """Returns a copy's entry. An unlisted copy counts as kept."""
@@ -102,12 +195,17 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def listing(self, copy: Copy) -> Record:
         """Returns the record with this entry, in place of an earlier one."""
-        copies = (*self.without(copy.node, copy.name).copies, copy)
-        return replace(self, copies=tuple(sorted(copies, key=lambda each: (each.node, each.name))))
+        rest = self.without(copy.node, copy.name)
+        copies = sorted((*rest.copies, copy), key=lambda each: (each.node, each.name))
+        return replace(rest, copies=tuple(copies))
 
     def without(self, node: str, name: str) -> Record:
         """Returns the record after a copy has ceased to exist."""
-        return replace(self, copies=tuple(c for c in self.copies if (c.node, c.name) != (node, name)))
+        return replace(
+            self,
+            copies=tuple(each for each in self.copies if (each.node, each.name) != (node, name)),
+            taken=tuple(each for each in self.taken if (each.node, each.name) != (node, name)),
+        )
 
     def using(self, node: str) -> Record:
         """Returns the record in which an operation on ``node`` may change the guest's disks."""
@@ -115,7 +213,26 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
             raise Refused(f"the VM has its present disks on node '{self.primary}', not on node '{node}'")
         return self.cancelled()
 
+    def gone_back(self, source: str) -> Record:
+        """Returns the record in which no copy is known to be contained in the primary on ``source``."""
+        after = self.using(source).branched(None)
+        copies = (
+            replace(new, is_doubted=old.is_doubted or old.role is Role.REPLICA)
+            for old, new in zip(self.copies, after.copies, strict=True)
+        )
+        return replace(after, copies=tuple(copies))
+
+    def forced(self, tag: str) -> Record:
+        """Returns the record of a store that goes on without some nodes, which may go on by themselves."""
+        history = self.history.begun(tag) if tag and self.history.timelines else self.history
+        return replace(self, history=history, failovers=tuple(replace(e, state=None) for e in self.failovers))
+
     # Runs
+
+    def counting(self, source: str, tag: str) -> Record:
+        """Returns the record with a new timeline, in which the daemon of ``source`` counts the states."""
+        self.using(source)
+        return replace(self, history=self.history.begun(tag))
 
     def check_run(self, node: str, source: str, epoch: int) -> None:
         """Raise ``Refused`` unless a run that ``source`` has begun in ``epoch`` may write to ``node``."""
@@ -158,6 +275,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
         record = self.using(source)
         if (copy := self.in_sync) is None or copy.sync is None:
             return self
+        record = replace(record, history=self.ancestry)
         return record.listing(replace(copy, sync=replace(copy.sync, until=now)))
 
     def doubted(self) -> Record:
@@ -203,7 +321,11 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.promotion is None or (self.promotion.node, self.epoch) != (node, epoch):
             raise Refused("another operation has used the VM's disks in the meantime")
         others = self.without(node, self.promotion.name).copies
-        record = Record(node, epoch + 1, tuple(replace(copy, sync=None) for copy in others))
+        record = replace(
+            self.cancelled(), primary=node, epoch=epoch + 1,
+            copies=tuple(replace(copy, sync=None) for copy in others),
+            history=self.history.begun(self.promotion.tag) if self.promotion.tag else self.history,
+        )  # fmt: skip
         for entry in entries:
             record = record.listing(entry)
         return record
@@ -220,17 +342,44 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
             node, epoch, [Copy(self.primary, copy.name, Role.REPLICA, sync=Sync(new, copy.sync.ids))]
         )
 
-    def branched(self, shared_until: float) -> Record:
-        """Returns the record of a guest that has lost its writes after ``shared_until``, as in a failover.
+    def branched(self, state: State | None) -> Record:
+        """Returns the record of a guest that has lost its writes after ``state``, as in a failover.
 
         A replica may have some of these writes, so all replicas are kept.
         """
+        copies = (
+            copy if copy.role is Role.DOOMED else replace(copy, role=Role.KEPT, shared_until=0.0, sync=None)
+            for copy in self.copies
+        )
+        return replace(self, copies=tuple(copies), history=self.ancestry.branched(state))
 
-        def kept(copy: Copy) -> Copy:
-            until = shared_until if copy.role is Role.REPLICA else min(shared_until, copy.shared_until)
-            return copy if copy.role is Role.DOOMED else Copy(copy.node, copy.name, Role.KEPT, until)
+    # Failovers
 
-        return replace(self, copies=tuple(map(kept, self.copies)))
+    def failing_over(self, failover: Failover) -> Record:
+        """Returns the record with a new latest failover. It replaces a pending one."""
+        return replace(self, failovers=(failover, *(each for each in self.failovers if each.settled)))
+
+    def tidied(self) -> Record:
+        """Returns the record after the clean-up on the guest's new node."""
+        return replace(self, failovers=tuple(replace(each, untidy=False) for each in self.failovers))
+
+    def forgetting(self, failover: Failover) -> Record:
+        """Returns the record without a failover."""
+        return replace(self, failovers=tuple(each for each in self.failovers if each != failover))
 
     def _promotes(self, node: str, name: str) -> bool:
         return self.promotion is not None and (self.promotion.node, self.promotion.name) == (node, name)
+
+
+def path(vmid: int) -> str:
+    """Returns the path of a guest's record in the store."""
+    return f"{FOLDER}/{vmid}"
+
+
+@functools.lru_cache(maxsize=4096)
+def decode(data: bytes) -> Record | None:
+    """Returns the record in a file, or ``None`` if the file is damaged."""
+    try:
+        return msgspec.json.decode(data, type=Record)
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        return None

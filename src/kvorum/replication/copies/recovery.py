@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 
 import msgspec
@@ -32,15 +32,15 @@ from kvorum.guests.registry import missing_folders
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import legacy, primary
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.clone import Original, copy_volume
-from kvorum.replication.copies.failover import Failover
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import LocalCopy, Promoter
+from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.survey import KeptCopy, Survey
 from kvorum.replication.jobs.age_limit import is_too_old, limit_for, lost_s, span
-from kvorum.replication.jobs.config import FILE, changed, jobs, sync_job
+from kvorum.replication.jobs.config import sync_job
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.replica import PREFIX
@@ -48,7 +48,8 @@ from kvorum.replication.transfer.replicas import ReplicationError, name_suffix
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, names
 from kvorum.storage.roles.allocation import Allocation
-from kvorum.store import Edit, Expect, File, Rename, edit_files
+from kvorum.store import Expect, File, Rename
+from kvorum.store.node_versions import check_peers
 
 CONFIRM_S = 5.0
 """How long a promotion waits until the guest's online node is idle, and knows of the promotion."""
@@ -120,11 +121,8 @@ class Recoveries:
         holding = survey.holdings[self._store.node]
         if not holding.missing and not survey.is_original(copy):
             _check_replaceable(self._inventory.config(vmid), copy)
-        elif survey.owner_has_disks and not primary.is_in_force(self._store, vmid):
-            raise ReplicationError(  # a node with Kvorum 0.3 would not notice the promotion before a start
-                f"{survey.label} is on node '{survey.owner}', which is online; move the {survey.type.noun} "
-                f"with its present disks instead: {survey.type.command} migrate {vmid} {copy.node}"
-            )
+        elif survey.owner_has_disks:
+            check_peers(self._store, "A switch to a copy")  # the guest's node must notice the promotion
         return survey
 
     async def _survey_when_idle(self, vmid: int) -> Survey:
@@ -247,8 +245,6 @@ class Recoveries:
         )  # fmt: skip
         for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
             await self._set_aside(id, locked=id == copy.job, log=log)
-        if epoch is None:
-            await self._disable(legacy.endangered_jobs(survey, copy), who, log)
         local = await self._named(local, before, operation)  # only now are the other copies safe
         offline = survey.owner if survey.owner in survey.offline else ""
         record = await self._promoter.run(file, local, record, epoch, who=who, log=log, offline=offline)
@@ -286,16 +282,6 @@ class Recoveries:
         async with contextlib.nullcontext() if locked else self._receiver.exclusive(job):
             if id := await self._receiver.replicas.set_aside(job):
                 log.line(f"the replica of job {job} stays on this node as '{id}'; no job updates it")
-
-    async def _disable(self, reasons: Mapping[str, str], who: str, log: TaskLog) -> None:
-        def change(edit: Edit) -> None:
-            for id in reasons.keys() & jobs(self._store).keys():
-                edit.write(FILE, changed(edit.text(FILE), id, {"disable": "1"}))
-
-        if reasons:
-            await edit_files(self._store, change, who=who)
-        for id, reason in reasons.items():
-            log.warn(f"job {id} is disabled, because {reason}; to overwrite it, run: pvesr enable {id}")
 
     async def _keep_as_unused(self, before: GuestConfig, survey: Survey, who: str, log: TaskLog) -> None:
         """List the disks that the guest had on this node as unused disks."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Literal
 
 import msgspec
@@ -24,6 +25,21 @@ _NAMES = {
     "restore-point": "restore point",
     "last-state": "last state",
     "disks": "set of disks",
+}
+
+
+class Reason(StrEnum):
+    """Why a last state was kept, other than by a failover."""
+
+    DOUBTED = "doubted"
+    DIFFERS = "differs"
+    UNDONE = "undone"
+
+
+REASONS: Mapping[str, str] = {
+    Reason.DOUBTED: "the present disks are not known to descend from it",
+    Reason.DIFFERS: "a verification has found a difference",
+    Reason.UNDONE: "the guest used it before the cluster went back to an older configuration",
 }
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 from collections.abc import Collection
 
 import msgspec
@@ -18,8 +19,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.features import SYNC_REPLICATION
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record
-from kvorum.replication.jobs.freshness import Mark
-from kvorum.replication.jobs.freshness_reader import MARKS, mark_path, read_mark
+from kvorum.replication.jobs.freshness import MARKS, Mark, mark_path
+from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import node_versions
 
@@ -28,18 +29,24 @@ DOWNGRADE_S = 5.0
 
 
 def has_claims(store: Store, nodes: Collection[str]) -> bool:
-    """Returns whether one of these nodes says that a replica lacks nothing."""
-    return bool(_marks(store, nodes) or _in_sync(store, nodes))
+    """Returns whether ``forget`` has work to do."""
+    return bool(_marks(store, nodes) or _shared_with(store, nodes))
 
 
 async def forget(store: Store, nodes: Collection[str], who: str) -> list[int]:
     """Forget the claims of these nodes, and return the guests concerned. Raises ``KvorumError``."""
 
+    def without_nodes(record: Record) -> Record:
+        # An absent primary may have gone on in its timeline. A present one leaves what the others know.
+        return record.doubted().forced("") if record.primary in nodes else record.forced(secrets.token_hex(4))
+
     def change(edit: Edit) -> list[int]:
         marks = _marks(store, nodes)
         for vmid, mark in marks.items():
             edit.write(mark_path(vmid), msgspec.json.encode(msgspec.structs.replace(mark, until=0.0)))
-        return sorted({*marks, *_forget_sessions(edit, nodes)})
+        for vmid in _shared_with(store, nodes):
+            primary.apply(edit, vmid, without_nodes)
+        return sorted({*marks, *_in_sync(store, nodes)})
 
     return await edit_files(store, change, who=who)
 
@@ -73,3 +80,10 @@ def _marks(store: Store, nodes: Collection[str]) -> dict[int, Mark]:
 def _in_sync(store: Store, nodes: Collection[str]) -> list[int]:
     records = ((vmid, primary.stored(store, vmid)) for vmid in primary.vmids(store))
     return [vmid for vmid, each in records if each is not None and each.in_sync and each.primary in nodes]
+
+
+def _shared_with(store: Store, nodes: Collection[str]) -> list[int]:
+    records = ((vmid, primary.stored(store, vmid)) for vmid in primary.vmids(store))
+    return [
+        vmid for vmid, each in records if each and {each.primary, *(c.node for c in each.copies)} & {*nodes}
+    ]

@@ -32,6 +32,8 @@ from kvorum.replication.transfer.contents import Announced, Needs
 from kvorum.replication.transfer.replica import same_guest
 from kvorum.tasks.schedule import next_run
 
+MARKS = "replicated"
+"""The store's folder for the ``Mark`` of each guest."""
 OVERDUE_S = 600.0
 """A job is overdue if it has missed two scheduled runs, and the first was due at least this long ago."""
 
@@ -81,6 +83,11 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     """Maps each job's id to the time of its restore point, as in ``Announced.at``."""
     until: Annotated[float, msgspec.Meta(ge=0, le=1e11)] | None = None
     """When the mark was withdrawn, in Unix seconds; ``None`` while it stands."""
+
+
+def mark_path(vmid: int) -> str:
+    """Returns the path of a guest's ``Mark`` in the store."""
+    return f"{MARKS}/{vmid}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,7 +274,7 @@ def _unusable(guest: Guest, job: str, node: str, copy: Announced | None) -> tupl
                 f"node {node} has no restore point yet; the last ones went to {former}",
             )
         return Unusable.NO_POINT, f"node {node} has no restore point yet"
-    if contents.newest(needs, vmid, [copy]) is not None:
+    if contents.complete(needs, vmid, [copy]):
         return None
     if not same_guest(copy, needs):
         return Unusable.OTHER_GUEST, f"node {node} has the disks of an earlier {label}"

@@ -23,14 +23,12 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.jobs.freshness import Freshness, Guest, Mark, judge
+from kvorum.replication.jobs.freshness import Freshness, Guest, Mark, judge, mark_path
 from kvorum.replication.sync import reports
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.contents import Announced, Needs
 from kvorum.store import VALUE_BYTES, File, Store
 
-MARKS = "replicated"
-"""The store's folder for the ``Mark`` of each guest."""
 ERRORS_KEY = "replication-errors"
 """The key under which a node publishes the errors of its failing jobs."""
 CATCH_UP_KEY = "replication-catch-up"
@@ -124,11 +122,6 @@ class FreshnessReader:
 
     def _published(self, key: str) -> _Published:
         return tuple(sorted(self._store.published(key).items()))
-
-
-def mark_path(vmid: int) -> str:
-    """Returns the path of a guest's ``Mark`` in the store."""
-    return f"{MARKS}/{vmid}"
 
 
 def read_mark(store: Store, vmid: int) -> Mark | None:

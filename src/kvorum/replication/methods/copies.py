@@ -15,7 +15,7 @@ from pydantic import Field, field_validator
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, ParameterError, unknown_node
-from kvorum.core.features import CONTAINERS, COPY_RECORDS
+from kvorum.core.features import CONTAINERS
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager, owners
 from kvorum.guests.gate import Kind
@@ -51,7 +51,7 @@ from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.storage.rights import covers_earlier_vms
-from kvorum.store.node_versions import need_feature, node_versions
+from kvorum.store.node_versions import need_feature
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 _DELETABLE = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
@@ -261,7 +261,7 @@ async def recover(ctx: Context, p: RecoverParameters) -> Work:
     """
     check_rights(ctx, Request(Kind.TAKE_OVER, p.vmid, start=p.start))
     if (node := await _node_of(ctx, p, "VM.Replicate")) != ctx.store.node:
-        raise HandledBy(node, f"/kvorum/nodes/{node}/copies/{p.vmid}/recover")  # Kvorum 0.3 has this path
+        raise HandledBy(node, f"/kvorum/nodes/{node}/copies/{p.vmid}/recover")
     return await _recover(ctx, p)
 
 
@@ -335,14 +335,8 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
 
 def _require_here(ctx: Context, node: str) -> None:
     """Hand the request over to ``node``, unless that is this node."""
-    if node == ctx.store.node:
-        return
-    if not node_versions(ctx.store).has(node, COPY_RECORDS):
-        raise ReplicationError(
-            f"the copy is on node '{node}', which needs Kvorum {COPY_RECORDS.since} for this command; "
-            "upgrade that node, or see 'pvesr help' there"
-        )
-    raise HandledBy(node)
+    if node != ctx.store.node:
+        raise HandledBy(node)
 
 
 async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:

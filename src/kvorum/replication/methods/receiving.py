@@ -10,6 +10,7 @@ from pydantic import Field
 from kvorum.guests import GuestManager
 from kvorum.guests.synchronous.graph import node_obstacle
 from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.methods.jobs import JobId
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.replica import Replica, space
@@ -226,6 +227,12 @@ async def give_up(ctx: Context, p: ReplicaPath) -> None:
 async def complete(ctx: Context, p: CompleteParameters) -> None:
     """Create a restore point from the data that the job's source has sent."""
     await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside, p.extra)
+
+
+@method("POST", f"{_PATH}/keep", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def keep(ctx: Context, p: ReplicaPath) -> str:
+    """Keep a replica's newest state as a copy of its own, and get that copy's ID. Ends a session or a run."""
+    return await ctx.service(LastStates).keep(p.id)
 
 
 @method("POST", f"{_PATH}/lend", permission=NodeOnly(), where=Where.NODE, protected=True)

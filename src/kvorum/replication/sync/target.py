@@ -163,7 +163,7 @@ class SessionHost:
         is being read, that is left to ``CopyKeeper``.
         """
         hosted, replica = self.attached().get(job), await self._replicas.current(job)
-        if hosted is None or replica is None or not primary.promoted_volumes(self._store, replica):
+        if hosted is None or replica is None or not primary.is_promoted(self._store, replica):
             return
         server, kept = hosted.server, tree.snapshots(Registry(self._store).config(replica.vmid))
         unwanted = [point for point in replica.points if point.snapshot not in kept]
@@ -203,7 +203,7 @@ class SessionHost:
         await self.stop(job)
         try:
             replica = await self._replicas.current(job)
-            if replica is not None and replica.session and not primary.promoted_volumes(self._store, replica):
+            if replica is not None and replica.session and not primary.is_promoted(self._store, replica):
                 await self._replicas.seal(job, await self._last_moment(replica))
         except KvorumError as error:
             log.warning("replication job %s: the replica's content became no restore point: %s", job, error)

@@ -84,8 +84,7 @@ def decode(values: Published) -> dict[str, tuple[Announced, ...]]:
     for node, data in values:
         copies = by_node.setdefault(node, {})
         for copy in decode_value({node: data}).get(node, ()):
-            if copy.job not in copies or copies[copy.job].at < copy.at:  # it may be moving to another key
-                copies[copy.job] = copy
+            copies[copy.job] = copy  # if it is moving, the later key was published last
     return {node: tuple(copies.values()) for node, copies in by_node.items()}
 
 

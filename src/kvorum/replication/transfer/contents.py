@@ -15,6 +15,7 @@ from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit.model import local_disks
+from kvorum.replication.copies.states import State
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import Replica, same_guest
 from kvorum.storage import identities
@@ -45,6 +46,7 @@ class Announced(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's snapshots that the replica has (``carried.encode_ids``)."""
     session: str = ""
     """The synchronous session of which the replica has all flushed writes."""
+    state: State | None = None
 
 
 class Needs(NamedTuple):
@@ -136,11 +138,6 @@ def read_needs(store: Store, config: GuestConfig) -> Needs | None:
     return needs(config, read_shared_storages(store), disk_ids.read(store, config.vmid), token)
 
 
-def local_volumes(store: Store, config: GuestConfig) -> list[str]:
-    """Returns the volumes of a guest's attached local disks."""
-    return [disk.file for disk in local_disks(config, read_shared_storages(store)).values()]
-
-
 def held(needs: Needs, copy: Announced) -> dict[str, str]:
     """Returns the part of ``needs.disks`` of which a restore point has a copy."""
     return {
@@ -152,15 +149,14 @@ def held(needs: Needs, copy: Announced) -> dict[str, str]:
     }
 
 
-def newest(needs: Needs, vmid: int, copies: Iterable[Announced]) -> Announced | None:
-    """Returns the newest restore point in ``copies`` that contains all of the guest's current local disks.
+def complete(needs: Needs, vmid: int, copies: Iterable[Announced]) -> list[Announced]:
+    """Returns the restore points in ``copies`` that contain all of the guest's current local disks.
 
     A copy counts only if it has the disk's present id. For example, a failover to node B ends the ids of the
     guest's disks. The restore points on node C have the old ids, so they are ignored. Node C is usable again
     once node B has replicated to it.
     """
-    complete = [copy for copy in copies if copy.vmid == vmid and held(needs, copy) == needs.disks]
-    return max(complete, key=lambda copy: copy.at, default=None)
+    return [copy for copy in copies if copy.vmid == vmid and held(needs, copy) == needs.disks]
 
 
 def copy_of(replica: Replica, shared: Collection[str] = ()) -> Announced | None:
@@ -177,6 +173,6 @@ def copy_of(replica: Replica, shared: Collection[str] = ()) -> Announced | None:
     snapshots = carried.holding(config, shared, replica).names - {*replica.recent}
     return Announced(
         job=replica.job, vmid=replica.vmid, guest=replica.guest, at=point.at, disks=sources,
-        uuid=uuid_of(config), ids=point.ids, session=replica.last_session,
+        uuid=uuid_of(config), ids=point.ids, session=replica.last_session, state=replica.state,
         snapshots=carried.encode_ids(config, snapshots),
     )  # fmt: skip

@@ -16,7 +16,6 @@ import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import COPY_RECORDS
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.configs import parse_config
@@ -42,7 +41,6 @@ from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
 from kvorum.replication.transfer.target import Lent, Receiver
 from kvorum.storage import Storages
 from kvorum.store import Edit, File
-from kvorum.store.node_versions import node_versions
 
 INTERRUPTING_TRIES = 3
 """How often the making of a replica from old disks may discard a first copy, which must finish some time."""
@@ -138,7 +136,7 @@ class ReplicaCopies(Copies):
         return None if answer is None else msgspec.convert(answer, Replica, strict=False)
 
     def _in_session(self, job: Job) -> dict[str, bool]:
-        """Returns the parameters with which a call leaves a session alone. Kvorum 0.3 would refuse them."""
+        """Returns the parameters with which a call leaves a session alone."""
         return {"serving": True} if self._standing(job.vmid) else {}
 
     async def is_current(self, vmid: int, copy: Copy) -> bool:
@@ -219,7 +217,7 @@ class ReplicaCopies(Copies):
             log.warn(f"the restore points of job {job.id} are lost, because they can't be read: {error}")
             replica = None
         is_unused = replica is not None and replica.points and not (request.copies or request.arrived)
-        if is_unused and node_versions(store).has(target, COPY_RECORDS):  # see ``CopyKeeper.settle``
+        if is_unused:  # see ``CopyKeeper.settle``
             log.warn(
                 f"the replica of job {job.id} on node '{target}' is not used, and is set aside with its "
                 f"restore points; it takes space until you delete it (see 'pvesr copies {vmid}')"
@@ -228,7 +226,9 @@ class ReplicaCopies(Copies):
         plan = across_migration(job, config, request, disks, replica, log)
         known = await disk_ids.assign(store, self._manager.registry.file(vmid), disks.values())
         ids = {key: disk_ids.of(known, volume).id for key, volume in disks.items()}
-        point = secrets.token_hex(8)
+        # The old disks will have the state at which the commit begins a timeline. Its tag names their point.
+        record = primary.stored(store, vmid)
+        point = (record.promotion.tag if record and record.promotion else "") or secrets.token_hex(8)
         bitmap = f"{bitmap_prefix(job.id)}.{point}"
         return replace(plan, ids=ids, point=point, bitmap=bitmap) if disks else None
 

@@ -21,6 +21,7 @@ from kvorum.guests import GuestConfig
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.states import copy_snapshots, open_state
 from kvorum.guests.volumes.unfinished import Departure
+from kvorum.replication.copies import primary
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.replica import PREFIX, Labels, Point, Replica
@@ -71,6 +72,7 @@ class NewReplica:
         """The guest had ``config`` here, and moves to ``target``. ``token`` is its ``Replica.identity``."""
         self._replicas, self._storages, self._config = receiver.replicas, storages, config
         self._volumes, self._shared = StorageVolumes(storages, store), read_shared_storages(store)
+        self._store = store
         self._record = Replica(
             job=job, vmid=config.vmid, guest=identity(config, token), uuid=uuid_of(config),
             source=target, identity=token,
@@ -106,7 +108,16 @@ class NewReplica:
         held = await _held(self._storages, wanted, old, reused, listed)
         renamed = {str(volume): new[key] for key, volume in old.items()}
         ids = {key: id for key, id in left.ids.items() if id}
-        last = Point(id=left.point, at=left.at, disks=new, config=left.moved_text, ids=ids, extra=left.extra)
+        state = primary.history(self._store, config.vmid).beginning(left.point)
+        last = Point(
+            id=left.point,
+            at=left.at,
+            disks=new,
+            config=left.moved_text,
+            ids=ids,
+            extra=left.extra,
+            state=state,
+        )
         replica = msgspec.structs.replace(
             self._record,
             volumes={key: (volume, await self._volumes.size(volume)) for key, volume in new.items()},

@@ -19,6 +19,7 @@ from typing import Protocol, TypeAlias
 
 import msgspec
 
+from kvorum.replication.copies.states import State
 from kvorum.storage.model import Stamp
 
 PREFIX = "replica-"
@@ -71,6 +72,13 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """The synchronous session that ended with this point. The point has all its flushed writes."""
     base: str = ""
     """For a sealed point: the earlier point whose dirty bitmap covers this one too."""
+    state: State | None = None
+    """The id of the state that a run has sent. A sealed point has the writes of ``session`` on top of it."""
+
+    def state_with(self, session: str = "") -> State | None:
+        """Returns the id of the point's content, or of what a later ``session`` has made of it."""
+        session = session or self.session
+        return msgspec.structs.replace(self.state, session=session) if self.state and session else self.state
 
     @property
     def bitmap_id(self) -> str:
@@ -151,6 +159,11 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     def last_session(self) -> str:
         """The synchronous session of which the replica has all flushed writes, or ""."""
         return self.session or (self.points[-1].session if self.points else "")
+
+    @property
+    def state(self) -> State | None:
+        """The id of the newest state that the replica has."""
+        return self.points[-1].state_with(self.session) if self.points else None
 
     @property
     def at(self) -> float:

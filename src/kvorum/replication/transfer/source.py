@@ -38,6 +38,8 @@ from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import Peers, TaskLog
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import LOCK
+from kvorum.replication.copies.numbering import Numbering
+from kvorum.replication.copies.states import State
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.comparison import (
@@ -117,6 +119,7 @@ class Sender:
         self._connections = Connections(folder)
         self._last_points: dict[tuple[str, str], tuple[int, str]] = {}
         """Maps (job id, target) to the last run's epoch and restore point. A failed run leaves no entry."""
+        self._numbering = Numbering(manager.store)
         self._kept: dict[str, str] = {}
         self.progress = defaultdict[str, Progress](Progress)
         """The progress of each job's latest run."""
@@ -169,6 +172,7 @@ class Sender:
                 f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
                 "runs again when the rollback is complete"
             )
+        timeline = await self._numbering.begin(job.vmid)
         with contextlib.ExitStack() as stack:
             if not keep_point:  # a rollback gives its own advice
                 stack.enter_context(_advising_recovery(job.vmid))
@@ -177,7 +181,7 @@ class Sender:
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
                 history=job.points + 2, sends_nothing=in_sync is not None and in_sync.capture is None,
             ) as point:  # fmt: skip
-                begin = partial(self._begin, job, point, ids, epoch, base, in_sync)
+                begin = partial(self._begin, job, point, ids, epoch, base, timeline, in_sync)
                 if in_sync is None:
                     total = await self._transfer(job, point, begin, base, log, verification)
                 else:
@@ -371,6 +375,7 @@ class Sender:
         ids: disk_ids.Ids | None,
         epoch: int,
         base: str,
+        timeline: State | None,
         in_sync: InSync | None,
         sizes: Mapping[str, int],
     ) -> Ready:
@@ -398,6 +403,7 @@ class Sender:
             snapshots=self._snapshots(point),
             epoch=epoch,
             base=base,
+            state=await self._numbering.next(job.vmid, timeline),
             session=in_sync.session if in_sync is not None else "",
             is_last=in_sync is not None and in_sync.capture is None,
         )

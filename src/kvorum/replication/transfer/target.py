@@ -37,6 +37,7 @@ from kvorum.guests.transport.serving import (
 )
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
+from kvorum.replication.copies.states import State
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.sync.target import SessionHost
 from kvorum.replication.transfer.comparison import LocalSide, old_digests, parse_query
@@ -94,6 +95,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the guest has stopped, so that the restore point ends the session."""
     base: str = ""
     """The id of the point in time at which the source's dirty bitmaps began."""
+    state: State | None = None
+    """The id of the state that the run sends."""
 
 
 class Ready(msgspec.Struct, frozen=True, kw_only=True):
@@ -132,6 +135,7 @@ class Receiver:
         *,
         is_busy: Callable[[int], bool],
         before_run: Callable[[Request], Awaitable[None]],
+        after_run: Callable[[Request], Awaitable[None]],
     ) -> None:
         self.replicas = replicas
         self.names = DiskNames(storages, replicas, renames, sessions.renaming)
@@ -155,6 +159,8 @@ class Receiver:
         """The request that began the latest run of each job."""
         self._completed_at: dict[str, float] = {}
         self._locks = KeyedLocks[str]()
+        self._after_run = after_run
+        """Called after each complete run outside a session, while the replica is still held."""
         self._before_run = before_run
         """Called before each run to secure the guest's kept data on this node. May raise ``KvorumError``."""
 
@@ -303,6 +309,8 @@ class Receiver:
         return waiting
 
     async def _check_new_run(self, request: Request) -> None:
+        if request.state is None or not primary.history(self._store, request.vmid).since(request.state):
+            await self._store.transact(())  # the source may have just recorded a doubt about its disks
         try:
             self._check_run(request)
         except KvorumError:
@@ -327,15 +335,17 @@ class Receiver:
             await self.stop_serving(job)  # it has only the volumes that the session lacks
         await self.sessions.end(job)
         record = self._check_run(request)
-        await self.replicas.set_session(job, "")  # even without a seal, because the source has all this data
         entry, replica = record.find(store.node, job), await self.replicas.current(job)
-        if replica is not None and (entry.role is Role.DOOMED or primary.promoted_volumes(store, replica)):
+        if replica is not None and (entry.role is Role.DOOMED or primary.is_promoted(store, replica)):
             await self.stop_serving(job)
             await self.discard(job)
         elif replica is not None and self.is_earlier(replica):
             await self.stop_serving(job)
             await self.replicas.set_aside(job)
         await self._before_run(request)
+        await self.replicas.set_session(
+            job, ""
+        )  # even without a seal: the source has this data, or it is kept
         if entry.role is Role.DOOMED:
             await primary.update(store, vmid, lambda record: record.without(store.node, job))
         await primary.update(
@@ -544,7 +554,16 @@ class Receiver:
                     await self._open(job)
             configured = jobs(self._store).get(job)
             ended = request.session if request.is_last else ""
-            new = Point(id=point, at=at, disks={}, config=config, sent_bytes=sent, extra=extra, session=ended)
+            new = Point(
+                id=point,
+                at=at,
+                disks={},
+                config=config,
+                sent_bytes=sent,
+                extra=extra,
+                session=ended,
+                state=request.state,
+            )
             keep = configured.points if configured is not None else 1
             with self.replicas.holding(job, keep_point) if keep_point else contextlib.nullcontext():
                 replica = await self.replicas.complete(job, new, keep, await self._in_use(job))
@@ -595,7 +614,7 @@ class Receiver:
         """
         if (replica := await self.replicas.current(job)) is None:
             return
-        if disks := primary.promoted_volumes(self._store, replica):
+        if disks := primary.taken_from(self._store, replica):
             # The guest keeps the restore points that its configuration lists as snapshots.
             file = Registry(self._store).find_file(replica.vmid)
             is_primary = file is not None and primary.node_of(self._store, replica.vmid) == self._store.node
@@ -613,7 +632,7 @@ class Receiver:
 
         def is_left(replica: Replica | None) -> bool:
             is_here = config_file(store, store.node, vmid) and primary.node_of(store, vmid) == store.node
-            return replica is not None and not is_here and bool(primary.promoted_volumes(store, replica))
+            return replica is not None and not is_here and primary.is_promoted(store, replica)
 
         for replica in await asyncio.to_thread(self.replicas.of, vmid):
             if is_left(replica):
@@ -689,6 +708,8 @@ class Receiver:
         """
         try:
             await self.replicas.clean_up(job, await self._in_use(job))
+            if not (request := self._runs[job]).session:
+                await self._after_run(request)
         except KvorumError as error:
             log.info("replication job %s: expired restore points are removed later: %s", job, error)
         finally:
@@ -723,7 +744,7 @@ class Receiver:
         Raises ``ReplicationError`` if the replica was promoted: its volumes are then the guest's disks.
         """
         replica = await self.replicas.current(job)
-        if replica is not None and primary.promoted_volumes(self._store, replica):
+        if replica is not None and primary.is_promoted(self._store, replica):
             raise ReplicationError(
                 f"VM {replica.vmid} now runs from this replica on node '{self._store.node}', so the "
                 "replica is no longer updated"

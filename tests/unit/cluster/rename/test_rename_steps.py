@@ -30,8 +30,8 @@ from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.model import Disarm, ManagerStatus
 from kvorum.ha.status_file import FILE, render_status
 from kvorum.interface import Context, Peers
-from kvorum.replication.copies import failover
-from kvorum.replication.copies.failover import Failover
+from kvorum.replication.copies import failover, legacy
+from kvorum.replication.copies.record import Failover
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Expect, File, Member, Membership, Operation
 from kvorum.store.memory import MemoryStore
@@ -219,7 +219,7 @@ def is_called(world: World, name: str) -> bool:
 @pytest.mark.parametrize("role", ["source", "target"])
 async def test_the_record_of_a_failover_gets_the_new_name(world: World, role: str) -> None:
     record = Failover(vmid=100, job="100-0", source="n1", target="n1", at=1.5, lost_s=2.0)
-    await world.store.write(failover.path(100), msgspec.json.encode(replace(record, **{role: "n3"})))
+    await world.store.write(legacy.journal_path(100), msgspec.json.encode(replace(record, **{role: "n3"})))
     await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert failover.read(world.store, 100) == replace(record, **{role: "hp"})
 

@@ -1,0 +1,63 @@
+"""Reports the kept copies that need the administrator: those with data of their own, and those in the way."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests.registry import Registry
+from kvorum.replication.copies import primary
+from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.survey import REASONS, Reason
+from kvorum.storage import Storages
+from kvorum.store import Store
+
+SHORT_FRACTION = 0.1
+"""Space is short if no more than this part of a storage is free."""
+MAX_NAMED = 5
+
+
+async def find_problems(store: Store, storages: Storages, last_states: LastStates) -> list[Problem]:
+    """Returns the problems of the copies on this node, and of those that its primaries may lack."""
+    states, registry = await last_states.all(), Registry(store)
+    kept = {(state.vmid, store.node, state.reason) for state in states if state.reason in REASONS}
+    for vmid in primary.vmids(store):
+        if (record := primary.stored(store, vmid)) is not None and record.primary == store.node:
+            kept |= {(vmid, copy.node, Reason.DOUBTED) for copy in record.copies if copy.is_doubted}
+    problems = [_own_data(registry, *each) for each in sorted(kept) if registry.owner(each[0]) is not None]
+    by_storage = defaultdict[str, list[LastState]](list)
+    for state in states:
+        for storage in {name.partition(":")[0] for name in state.all_volumes}:
+            by_storage[storage].append(state)
+    known = (entry.id for entry in storages.config().entries if entry.id in by_storage) if states else ()
+    for storage, status in (await storages.space.look(known)).items():
+        if status.total and status.avail <= SHORT_FRACTION * status.total:
+            problems.append(_in_the_way(store.node, storage, by_storage[storage]))
+    return problems
+
+
+def _own_data(registry: Registry, vmid: int, node: str, reason: str) -> Problem:
+    return Problem(
+        code=f"replica-kept-{reason}",
+        severity=Severity.WARNING,
+        object=Object.guest(vmid),
+        message=f"{registry.label(vmid)} may lack data that a copy on node {node} has: {REASONS[reason]}.",
+        remedy=f"Find the copy with 'pvesr copies {vmid}', and check a clone of it. "
+        "Then recover it or delete it.",
+        values={"vmid": vmid, "target": node},
+    )
+
+
+def _in_the_way(node: str, storage: str, states: Sequence[LastState]) -> Problem:
+    largest = sorted(states, key=lambda state: -state.size)[:MAX_NAMED]
+    copies = ", ".join(f"{state.vmid} {state.snapshot}" for state in largest)
+    copies += ", …" * (len(states) > MAX_NAMED)
+    return Problem(
+        code="replica-kept-space",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Storage '{storage}' on node {node} is nearly full, and has kept copies: {copies}.",
+        remedy="Delete those that you no longer need: pvesr delete-copy VMID COPY",
+        values={"node": node, "storage": storage, "copies": copies},
+    )
