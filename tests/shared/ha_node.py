@@ -48,6 +48,11 @@ class FakeGuests:
         self.refusals += self.is_busy
         return self.is_busy
 
+    may_start = busy
+
+    def failed_disks(self) -> dict[int, object]:
+        return {}
+
     async def changes(self) -> AsyncIterator[None]:
         while await self._changed.wait():
             self._changed.clear()

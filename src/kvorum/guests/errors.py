@@ -6,6 +6,7 @@ KvorumError
     ├── GuestLocked       500, another operation holds the guest: ``VM is locked (migrate)``
     ├── DiskLocked        500, somebody else has locked a disk on a file server
     ├── DiskDamaged       500, a start failed, because a local disk is missing or damaged
+    ├── StorageFailed     500, a start failed, because a local storage does not work
     ├── WritesLost        500, a guest is off, but its volumes could not be flushed
     ├── AgentAbsent       500, no guest agent answers
     ├── QmpError          500, a QMP command failed, in one of three ways:
@@ -51,6 +52,10 @@ class DiskLocked(GuestError):
 
 class DiskDamaged(GuestError):
     """A guest's local disk is missing or damaged, although its storage works."""
+
+
+class StorageFailed(GuestError):
+    """The storage of a guest's local disk is inactive or does not answer. The disk may be intact."""
 
 
 class WritesLost(GuestError):

@@ -72,6 +72,8 @@ class Job:
     """
     target: str = ""
     timeout: int | None = None
+    gives_up: bool = False
+    """Whether a stop ends a guest with a failed disk, for a failover."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,11 +123,13 @@ def plan(
     resources: Mapping[str, Resource],
     running: Collection[str],
     busy: Collection[str] = (),
+    failed_disks: Collection[str] = (),
 ) -> tuple[Agent, list[Job]]:
     """Returns the LRM's new state and the jobs to run now.
 
     ``running`` contains the ids of the resources whose guests run on this node. ``busy`` contains those
-    with a damaged disk that a job or another operation might still start.
+    with a damaged disk that a job or another operation might still start. ``failed_disks`` contains those
+    whose local disk has failed.
     """
     agent = with_mode(agent, status)
     local = {sid: entry for sid, entry in status.resources.items() if entry.node == agent.node}
@@ -145,6 +149,10 @@ def plan(
                 continue  # HA no longer manages the guest, which keeps running
             if entry.damaged:
                 results.pop(entry.uid, None)  # the confirmation holds only while the guest stays off
+                must_end = entry.failed_disk and entry.state is State.REQUEST_STOP
+                if must_end and sid in running and sid in failed_disks:
+                    jobs.append(Job(Action.STOP, sid, "", timeout=0, gives_up=True))
+                    continue
                 if sid in busy:
                     continue
             step = _next_step(agent, sid, entry, resource.node, sid in running)
@@ -176,7 +184,7 @@ def _next_step(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -
             has_failed = result in (Result.FAILED, Result.DAMAGED)
             return None if has_failed else Job(Action.START, sid, status.uid)
         case State.REQUEST_STOP if runs and status.damaged:
-            return Result.IGNORED  # a restarted LRM has tried again, and the disk works
+            return Result.IGNORED  # the disk works again
         case State.REQUEST_STOP | State.STOPPED if runs:
             if result is Result.FAILED and status.state is State.REQUEST_STOP:
                 return None

@@ -63,6 +63,8 @@ SHUTDOWN_S = 180
 """The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
 IDLE_S = 120.0
 """How long a request's task waits while HA makes no progress."""
+OWN_END_S = 2.0
+"""How long a recovery lets the manager end the state ``error`` itself, as it does after a damaged disk."""
 HOOK_S = 5.0
 """How long it waits while a hook script that began earlier runs. That script may have made the request."""
 _USERS = (Origin.USER, Origin.BULK)
@@ -150,6 +152,38 @@ class ManagedGuests(Participant, Fencing):
     def max_replica_age(self, vmid: int) -> int | None:
         """Returns how many seconds of writes a guest may lose by a start from a replica; ``None`` for any."""
         return resource.max_replica_age if (resource := self._resource(vmid)) is not None else None
+
+    async def end_error(self, vmid: int, who: str) -> None:
+        """End the state ``error`` of a guest that has got other disks. Raises ``KvorumError``.
+
+        The resource is disabled for a moment, which the manager of every release understands.
+        """
+        store, sid, resource = self._store, self._sid(vmid), self._resource(vmid)
+
+        def is_in_error() -> bool:
+            record = self._record_if_managed(vmid)
+            status = record.resources.get(sid) if record is not None and record.disarm is None else None
+            return status is not None and status.state is State.ERROR
+
+        async def request(state: Request) -> None:
+            def edit(files: Draft) -> None:
+                files.resources = files.resources.changed(sid, {"state": str(state)})
+
+            await change(store, edit, who=who)
+
+        async def has_ended(within_s: float) -> bool:
+            deadline = time.monotonic() + within_s
+            while is_in_error() and time.monotonic() < deadline:  # noqa: ASYNC110
+                await asyncio.sleep(POLL_S)
+            return not is_in_error()
+
+        if resource is None or await has_ended(OWN_END_S):
+            return
+        await request(Request.DISABLED)
+        try:
+            await has_ended(TTL_S)
+        finally:
+            await asyncio.shield(request(resource.request))
 
     def armed(self) -> bool:
         """Returns whether HA has resources and is switched on (armed).

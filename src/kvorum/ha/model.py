@@ -8,7 +8,7 @@ starts, stops and moves that node's guests. All objects in this module are immut
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -160,6 +160,15 @@ class Fit:
 
 
 @dataclass(frozen=True, slots=True)
+class FailedDisk:
+    """An LRM's report that a local disk has failed under a running guest, or that its storage is gone."""
+
+    reason: str
+    paused_at: float = 0.0
+    """The time since which the guest has written nothing, in Unix seconds; 0 if it may still write."""
+
+
+@dataclass(frozen=True, slots=True)
 class Resource:
     """A guest under HA, as ha/resources.cfg and the guest's own configuration describe it."""
 
@@ -200,15 +209,33 @@ class Resource:
     """Why the latest start, stop or move on the guest's node has failed, as that node reports it."""
     is_hopeless: bool = False
     """Whether that job would fail again with any node, until somebody changes the guest."""
+    failed_disk: FailedDisk | None = None
+    has_failed_disk: bool = False
+    """Whether ``failed_disk`` is set, or ``Status.failed_disk``."""
+
+    def with_failed_disk(self, report: FailedDisk | None, status: Status | None) -> Resource:
+        """Returns the resource with what its node reports, and with what the manager has recorded."""
+        if (
+            status is None
+            or status.state in (State.FENCE, State.RECOVERY)
+            or not (report or status.failed_disk)
+        ):
+            return self
+        return replace(self, failed_disk=report, has_failed_disk=True)
 
     @property
     def too_old(self) -> frozenset[str]:
         """The nodes whose replica HA must not use for a failover.
 
         A guest that shall stay off gains nothing from an older state, so it accepts no loss at all.
-        Neither does a guest whose own disks are intact.
+        Neither does a guest whose own disks are intact. A failed disk may work again, so a loss then needs
+        an explicit limit.
         """
-        if self.is_intact or self.request is not Request.STARTED:
+        if (
+            self.is_intact
+            or (self.has_failed_disk and self.max_replica_age is None)
+            or self.request is not Request.STARTED
+        ):
             return frozenset(self.lags)
         return frozenset(node for node, lag in self.lags.items() if is_too_old(lag, self.max_replica_age))
 
@@ -287,6 +314,8 @@ class Status:
     In ``request_stop``, HA waits for the node to confirm that the guest stays off, and then fails it over.
     In ``error``, HA waits for a replica that it may use.
     """
+    failed_disk: bool = False
+    """Whether ``damaged`` stands for a ``FailedDisk``. In ``request_stop``, the node ends such a guest."""
     damaged_at: float = 0.0
     """When a damaged disk was first reported, in Unix seconds, or 0 if the guest may have run since.
 

@@ -75,11 +75,11 @@ class _Recoveries:
     def look(self, record: ManagerStatus, reported: set[str], now: float) -> set[str]:
         """Returns the keys that count as reported from now on."""
         statuses = record.resources
-        recorded = {
-            f"{status.recovered_from} {sid}": _Recovery(sid, status.recovered_from)
-            for sid, status in statuses.items()
-            if status.recovered_from
-        }
+        sources = [(status.recovered_from, sid) for sid, status in statuses.items() if status.recovered_from]
+        # After the failure of a disk, the node is there all the time.
+        damaged = {each.vmid: each.source for each in failover.completed(self._store) if each.damaged}
+        sources += [(damaged[vmid_of(sid)], sid) for sid in statuses if vmid_of(sid) in damaged]
+        recorded = {f"{source} {sid}": _Recovery(sid, source) for source, sid in sources}
         remembered = self._awaited if abs(now - self._last_look) <= BLIND_S else {}
         self._last_look, self._awaited = now, {}
         for key, each in (recorded | remembered).items():

@@ -330,6 +330,11 @@ class Board:
                 f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
                 f"{resource.node}, unless you accept the loss with 'pvesr recover'."
             )
+        if resource.max_replica_age is None:
+            return (
+                f"Its replica on {node} is {span(max(lag, 1))} behind, and its disk may work again. It "
+                "waits, unless you set max_replica_age, or accept the loss with 'pvesr recover'."
+            )
         if resource.is_sync_limit:
             behind = f" ({span(lag)} behind)" if lag >= 1 else ""
             return (

@@ -19,7 +19,7 @@ import msgspec
 
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.ha.model import NOTHING, Mode, Resource, Result, Usage
+from kvorum.ha.model import NOTHING, FailedDisk, Mode, Resource, Result, Usage
 from kvorum.ha.waits import Wait
 from kvorum.ha.watchdogs import Driver
 from kvorum.store import Store
@@ -102,6 +102,8 @@ class FailedJob(msgspec.Struct, frozen=True, omit_defaults=True):
     """The error's code. Only the LRM's own node knows it."""
     damaged: bool = False
     """Whether a local disk is missing or damaged. Other nodes learn this from ``Result.DAMAGED``."""
+    lacks_storage: bool = False
+    """Whether a local storage does not work. Other nodes learn this from ``LrmReport.failed_disks``."""
 
 
 class LrmReport(msgspec.Struct, frozen=True):
@@ -125,6 +127,8 @@ class LrmReport(msgspec.Struct, frozen=True):
     """The resources whose latest job on this node has failed (see ``truncate_failed``)."""
     queued: tuple[str, ...] = ()
     """The first ``MAX_WAITING`` resources that wait on this node for their turn to start."""
+    failed_disks: Mapping[str, FailedDisk] = {}
+    """The resources whose local disk has failed (see ``truncate_disks``)."""
 
 
 _Report = TypeVar("_Report", CrmReport, LrmReport)
@@ -139,6 +143,20 @@ def truncate_failed(failed: Mapping[str, FailedJob]) -> dict[str, FailedJob]:
     """Returns the last ``MAX_FAILED`` failures, with short reasons. An LRM's report has no room for more."""
     latest = list(failed.items())[-MAX_FAILED:]
     return {sid: FailedJob(job.failure, _shortened(job.reason)) for sid, job in latest}
+
+
+def truncate_disks(disks: Mapping[str, FailedDisk]) -> dict[str, FailedDisk]:
+    """Returns all failed disks, but only ``MAX_FAILED`` of their reasons."""
+    return {
+        sid: replace(disk, reason=_shortened(disk.reason) if number < MAX_FAILED else "")
+        for number, (sid, disk) in enumerate(disks.items())
+    }
+
+
+def failed_disks(store: Store) -> dict[tuple[str, str], FailedDisk]:
+    """Returns the failed disks that the LRMs report, by node and resource id."""
+    by_node = lrm_reports(store).items()
+    return {(node, sid): disk for node, report in by_node for sid, disk in report.failed_disks.items()}
 
 
 def _shortened(reason: str) -> str:

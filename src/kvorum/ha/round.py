@@ -249,6 +249,7 @@ class Round:
             error="" if state is State.STOPPED else old.error,
             refused_revision=0 if state is State.STOPPED else old.refused_revision,
             damaged=damaged,
+            failed_disk=damaged and old.failed_disk,
             damaged_at=old.damaged_at if damaged or state is State.STARTED else 0.0,
             tried_replicas=() if state in (State.STOPPED, State.RECOVERY) else old.tried_replicas,
         )

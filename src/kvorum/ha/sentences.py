@@ -20,6 +20,7 @@ _SENTENCES: Mapping[str, str] = {
     "disarm_deferred": "HA will be disarmed when these resources are stable: {services}",
     "disarm_location_update": "{service} was moved to {node} by hand",
     "disk_damaged": "{service} can't start on {node}, because a disk is missing or damaged",
+    "disk_failed": "a disk of {service} has failed on {node}",
     "failover_undone": "{service} is handed back to {node}, because {reason}",
     "fence_ack": "node {node} is off or has lost its lease, so its guests can start on other nodes",
     "fence_agent_failed": "node {node} could not be switched off, so its guests keep waiting: {reason}",
@@ -57,6 +58,7 @@ _SENTENCES: Mapping[str, str] = {
 
 LOGGED: Mapping[str, Severity] = {
     "disk_damaged": Severity.ERROR,
+    "disk_failed": Severity.ERROR,
     "failover_undone": Severity.ERROR,
     "fence_agent_failed": Severity.ERROR,
     "fence_agent_off": Severity.WARNING,

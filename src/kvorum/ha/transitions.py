@@ -16,8 +16,8 @@ If a start, a stop or a recovery fails, the resource stays in ``error`` until an
 
     started, request_stop or recovery ─► error ─► stopped
 
-If a start fails because a local disk is missing or damaged, the guest fails over to a replica. In
-``request_stop``, its node confirms that the guest stays off:
+If a local disk fails, or a start finds it missing or damaged, the guest fails over to a replica. In
+``request_stop``, its node ends the guest, and confirms that it stays off:
 
     started ─► request_stop ─► started, on the node with the replica
     started ─► error ─► started, as soon as a replica can be used
@@ -95,7 +95,7 @@ def _started(round: Round, sid: str, status: Status) -> None:
         if result is Result.WRONG_NODE and resource.node != status.node:
             round.log_event("location_fixup", service=sid, node=resource.node)
             round.change(sid, State.STARTED, node=resource.node)
-        elif result is Result.DAMAGED and math.inf not in (resource.copies or {}).values():
+        elif _needs_replica(round, sid, status) and math.inf not in (resource.copies or {}).values():
             # With the time ``inf``, the guest's disks are on another node, where it may even be running.
             _disk_damaged(round, sid, status)
         elif result in (Result.FAILED, Result.DAMAGED, Result.WRONG_NODE):
@@ -105,7 +105,10 @@ def _started(round: Round, sid: str, status: Status) -> None:
                 status = _note_running(round, sid, status)
             if status.avoided_nodes:
                 status = _prune_avoided_nodes(round, sid, status)
-            if not _is_restarting(round, status.node):  # the resource is about to be frozen
+            if resource.failed_disk is not None and resource.copies is not None and status.running:
+                reason = _why_no_failover(round, sid, status)  # a migration would fail, and end "in sync"
+                round.wait(sid, Cause.DAMAGED, f"A disk on {status.node} has failed. {reason}")
+            elif not _is_restarting(round, status.node):  # the resource is about to be frozen
                 _stay_or_move(round, sid, status, Prefer.CURRENT)
 
 
@@ -148,15 +151,28 @@ def _start_failed(round: Round, sid: str, status: Status) -> None:
         round.change(sid, State.STARTED)
 
 
+def _needs_replica(round: Round, sid: str, status: Status) -> bool:
+    """Returns whether a guest must leave its disks. A running one is ended only if a replica can be used."""
+    resource, result = round.resources[sid], round.result(status)
+    if result is Result.DAMAGED or resource.failed_disk is None:
+        return result is Result.DAMAGED
+    if result is Result.OK and resource.lock in _ENDED_LOCKS and not _is_restarting(round, status.node):
+        return _replica_node(round, sid, status) is not None
+    return result is Result.FAILED
+
+
 def _disk_damaged(round: Round, sid: str, status: Status) -> None:
-    """Handle a start that has failed for a local disk. A migration would fail too, so only a replica helps.
+    """Handle a failed or damaged local disk. A migration would fail too, so only a replica helps.
 
     The result alone does not allow a failover, because an LRM that restarts tries the same order again.
     """
-    round.log_event("disk_damaged", service=sid, node=status.node)
+    resource, result = round.resources[sid], round.result(status)
+    report = None if result is Result.DAMAGED else resource.failed_disk
+    round.log_event("disk_failed" if report else "disk_damaged", service=sid, node=status.node)
     failed = tuple(dict.fromkeys((*status.failed_nodes, status.node)))
-    since = status.damaged_at or round.facts.now
-    status = round.amend(sid, error=round.resources[sid].error, failed_nodes=failed, damaged_at=since)
+    since = report.paused_at if report and result is Result.OK else status.damaged_at or round.facts.now
+    error = report.reason if report else resource.error
+    status = round.amend(sid, error=error, failed_nodes=failed, damaged_at=since, failed_disk=bool(report))
     round.change(sid, State.REQUEST_STOP if _replica_node(round, sid, status) else State.ERROR, damaged=True)
 
 
@@ -182,6 +198,7 @@ def _fail_over_when_off(round: Round, sid: str, status: Status) -> None:
         round.amend(sid, damaged_at=0.0)  # the guest may run, or an operation may change its disks
         round.change(sid, State.STARTED, node=resource.node)
     elif (target := _replica_node(round, sid, status)) is None or resource.copies is None:
+        round.amend(sid, damaged_at=status.damaged_at or round.facts.now)
         round.change(sid, State.ERROR, damaged=True)
     else:
         round.amend(sid, tried_replicas=(*status.tried_replicas, target))
@@ -449,16 +466,18 @@ def _error(round: Round, sid: str, status: Status) -> None:
         round.change(sid, State.STARTED)  # somebody may have repaired the disk
     else:
         reason = _why_no_failover(round, sid, status)
+        fault = "has failed" if status.failed_disk else "is missing or damaged"
         round.wait(
             sid,
             Cause.DAMAGED,
-            f"A disk on {status.node} is missing or damaged. {reason} Disable the resource before you repair "
-            "the disk.",
+            f"A disk on {status.node} {fault}. {reason} Disable the resource before you repair the disk.",
         )
 
 
 def _why_no_failover(round: Round, sid: str, status: Status) -> str:
     resource = round.resources[sid]
+    if resource.lock not in _ENDED_LOCKS:
+        return f"HA does not fail it over while it is locked ({resource.lock})."
     if not resource.max_relocate:
         return f"HA does not fail it over, because max_relocate is 0. {_other_copies(sid)}"
     if status.tried_replicas:
@@ -471,6 +490,8 @@ def _why_no_failover(round: Round, sid: str, status: Status) -> str:
 _AWAY = (NodeState.UNKNOWN, NodeState.FENCE)
 _IDLE_LOCKS = ("", "suspended")
 """The locks of a guest on which no operation is running."""
+_ENDED_LOCKS = (*_IDLE_LOCKS, "backup")
+"""The locks with which a guest is ended for a failover. A backup then ends too."""
 _FREEZABLE = frozenset({State.STARTED, State.STOPPED, State.REQUEST_STOP})
 _STEPS: dict[State, Callable[[Round, str, Status], None]] = {
     State.REQUEST_START: _request_start,

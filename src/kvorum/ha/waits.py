@@ -43,7 +43,7 @@ class Cause(StrEnum):
     ERROR = "error"
     """The resource is in the ``error`` state, and waits for an administrator to disable it."""
     DAMAGED = "damaged"
-    """The resource is in the ``error`` state because of a damaged disk, and HA can't use a replica."""
+    """A local disk has failed or is damaged, and HA can't use a replica."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,8 +27,15 @@ _OWN_CAUSE = re.compile(r"(disk|link|file-system|thin-pool|lvm|container-volume|
 _DATA_AT_RISK = re.compile(
     r"backup-(failed|overdue|missing|package-missing)"
     r"|replication-failed|replica-(outdated|not-in-sync|unannounced|kept-(doubted|differs|undone))"
+    r"|guest-disk-(failed|errors)"
     r"|ha-(unprotected|old-replica)|disk-(failing|silent|damaged|pool-degraded)|storage-full"
     r"|thin-pool-(broken|filling|metadata)|ceph-pool-filling|container-volume-errors|(nfs|smb)-mount-unsafe"
+)
+_OF_FAILED_DISK = (
+    "guest-io-error",
+    "container-volume-errors",
+    "container-volume-hangs",
+    "replication-failed",
 )
 _OF_TARGET = frozenset({"replication-failed", "replica-outdated", "replica-not-in-sync"})
 """The codes whose value ``target`` is the node of a replica."""
@@ -74,9 +81,14 @@ def by_cause(findings: Iterable[Finding], around: Surroundings) -> list[Cause]:
     """Returns the causes in the order of their first entries. Each finding belongs to exactly one."""
     findings = list(findings)
     bridgeless = {f.problem.object.id: cause_id(f.problem) for f in findings if f.problem.code == "no-bridge"}
+    failed = {
+        f.problem.object: cause_id(f.problem) for f in findings if f.problem.code == "guest-disk-failed"
+    }
     causes: dict[str, Cause] = {}
     for finding in findings:
         leading = _leading_cause(finding.problem, around, bridgeless)
+        if not leading and finding.problem.code in _OF_FAILED_DISK:
+            leading = failed.get(finding.problem.object, "")
         id = leading or cause_id(finding.problem)
         cause = causes.setdefault(id, Cause(id))
         (cause.consequences if leading else cause.entries).append(finding)

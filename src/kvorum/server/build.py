@@ -72,8 +72,8 @@ from kvorum.firewall import load_problems
 from kvorum.firewall import loader as firewall_loader
 from kvorum.firewall import upkeep as firewall_upkeep
 from kvorum.firewall.kernel import Kernel
+from kvorum.guests import disk_failures, start_problems
 from kvorum.guests import service as guests_service
-from kvorum.guests import start_problems
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
@@ -85,6 +85,7 @@ from kvorum.guests.container.volumes import ContainerVolumes
 from kvorum.guests.container.volumes import problems as volume_problems
 from kvorum.guests.container.volumes.views import Views
 from kvorum.guests.destroy import Removal
+from kvorum.guests.disk_failures import DiskFailures
 from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.gate import Participant
 from kvorum.guests.leftovers import Keeper, Leftovers
@@ -182,6 +183,7 @@ from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies import problems as copy_problems
 from kvorum.replication.copies.deletion import Deletion
+from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import PrimaryGuard
 from kvorum.replication.copies.inventory import Inventory
@@ -359,10 +361,13 @@ def build(
             marks,
             requirements,
             replication.guard,
+            services.get(DiskFailures),
+            services.get(FailedPrimaries),
             services.get(Sessions),
             services.get(Borrowers),
         ],
     )
+    failures = _disk_failures(base, guests.manager)
     notifications = _notifications(base, machine)
     replication: _Replication = _replication(base, guests, marks, ha, notifications)
     backup = _backup(base, guests, notifications)
@@ -386,7 +391,7 @@ def build(
         MigrationServices(manager, storages, peers, guests.unfinished, replication.copies), restarts
     )
     services.add(Migrations, migrations)
-    node_guests: NodeGuests = NodeGuests(manager, migrations, host, shutdown, replication.failovers)
+    node_guests: NodeGuests = NodeGuests(manager, migrations, host, shutdown, replication.failovers, failures)
     services.add(NodeGuests, node_guests)
 
     services.checks.add("ceph-pools", lambda: ceph_pools(storages, store.node), every_s=120.0)
@@ -398,6 +403,7 @@ def build(
         "storage": storage_service.running(storages, store),
         "container volumes": services.get(ContainerVolumes).running(),
         "attach": guests.part,
+        "failed disks": failures.running(),
         "firewall": services.get(firewall_loader.Loader).running(),
         # A task can undo its work in a QEMU only while the daemon is attached to it.
         "end of tasks": tasks_service.ended_on_exit(base.tasks),
@@ -583,6 +589,18 @@ def _crashes(base: _Base) -> crashes.Crashes:
     return records
 
 
+def _disk_failures(base: _Base, manager: GuestManager) -> DiskFailures:
+    services = base.services
+    failures = DiskFailures(
+        manager,
+        services.get(ContainerVolumes),
+        base.paths.run / "failed-disks.json",
+        is_replicated=lambda vmid: bool(jobs_of(base.store, vmid)),
+        on_change=partial(services.checks.run_soon, disk_failures.CHECK),
+    )
+    return services.add(DiskFailures, failures)
+
+
 def _container_volumes(base: _Base, starter: QemuStarter) -> ContainerVolumes:
     volumes = ContainerVolumes(
         base.storages,
@@ -624,7 +642,7 @@ def _replication(
 ) -> _Replication:
     add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
     manager, points, notify = guests.manager, guests.points, notifications.notifier.notify
-    folder = base.paths.run / "replication"
+    folder, failures = base.paths.run / "replication", base.services.get(DiskFailures)
     replicas = Replicas(StorageVolumes(storages, store), state / "replicas")
     receiver: Receiver = Receiver(
         store,
@@ -645,7 +663,9 @@ def _replication(
             manager, storages, receiver, tenures, state / "last-states", lambda vmid: inventory.doubt(vmid)
         ),
     )
-    inventory: Inventory = add(Inventory, Inventory(manager, storages, base.peers, receiver, last_states))
+    inventory: Inventory = add(
+        Inventory, Inventory(manager, storages, base.peers, receiver, last_states, failures)
+    )
     history = base.services.get(FailureHistory)
     promoter = add(Promoter, Promoter(manager, storages, guests.unfinished, receiver))
     keeper = add(CopyKeeper, CopyKeeper(manager, receiver, promoter, inventory, last_states))
@@ -657,7 +677,10 @@ def _replication(
     failovers = add(Failovers, Failovers(manager, storages, promoter, receiver, last_states))
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
     reader = add(FreshnessReader, FreshnessReader(store))
-    sessions = add(Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store)))
+    sessions = add(
+        Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store), failures)
+    )
+    add(FailedPrimaries, FailedPrimaries(manager, failures, sender, base.peers, ha.end_error))
     borrowers = add(Borrowers, Borrowers(manager, storages, points, marks, sessions))
     follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers, sessions))
     on_change = partial(base.services.checks.run_soon, "replication")
@@ -697,6 +720,7 @@ def _watch_replicas(base: _Base, conditions: Conditions) -> None:
     outdated, alone = OutdatedReplicas(store, reader), GuestsAlone(store, reader)
     checks.add("replication", lambda: find_problems(store, reader, is_due, announcement.left_out))
     checks.add("kept-copies", partial(copy_problems.find_problems, store, base.storages, get(LastStates)))
+    checks.add(disk_failures.CHECK, get(FailedPrimaries).problems)
     checks.add("sync-replication", alone.problems)
     conditions.add("replica-outdated", outdated.find, outdated.event)
     conditions.add("replica-not-in-sync", alone.find, alone.event)

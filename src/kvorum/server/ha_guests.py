@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.guests import GuestManager
+from kvorum.guests.disk_failures import DiskFailures
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.host_boot import HostGuests
@@ -13,6 +14,7 @@ from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.registry import SUSPENDED
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
+from kvorum.ha.model import FailedDisk
 from kvorum.interface import TaskLog
 from kvorum.replication.copies.failover_runner import Failovers
 
@@ -30,16 +32,19 @@ class NodeGuests:
         host: HostGuests,
         shutdown: NodeShutdown,
         failovers: Failovers,
+        failures: DiskFailures,
     ) -> None:
         self._manager = manager
         self._migrations = migrations
         self._host = host
         self._shutdown = shutdown
         self._failovers = failovers
+        self._failures = failures
 
     def running(self) -> frozenset[int]:
         """Returns the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
-        return frozenset(guest.vmid for guest in self._manager.all_running() if not guest.is_incoming)
+        here = frozenset(guest.vmid for guest in self._manager.all_running() if not guest.is_incoming)
+        return here - self._manager.stuck
 
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count.
@@ -48,7 +53,27 @@ class NodeGuests:
         """
         if (guest := self._manager.running(vmid)) is not None and guest.is_incoming:
             return True
+        if self._failures.is_held(vmid):
+            return True
         return self._manager.gate.busy(vmid) is not None and not self._failovers.is_settling(vmid)
+
+    def may_start(self, vmid: int) -> bool:
+        """Like ``busy``, but an operation that only reads the guest's disks does not count."""
+        if self._failures.of(vmid) is None or self._failures.is_held(vmid):
+            return self.busy(vmid)
+        return self._failures.may_start(vmid)
+
+    def failed_disks(self) -> dict[int, FailedDisk]:
+        """Returns the running guests whose local disk has failed. Those that are stuck count too."""
+        return {
+            vmid: FailedDisk(failure.error.reason, failure.paused_at)
+            for vmid, failure in self._failures.all().items()
+            if self._manager.running(vmid) is not None and not self._failures.is_held(vmid)
+        }
+
+    async def give_up(self, vmid: int, log: TaskLog) -> None:
+        """End a guest whose disk has failed, so that it can't run here any more."""
+        await self._failures.give_up(vmid, log.line)
 
     def changes(self) -> AsyncIterator[None]:
         """Yields whenever a guest starts or ends here."""

@@ -164,7 +164,7 @@ async def test_a_disk_that_has_shrunk_by_itself_leaves_its_replica_alone(
     os.truncate(cluster.image("n1", cluster.config(100).disks["scsi0"].volume), 64 << 10)
     await cluster["n1"].boot()
     if runs:
-        await power(cluster, "start")
+        await cluster["n1"].service(GuestManager).start(100)  # past the start's own check
     with pytest.raises(
         TaskFailed, match=r"scsi0 has shrunk from .* to 64K.*pvesr recover.*qm rescan --vmid 100"
     ):

@@ -16,6 +16,10 @@ FULL = (
 )
 
 
+def message(error: io_errors.IoError) -> str:
+    return f"{error.reason}; {error.remedy(100)}"
+
+
 @pytest.mark.parametrize(
     "data",
     [
@@ -27,7 +31,7 @@ FULL = (
 )
 def test_the_disk_is_known_by_its_node_or_its_device(data: dict[str, Any]) -> None:
     event = {**data, "operation": "write", "action": "stop", "nospace": True, "reason": "No space left"}
-    assert io_errors.message_from_event(CONFIG, event) == FULL
+    assert message(io_errors.from_event(CONFIG, event, 0, is_local=True)) == FULL
 
 
 def test_another_failure_is_reported_with_its_reason() -> None:
@@ -37,7 +41,7 @@ def test_another_failure_is_reported_with_its_reason() -> None:
         "nospace": False,
         "reason": "Input/output error",
     }
-    assert io_errors.message_from_event(CONFIG, event).startswith(
+    assert message(io_errors.from_event(CONFIG, event, 0, is_local=True)).startswith(
         "read failed: Input/output error at scsi0 ('one:100/vm-100-disk-0.qcow2'); check"
     )
 
@@ -47,5 +51,16 @@ def test_a_guest_paused_before_the_daemon_started_is_diagnosed_from_its_devices(
         {"qdev": "scsi0", "io-status": "ok", "inserted": {"node-name": "drive-scsi0"}},
         {"qdev": "scsi1", "io-status": "nospace", "inserted": {"node-name": "drive-scsi1"}},
     ]
-    assert io_errors.message_from_status(CONFIG, devices) == FULL
-    assert io_errors.message_from_status(CONFIG, []).startswith("I/O error at one of its disks")
+    assert message(io_errors.from_status(CONFIG, devices, 0, is_local=True)) == FULL
+    assert message(io_errors.from_status(CONFIG, [], 0, is_local=True)).startswith(
+        "I/O error at one of its disks"
+    )
+
+
+@pytest.mark.parametrize(
+    ("reason", "has_failed"),
+    [("Input/output error", True), ("Operation not permitted", False), ("Disk quota exceeded", False)],
+)
+def test_neither_a_bad_request_nor_a_quota_is_a_failure_of_the_disk(reason: str, has_failed: bool) -> None:
+    error = io_errors.from_event(CONFIG, {"reason": reason}, 0, is_local=True)
+    assert (error.blames_storage and not error.is_full) == has_failed

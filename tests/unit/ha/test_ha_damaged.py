@@ -9,7 +9,18 @@ import pytest
 
 from kvorum.ha.agent import Action, Agent, Job, finish, plan
 from kvorum.ha.manager import decide
-from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Request, Resource, Result, State, Status
+from kvorum.ha.model import (
+    FailedDisk,
+    ManagerStatus,
+    Mode,
+    Node,
+    NodeState,
+    Request,
+    Resource,
+    Result,
+    State,
+    Status,
+)
 from kvorum.ha.round import Decisions, Facts, Lock, Takeover
 from kvorum.ha.status_file import parse_status, render_status
 
@@ -30,11 +41,12 @@ class Guest:
     def status(self) -> Status:
         return self.record.resources[SID]
 
-    def report(self, result: Result | None) -> Decisions:
+    def report(self, result: Result | None, disk: FailedDisk | None = None) -> Decisions:
         """Let the guest's node report a result for its current order, and the manager decide."""
         results = {self.status.uid: result} if result else {}
         nodes = {name: replace(node, results=results) for name, node in self.nodes.items()}
-        decisions = decide(self.record, Facts(nodes, {SID: self.resource}, now=self.now))
+        resource = self.resource.with_failed_disk(disk, self.status)
+        decisions = decide(self.record, Facts(nodes, {SID: resource}, now=self.now))
         self.record = parse_status(render_status(decisions.status, "n1", 0))
         for takeover in decisions.takeovers:
             self.resource = replace(self.resource, node=takeover.target)
@@ -166,3 +178,40 @@ def test_the_time_of_the_first_damage_holds_until_the_guest_runs(sign_of_life: l
     for result in sign_of_life:
         guest.report(result)
     assert guest.status.damaged_at == 0.0
+
+
+DISK = FailedDisk("write failed")
+LAGS = {"n2": 90.0, "n3": 70.0}
+
+
+@pytest.mark.parametrize("result", [Result.OK, Result.FAILED], ids=["it runs", "its storage is gone"])
+@pytest.mark.parametrize(
+    ("resource", "targets"),
+    [
+        ({"lags": {"n3": 70.0}}, ["n2"]),
+        ({"lags": LAGS, "max_replica_age": 80}, ["n3"]),
+        ({"lags": LAGS, "max_replica_age": 60}, []),
+        ({"lags": LAGS}, []),
+        ({"max_relocate": 0}, []),
+    ],
+)
+def test_a_failed_disk_costs_writes_only_within_an_explicit_limit(
+    result: Result, resource: dict[str, object], targets: list[str]
+) -> None:
+    guest = Guest(**resource)
+    decisions = guest.report(result, DISK)
+    if not targets:
+        assert guest.status.state is (State.STARTED if result is Result.OK else State.ERROR)
+        assert "pvesr recover" in decisions.waiting[SID].sentence
+    assert [takeover.target for takeover in guest.report(Result.OK).takeovers] == targets
+
+
+def test_a_running_guest_is_ended_only_while_its_disk_still_fails() -> None:
+    guest = Guest()
+    guest.report(Result.OK, DISK)
+    situation = (Agent("n1"), guest.record, {SID: guest.resource}, {SID})
+    agent, [job] = plan(*situation, busy={SID}, failed_disks={SID})
+    assert job.gives_up and not finish(agent, job, True, {}).results
+    agent, jobs = plan(*situation)
+    assert not jobs and not guest.report(agent.results[guest.status.uid]).takeovers
+    assert (guest.status.state, guest.status.failed_disk) == (State.STARTED, False)

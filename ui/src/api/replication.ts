@@ -62,7 +62,11 @@ export const useRemovedGuests = () =>
 // Each of the following requests returns its task's UPID.
 
 /** Starts a guest from a copy. `areOff` confirms that the lost nodes are off. */
-export const recoverFrom = (vmid: number, { node, copy }: CopyRow, areOff: boolean): Promise<string> =>
+export const recoverFrom = (
+  vmid: number,
+  { node, copy }: Pick<CopyRow, "node" | "copy">,
+  areOff: boolean,
+): Promise<string> =>
   callAndRefresh("POST", `/kvorum/copies/${vmid}/recover`, { node, copy, "source-is-off": areOff ? 1 : 0 });
 
 /** Rolls the disks of a stopped guest on `node` back to a restore point of the job `id`. */

@@ -255,6 +255,8 @@ export function stepText({ code, values }: Cause, { outage: { log } }: Dictionar
       return log.recovered(vmid, from, to);
     case "disk-damaged":
       return log.damaged(vmid, node);
+    case "disk-failed":
+      return log.diskFailed(vmid, node);
     case "last-resort":
       return log.lastResort(vmid, node);
     case "replica-used":

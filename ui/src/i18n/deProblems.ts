@@ -35,6 +35,11 @@ export const deProblems: Shape<typeof enProblems> = {
     disarmed: "HA ist deaktiviert (disarmed). Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     arm: "Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
     armHa: "HA wieder aktivieren",
+    failOver: (node, loss) =>
+      `Auf ${node} neu starten, ${loss ? `bis zu ${loss} verlieren` : "Gespeichertes bleibt"}`,
+    failOverAsk: (vmid, node) => `Gast ${vmid} aus dem Replikat auf ${node} neu starten?`,
+    failOverText:
+      "Der Gast wird sofort ausgeschaltet und startet aus dem Replikat. Seine alten Festplatten bleiben als letzter Stand.",
     haError: (name) => `HA hat ${name} nach einem Fehler aufgegeben.`,
     haErrorRemedy:
       "Suchen Sie die Ursache in den Tasks der VM. Fordern Sie dann „deaktiviert“ an, danach „gestartet“.",
@@ -50,6 +55,12 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} ist nach „pvecm adopt“ zurückgekommen, und die Konfiguration des Clusters hat seine eigene ersetzt (entfernt: {removed}; geändert: {changed}; hinzugefügt: {added}).|Auf {node} liegen in {folder} seine eigenen Dateien und die vollständige Liste. Kopieren Sie nach /etc/pve, was Sie noch brauchen. Löschen oder verschieben Sie dann den Ordner, damit dieser Eintrag verschwindet.",
     "move-unconfirmed":
       "Die Gäste, die von {old} auf Knoten {node} umgezogen sind ({count}), sind noch gesperrt. Ihre Jobs und HA sind aus.|Stellen Sie sicher, dass der alte Server sie nicht mehr betreibt. Führen Sie dann auf {node} „pvenode move-in confirm“ aus.",
+    "guest-disk-failed":
+      "Eine Festplatte von {guest} ist ausgefallen: {reason}.|Reparieren Sie den Storage, oder starten Sie den Gast aus dem Replikat auf {node} neu.",
+    "guest-disk-errors":
+      "Eine Festplatte von {guest} ist ausgefallen: {reason}.|Prüfen Sie den Storage und Ihre Backups.",
+    "container-writes-lost":
+      "{guest} hat vielleicht die zuletzt geschriebenen Daten verloren: {reason}.|Prüfen Sie den Storage und die neuesten Dateien. Der Eintrag endet nach einem Tag.",
     "guest-io-error":
       "{guest} ist nach einem E/A-Fehler pausiert: {reason}.|Prüfen Sie, ob der Storage voll oder ausgefallen ist. Setzen Sie den Gast danach fort.",
     "guest-crashed":
@@ -399,6 +410,7 @@ export const deProblems: Shape<typeof enProblems> = {
         `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Aus der Zeit vor dem Ausfall auf ${former} ist nichts verloren.`,
       damaged: (vmid, node) =>
         `VM ${vmid} kann auf ${node} nicht starten, weil eine Festplatte fehlt oder beschädigt ist.`,
+      diskFailed: (vmid, node) => `Eine Festplatte von Gast ${vmid} ist auf ${node} ausgefallen.`,
       lastResort: (vmid, node) =>
         `VM ${vmid} wechselt auf ${node}, obwohl der Knoten in Wartung ist: Kein anderer kann sie ausführen.`,
     },

@@ -33,6 +33,11 @@ export const enProblems = {
     disarmed: "HA is disarmed, so no VM is restarted when its node fails.",
     arm: "Arm HA when your work is done.",
     armHa: "Arm HA",
+    failOver: (node: string, loss: string | undefined) =>
+      `Restart on ${node}, ${loss ? `lose up to ${loss}` : "lose no saved data"}`,
+    failOverAsk: (vmid: number, node: string) => `Restart guest ${vmid} from its replica on ${node}?`,
+    failOverText:
+      "The guest is switched off at once, and boots from the replica. Its old disks stay as a last state.",
     haError: (name: string) => `HA gave up on ${name} after an error.`,
     haErrorRemedy: "Find the cause in the VM's tasks. Then request “disabled”, and after that “started”.",
     replicate: "Check the VM's replication jobs, or add one.",
@@ -74,6 +79,10 @@ export const enProblems = {
       "The last backup of {guest} failed.|Read the log of its task, and check the job's storage. Then back it up again.",
     "backup-overdue": "{guest} has no recent backup, although it has a backup job.|",
     "backup-missing": "No backup of {guest} is left, although it has a backup job.|",
+    "guest-disk-failed":
+      "A disk of {guest} has failed: {reason}.|Mend its storage, or restart it from its replica on {node}.",
+    "guest-disk-errors": "A disk of {guest} has failed: {reason}.|",
+    "container-writes-lost": "{guest} may have lost its last writes: {reason}.|",
     "guest-io-error":
       "{guest} is paused: {reason}.|Check whether its storage is full or has failed. Then resume it.",
     "guest-crashed":
@@ -189,6 +198,7 @@ export const enProblems = {
         `VM ${vmid} started from its replica on ${node}. No write from before the failure on ${former} is lost.`,
       damaged: (vmid: string, node: string) =>
         `VM ${vmid} can't start on ${node}, because a disk is missing or damaged.`,
+      diskFailed: (vmid: string, node: string) => `A disk of guest ${vmid} has failed on ${node}.`,
       lastResort: (vmid: string, node: string) =>
         `VM ${vmid} goes to ${node} although that node is in maintenance: no other node can run it.`,
     },

@@ -3,12 +3,13 @@
 import { useState } from "react";
 import { armHa, enableHaOn } from "../api/ha";
 import { createBridge } from "../api/problems";
-import { runJob } from "../api/replication";
+import { recoverFrom, runJob } from "../api/replication";
 import { useRights } from "../api/rights";
 import { changeStorage } from "../api/storages";
 import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
-import { useText } from "../i18n/text";
+import { useLanguage, useText } from "../i18n/text";
+import { atMost } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
@@ -71,7 +72,7 @@ export function RemedyButton({ remedy, cluster, subject }: Props) {
 }
 
 export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
-  const t = useText();
+  const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const { begin } = useGuestActions();
   switch (remedy.kind) {
@@ -106,6 +107,15 @@ export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
         right: [`/vms/${remedy.job.split("-")[0] ?? ""}`, "VM.Replicate"],
         run: () => runJob(remedy.node, remedy.job),
       };
+    case "failOver": {
+      const { vmid, node, job, seconds } = remedy;
+      return {
+        name: t.problems.failOver(node, seconds > 0 ? atMost(seconds, language) : undefined),
+        right: [`/vms/${vmid}`, "VM.Replicate"],
+        question: { title: t.problems.failOverAsk(vmid, node), text: t.problems.failOverText },
+        run: async () => follow(await recoverFrom(vmid, { node, copy: job }, false)),
+      };
+    }
     case "guest": {
       const guest = cluster.guests.find(({ vmid }) => vmid === remedy.vmid);
       const privilege = privilegeFor(remedy.action);

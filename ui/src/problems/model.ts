@@ -104,6 +104,7 @@ export type Remedy =
   | { kind: "armHa" }
   | { kind: "disable"; storage: string }
   | { kind: "replicate"; node: string; job: string }
+  | { kind: "failOver"; vmid: number; node: string; job: string; seconds: number }
   | { kind: "guest"; vmid: number; action: GuestAction };
 
 /** The problems that "Protect this VM" mends with a backup or a replication job. */
@@ -133,6 +134,10 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
       ? undefined
       : { kind: "replicate", node: guest.node, job: String(values.job) };
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
+  if (code === "guest-disk-failed") {
+    const [node, job] = [String(values.node), String(values.job)];
+    return { kind: "failOver", vmid: guest.vmid, node, job, seconds: Number(values.seconds) };
+  }
   if (code === "guest-io-error") return { kind: "guest", vmid: guest.vmid, action: "resume" };
   if (code === "guest-crashed") return { kind: "guest", vmid: guest.vmid, action: "start" };
   if (code === "guest-without-kvm" || code === "container-volume-errors")
@@ -158,7 +163,7 @@ interface Views {
 const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(spice|tpm)-/, { guest: "hardware", node: "shell" }],
   [/^device-/, { guest: "hardware", node: "devices" }],
-  [/^guest-cannot-start$|^container-volume/, { guest: "hardware" }],
+  [/^guest-(cannot-start|disk-errors)$|^container-volume/, { guest: "hardware" }],
   [/^(move-unconfirmed|root-without-password|sandbox-unavailable)$/, { node: "shell" }],
   [/^firewall-(unconfirmed|old-nodes)$/, { datacenter: "firewall" }],
   [/^firewall-/, { guest: "firewall", node: "firewall" }],
@@ -176,11 +181,11 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   ],
   [/-package-missing$/, { node: "shell" }],
   [/^backup-/, { guest: "backup", datacenter: "backups" }],
-  [/replica/, { guest: "replication", datacenter: "replication" }],
+  [/replica|^guest-disk-failed$/, { guest: "replication", datacenter: "replication" }],
   [/bridge|^migration-network-/, { guest: "hardware", node: "network" }],
   [/^ha-(immovable|unprotected)$/, { guest: "hardware" }],
   [/^ha-error$/, { guest: "tasks" }],
-  [/^(ha-waiting|guest-crashed|guest-io-error)$/, { guest: "summary" }],
+  [/^(ha-waiting|guest-crashed|guest-io-error|container-writes-lost)$/, { guest: "summary" }],
   [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
   [/^(read-only|node-offline)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
   [/^cluster-update-/, { datacenter: "updates" }],

@@ -75,7 +75,11 @@ class GuestManager:
         self._running: dict[int, Running] = {}
         self._watchers: dict[int, asyncio.Task[WritesLost | None]] = {}
         self.gate = Gate(self.registry, participants)
-        self._records = Records(self.registry, self._running, crashes, self.runner, self._is_migrating_away)
+        self.stuck: set[int] = set()
+        """The killed guests whose remains wait for a failed local disk. Other nodes may start them."""
+        self._records = Records(
+            self.registry, self._running, crashes, self.runner, self._is_migrating_away, self.stuck
+        )
         self._strays = StrayQemus(store)
         self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
         self._agents: dict[int, AgentChannel] = {}
@@ -279,6 +283,7 @@ class GuestManager:
         """Register a running guest with the manager, and watch for its end."""
         assert guest.vmid not in self._running, f"guest {guest.vmid} adopted twice"
         self._running[guest.vmid] = guest
+        self.stuck.discard(guest.vmid)
         self.crashes.end(guest.vmid)
         self._watchers[guest.vmid] = asyncio.create_task(self._watch(guest), name=f"watch {guest.vmid}")
         self.notify_change()

@@ -9,7 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import AsyncIterator, Mapping
+from typing import Any
+
+import msgspec
 
 from kvorum.guests.block_set import BlockSet
 from kvorum.guests.config import Disk, Nic
@@ -23,7 +27,7 @@ from kvorum.guests.qemu.process import Process
 from kvorum.guests.qemu.qmp import DEADLINE_S, Monitor
 from kvorum.guests.qemu.runtime import RunRecord
 from kvorum.guests.qemu.throttle import limits
-from kvorum.guests.synchronous.nodes import failed_replica
+from kvorum.guests.synchronous.nodes import Part, failed_replica
 from kvorum.guests.vm.config import VmConfig
 
 log = logging.getLogger(__name__)
@@ -65,11 +69,12 @@ class RunningGuest:
         self.status = "prelaunch"
         self.end_reason = ""
         """Why the guest was stopped or has shut itself down. Stays empty if QEMU crashes."""
-        self.io_error_message = ""
-        """A message that explains which I/O error has paused the guest, and what to do about it.
-
-        Empty if the guest is not paused by an I/O error.
-        """
+        self.io_error: io_errors.IoError | None = None
+        """The error that has paused the guest."""
+        self.passed_error: io_errors.IoError | None = None
+        """The latest error of a storage that QEMU has passed on to the guest."""
+        self._bad_children: set[str] = set()
+        """The children of quorums that have failed a request since the guest was last resumed."""
         self.replica_session = ""
         """The session of the guest's synchronous replica, from the join until the release."""
         self.waits_for_replica = False
@@ -131,6 +136,15 @@ class RunningGuest:
     def hang(self) -> str:
         """``unresponsive_message`` while QEMU does not answer, else ""."""
         return "" if self.responsive.is_set() else self.unresponsive_message
+
+    @property
+    def io_error_message(self) -> str:
+        """Says which I/O error has paused the guest, and what to do. It is empty for any other guest."""
+        if (error := self.io_error) is None:
+            return ""
+        if self.waits_for_replica:
+            return io_errors.WAITS_FOR_REPLICA
+        return f"{error.reason}; {error.remedy(self.vmid)}"
 
     @property
     def is_incoming(self) -> bool:
@@ -202,10 +216,10 @@ class RunningGuest:
         self.status = (await self.monitor.execute("query-status", deadline_s=deadline_s))["status"]
         if self.status == "shutdown":
             self.has_shut_down.set()
-        if self.status == "io-error" and not self.io_error_message:
-            self._record_io_error(
-                io_errors.message_from_status(self.config, await self.monitor.execute("query-block"))
-            )
+        if self.status == "io-error" and self.io_error is None:
+            devices, is_local = await self.monitor.execute("query-block"), not self.record.synchronous
+            found = io_errors.from_status(self.config, devices, time.time(), is_local=is_local)
+            self._record_io_error(self.io_error or found)
         return self.status
 
     async def resume(self) -> None:
@@ -295,17 +309,35 @@ class RunningGuest:
                             if event.data.get("guest") or event.data.get("reason") == "host-qmp-system-reset":
                                 self.has_shut_down.set()
                         case "QUORUM_REPORT_BAD":
-                            self.waits_for_replica |= bool(failed_replica(event.data, self.replica_session))
+                            self._note_bad_child(event.data)
                         case "BLOCK_IO_ERROR":
-                            # If the action is "stop", a STOP event follows.
-                            if event.data["action"] == "stop" and not self.io_error_message:
-                                self._record_io_error(io_errors.message_from_event(self.config, event.data))
-                        case "STOP" if self.io_error_message:
+                            self._note_io_error(event.data)
+                        case "STOP" if self.io_error is not None:
                             self.status = "io-error"
                         case status:
-                            self.status, self.io_error_message = _STATUS_EVENTS[status], ""
+                            self.status, self.io_error = _STATUS_EVENTS[status], None
+                            self._bad_children.clear()
 
-    def _record_io_error(self, message: str) -> None:
-        self.io_error_message = io_errors.WAITS_FOR_REPLICA if self.waits_for_replica else message
+    def _note_bad_child(self, data: Mapping[str, Any]) -> None:
+        self.waits_for_replica |= bool(failed_replica(data, self.replica_session))
+        self._bad_children.add(node := str(data.get("node-name", "")))
+        if node.startswith(Part.LEG) and self.io_error is not None:  # QEMU delays a repeated report
+            self.io_error = msgspec.structs.replace(self.io_error, blames_storage=True)
+
+    def _note_io_error(self, data: Mapping[str, Any]) -> None:
+        """A quorum reports its failed child first. If the action is "stop", a STOP event follows."""
+        has_quorum = self.replica_session or self._bad_children
+        is_local = not has_quorum or any(node.startswith(Part.LEG) for node in self._bad_children)
+        error = io_errors.from_event(self.config, data, time.time(), is_local=is_local)
+        if data["action"] == "stop":
+            if self.io_error is None or self.status != "io-error":
+                self._record_io_error(error)
+        elif error.blames_storage and not error.is_full:
+            self.passed_error = error
+
+    def _record_io_error(self, error: io_errors.IoError) -> None:
+        is_known, self.io_error = self.io_error is not None, error
+        if is_known:
+            return
         level = logging.INFO if self.waits_for_replica else logging.ERROR
         log.log(level, "VM %d is paused: %s", self.vmid, self.io_error_message)

@@ -1,15 +1,18 @@
-"""Explains why QEMU has paused a guest after an I/O error on a full or failing storage. Does no I/O.
+"""Describes the I/O errors that QEMU meets on a full or failing storage. Does no I/O.
 
-By default (``werror=enospc``), QEMU pauses a guest if there is no space for a write. QEMU repeats the write
-when the guest is resumed (QEMU's QMP reference, BLOCK_IO_ERROR).
+By default (``werror=enospc``), QEMU pauses a guest if there is no space for a write, and passes any other
+error on to the guest. It repeats the write when the guest is resumed (QEMU's QMP reference, BLOCK_IO_ERROR).
 """
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kvorum.guests.qemu.block_nodes import names
+import msgspec
+
 from kvorum.guests.vm.config import VmConfig
 
 WAITS_FOR_REPLICA = (
@@ -17,28 +20,58 @@ WAITS_FOR_REPLICA = (
     "recorded that, which needs quorum"
 )
 _NO_SPACE = "no space left"
+_BAD_REQUESTS = frozenset(
+    map(os.strerror, (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP, errno.ECANCELED, errno.ENOMEM))
+)
+"""The errors that a guest can get from a healthy disk, for example by writing to a read-only one."""
 
 
-def message_from_event(config: VmConfig, data: Mapping[str, Any]) -> str:
-    """Returns a message that explains a BLOCK_IO_ERROR event and tells the admin what to do."""
+class IoError(msgspec.Struct, frozen=True, kw_only=True):
+    """A failed access to a guest's disk. It is stored, so fields may only be added."""
+
+    key: str
+    """The disk's key, or "" if it is unknown."""
+    volume: str
+    cause: str
+    at: float
+    """Unix seconds."""
+    is_full: bool = False
+    is_read: bool = False
+    blames_storage: bool = True
+    """Whether the disk's own storage is known to be the cause, and neither a replica nor a bad request."""
+
+    @property
+    def reason(self) -> str:
+        """A clause that names the cause and the disk."""
+        return f"{self.cause} at " + (f"{self.key} ('{self.volume}')" if self.key else "one of its disks")
+
+    def remedy(self, vmid: int) -> str:
+        """Returns a clause that says how a VM goes on which this error has paused."""
+        first = "free some space on its storage" if self.is_full else "check its storage"
+        return f"{first}, then run 'qm resume {vmid}'"
+
+
+def from_event(config: VmConfig, data: Mapping[str, Any], now: float, *, is_local: bool) -> IoError:
+    """Returns the error in a BLOCK_IO_ERROR event. ``is_local`` rules out a synchronous replica."""
     key = _disk_key(config, str(data.get("node-name", "")), str(data.get("qom-path", "")))
-    reason = f"{data.get('operation', 'an access')} failed: {data.get('reason', 'I/O error')}"
-    return _format_message(config, key, _NO_SPACE if data.get("nospace") else reason)
+    text = data.get("reason", "I/O error")
+    is_full = data.get("nospace") or text == os.strerror(errno.EDQUOT)
+    cause = _NO_SPACE if is_full else f"{data.get('operation', 'an access')} failed: {text}"
+    error = _error(config, key, cause, now, is_local and text not in _BAD_REQUESTS)
+    return msgspec.structs.replace(error, is_read=data.get("operation") == "read")
 
 
-def message_from_status(config: VmConfig, devices: Sequence[Mapping[str, Any]]) -> str:
-    """Returns a message that explains which I/O error has paused a guest and tells the admin what to do.
-
-    ``devices`` is the answer to ``query-block``. Use this if the daemon has missed the BLOCK_IO_ERROR event,
-    for example because the guest was paused before the daemon started.
-    """
+def from_status(
+    config: VmConfig, devices: Sequence[Mapping[str, Any]], now: float, *, is_local: bool
+) -> IoError:
+    """Like ``from_event``, for a paused guest whose event was missed. ``devices`` is from ``query-block``."""
     for device in devices:
         status = device.get("io-status", "ok")
         if status != "ok":
             inserted = device.get("inserted") or {}
             key = _disk_key(config, str(inserted.get("node-name", "")), str(device.get("qdev", "")))
-            return _format_message(config, key, _NO_SPACE if status == "nospace" else "I/O error")
-    return _format_message(config, "", "I/O error")
+            return _error(config, key, _NO_SPACE if status == "nospace" else "I/O error", now, is_local)
+    return _error(config, "", "I/O error", now, is_local)
 
 
 def _disk_key(config: VmConfig, node: str, path: str) -> str:
@@ -46,12 +79,12 @@ def _disk_key(config: VmConfig, node: str, path: str) -> str:
 
     The disk can match by its block node's name (``node``) or by its QOM path (``path``).
     """
-    parts = path.split("/")
-    return next((key for key in config.disks if node in names(key) or key in parts), "")
+    parts = {*path.split("/"), *node.split("-")}  # QEMU 7.2 has no path, and its node may be a filter
+    return next((key for key in config.disks if key in parts), "")
 
 
-def _format_message(config: VmConfig, key: str, cause: str) -> str:
-    disk = config.disks.get(key)
-    location = f"{key} ('{disk.file}')" if disk is not None else "one of its disks"
-    remedy = "free some space on its storage" if cause == _NO_SPACE else "check its storage"
-    return f"{cause} at {location}; {remedy}, then run 'qm resume {config.vmid}'"
+def _error(config: VmConfig, key: str, cause: str, now: float, blames_storage: bool) -> IoError:
+    volume, is_full = config.disks[key].file if key else "", cause == _NO_SPACE
+    return IoError(
+        key=key, volume=volume, cause=cause, at=now, is_full=is_full, blames_storage=blames_storage
+    )

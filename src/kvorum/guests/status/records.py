@@ -6,7 +6,7 @@ guest may run here although its configuration is on another node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any
 
 import msgspec
@@ -26,7 +26,7 @@ class Records:
     """The status records of one node's guests.
 
     ``running`` contains the guests that run on this node. The callback ``is_migrating_away`` returns
-    whether a guest is migrating to another node.
+    whether a guest is migrating to another node. The guests in ``stuck`` count as stopped.
     """
 
     def __init__(
@@ -36,9 +36,11 @@ class Records:
         crashes: Crashes,
         runner: Callable[[GuestType], Runner[Any, Any]],
         is_migrating_away: Callable[[int], bool],
+        stuck: Container[int],
     ) -> None:
         self._registry = registry
         self._running = running
+        self._stuck = stuck
         self._crashes = crashes
         self._runner = runner
         self._is_migrating_away = is_migrating_away
@@ -64,7 +66,7 @@ class Records:
             for vmid in self._runner(type).in_use()
             if vmid not in self._running and not self._registry.exists(vmid)
         ]
-        return sorted(records, key=lambda record: record.vmid)
+        return sorted((each for each in records if each.vmid not in self._stuck), key=lambda each: each.vmid)
 
     def rows(self, type: GuestType) -> list[tuple[int, bytes]]:
         """Returns the id and the API's row, as JSON, of each guest of a type. Unchanged rows are cached."""
@@ -126,7 +128,7 @@ class Records:
 
     def _record(self, config: GuestConfig, guest: Running | None, config_error: str = "") -> GuestRecord:
         record = self._switched_off.of(config.vmid, config)
-        if guest is None:
+        if guest is None or config.vmid in self._stuck:
             crash = self._crashes.current(config.vmid)
             return record if crash is None else msgspec.structs.replace(record, crashed=crash.time)
         if config_error:

@@ -311,6 +311,8 @@ class Graph:
     async def _has_failed_request(self, keys: Collection[str]) -> bool:
         if await self._guest.refresh(CHANGE_S) != "io-error":  # a device keeps its status after a resume
             return False
+        if (error := self._guest.io_error) is not None and error.blames_storage:
+            return False
         devices = await self._execute("query-block")
         failed = [device["qdev"].split("/") for device in devices if device.get("io-status", "ok") != "ok"]
         return any(key in path for key in keys for path in failed)

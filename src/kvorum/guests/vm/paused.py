@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.qemu.io_errors import WAITS_FOR_REPLICA
+from kvorum.guests.qemu.io_errors import IoError
 
 CHECK = "paused-guests"
 
@@ -12,14 +12,14 @@ CHECK = "paused-guests"
 async def problems(manager: GuestManager) -> list[Problem]:
     """A VM that waits for its synchronous replica is left out, because it goes on by itself."""
     return [
-        _problem(guest.vmid, guest.io_error_message)
+        _problem(guest.vmid, guest.io_error)
         for guest in manager.all_qemus()
-        if guest.status == "io-error" and guest.io_error_message not in ("", WAITS_FOR_REPLICA)
+        if guest.status == "io-error" and guest.io_error is not None and not guest.waits_for_replica
     ]
 
 
-def _problem(vmid: int, message: str) -> Problem:
-    reason, _, remedy = message.rpartition("; ")
+def _problem(vmid: int, error: IoError) -> Problem:
+    reason, remedy = error.reason, error.remedy(vmid)
     return Problem(
         "guest-io-error", Severity.ERROR, Object.guest(vmid), f"VM {vmid} is paused: {reason}.",
         f"{remedy.capitalize()}.", {"vmid": vmid, "reason": reason},

@@ -24,7 +24,7 @@ from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.features import DAMAGED_DISKS
 from kvorum.core.guest_types import GuestType
 from kvorum.core.waiting import until_first
-from kvorum.guests.errors import DiskDamaged
+from kvorum.guests.errors import DiskDamaged, StorageFailed
 from kvorum.guests.gate import Participant
 from kvorum.ha import agent as decisions
 from kvorum.ha import closing, reports
@@ -34,6 +34,7 @@ from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
 from kvorum.ha.followers import Followers, SharedLog
 from kvorum.ha.model import (
+    FailedDisk,
     ManagerStatus,
     Mode,
     Request,
@@ -76,6 +77,15 @@ class Guests(Protocol):
 
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count."""
+
+    def may_start(self, vmid: int) -> bool:
+        """Like ``busy``, but an operation that only reads the guest's disks does not count."""
+
+    def failed_disks(self) -> Mapping[int, FailedDisk]:
+        """Returns the running guests whose local disk has failed. ``changes`` tells of a new one."""
+
+    async def give_up(self, vmid: int, log: TaskLog) -> None:
+        """End a guest whose disk has failed, so that it can't run here any more."""
 
     def changes(self) -> AsyncIterator[None]:
         """Yields whenever a guest starts or ends here."""
@@ -213,6 +223,7 @@ class GuestAgent(Participant):
         resources = self._facts.resources(placed=False)
         paths = self._store.guests()
         running = {sid_in(paths, vmid, status.resources) for vmid in self._guests.running()}
+        disks = {sid_in(paths, vmid): disk for vmid, disk in self._guests.failed_disks().items()}
         self._note_departures()
         if self._is_going_down():
             running |= self._jobs.keys()  # a job that has begun may still start or move its guest
@@ -234,7 +245,7 @@ class GuestAgent(Participant):
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._has_grant() or self._agent.has_waiver:
             self._agent, jobs = decisions.plan(
-                self._agent, status, resources, running, self._damaged_but_busy(status)
+                self._agent, status, resources, running, self._damaged_but_busy(status), disks
             )
             jobs = self._in_start_order(jobs)
             for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
@@ -242,7 +253,12 @@ class GuestAgent(Participant):
         here = {sid for sid, entry in status.resources.items() if entry.node == self._store.node}
         self._failed = {sid: failed for sid, failed in self._failed.items() if sid in here}
         managed = {sid for sid, resource in resources.items() if resource.request is not Request.IGNORED}
-        await self._report(needed, running - managed)
+        disks |= {
+            sid: FailedDisk(job.reason)
+            for sid, job in self._failed.items()
+            if job.lacks_storage and sid not in running
+        }
+        await self._report(needed, running - managed, {sid: disks[sid] for sid in disks if sid in here})
 
     def _busy_guests(self, status: ManagerStatus) -> set[str]:
         """Returns the resources on which an operation runs here, if the node or its LRM is going down."""
@@ -255,7 +271,7 @@ class GuestAgent(Participant):
     def _damaged_but_busy(self, status: ManagerStatus) -> set[str]:
         """Returns the resources that must not fail over yet, because a job or an operation may start them."""
         damaged = (sid for sid, entry in status.resources.items() if entry.damaged)
-        busy = {sid for sid in damaged if sid in self._jobs or self._guests.busy(vmid_of(sid))}
+        busy = {sid for sid in damaged if sid in self._jobs or self._guests.may_start(vmid_of(sid))}
         self._retry_at |= dict.fromkeys(busy, time.monotonic() + RETRY_S)  # no event signals the end
         return busy
 
@@ -360,20 +376,25 @@ class GuestAgent(Participant):
 
     async def _run_as_task(self, job: Job) -> FailedJob | None:
         """Run a job, and return its failure, if any. Raises ``KvorumError`` if its task can't begin."""
-        work, failure, damaged = self._work(job), Failure.NOT_HERE, False
+        work, failure, damaged, lacks_storage = self._work(job), Failure.NOT_HERE, False, False
 
         async def run(log: TaskLog) -> None:
-            nonlocal failure, damaged
+            nonlocal failure, damaged, lacks_storage
             try:
                 await work.run(SharedLog(log, self._followers, job.sid))
             except KvorumError as error:
                 failure, damaged = error.failure, isinstance(error, DiskDamaged)
+                lacks_storage = isinstance(error, StorageFailed)
                 raise
 
         upid = self._tasks.start(replace(work, run=run), "root@pam")
         self._followers.begin(job, upid)
         record = await self._tasks.wait(upid)
-        return None if record.succeeded else FailedJob(failure, record.status, record.cause, damaged)
+        return (
+            None
+            if record.succeeded
+            else FailedJob(failure, record.status, record.cause, damaged, lacks_storage)
+        )
 
     def _work(self, job: Job) -> Work:
         vmid = vmid_of(job.sid)
@@ -391,7 +412,7 @@ class GuestAgent(Participant):
             await guests.start(vmid, log)
 
         async def stop(log: TaskLog) -> None:
-            await self._stop(job, log)
+            await (guests.give_up(vmid, log) if job.gives_up else self._stop(job, log))
 
         async def migrate(log: TaskLog) -> None:
             await self._wait_until_protected(job.target)
@@ -443,7 +464,7 @@ class GuestAgent(Participant):
             f"The HA agent of node '{node}' is not ready; run 'systemctl status pve-ha-lrm' there."
         )
 
-    async def _report(self, needed: bool, others: Collection[str]) -> None:
+    async def _report(self, needed: bool, others: Collection[str], disks: Mapping[str, FailedDisk]) -> None:
         """Publish the state of this LRM when it changes, and otherwise every ``REPORT_S`` seconds.
 
         ``needed`` is whether this node needs a lease. ``others`` contains the ids of the guests that run on
@@ -457,6 +478,7 @@ class GuestAgent(Participant):
             self._grant.watchdog,
             reports.truncate_failed(self._failed),
             tuple(self._starts.queued[: reports.MAX_WAITING]),
+            reports.truncate_disks(disks),
         )
         now = time.monotonic()
         if content == self._last_report[1] and now - self._last_report[0] < REPORT_S:
@@ -472,6 +494,7 @@ class GuestAgent(Participant):
             watchdog=content[4],
             failed=content[5],
             queued=content[6],
+            failed_disks=content[7],
         )
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.LRM, reports.encode(report), reports.TTL_S)

@@ -221,7 +221,8 @@ class Crm:
         lost = {name for name, state in stored.status.nodes.items() if state is NodeState.FENCE}
         self._power.reconcile(stored.records, lost)
         nodes = self._nodes(stored)
-        inputs = store.version, nodes, self._facts.replicas.coverage(), self._facts.fits.cluster()
+        disks = self._facts.replicas.coverage(), reports.failed_disks(store)
+        inputs = store.version, nodes, disks, self._facts.fits.cluster()
         now = time.time()
         if inputs == self._last_inputs and (self._again_at is None or now < self._again_at):
             return bool(stored.status.resources or stored.records)
@@ -237,7 +238,7 @@ class Crm:
                     resources[sid] = reports.with_useful_retries(resources[sid], report.failed[sid])
         decisions = decide(stored.status, Facts(nodes, resources, constraints, scheduler, orders, now))
         self._again_at, self._waiting = decisions.next_round_at, reports.truncate_waiting(decisions.waiting)
-        if scheduler.measured and scheduler.auto_rebalance:
+        if (scheduler.measured and scheduler.auto_rebalance) or disks[1]:  # a run may bring a newer point
             self._again_at = min(self._again_at or math.inf, now + LOAD_INTERVAL_S)
         transaction = write(decisions, nodes, stored, self._judge)
         operations, expect, events = self._operations(transaction, decisions, orders_file)

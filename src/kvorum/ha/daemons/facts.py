@@ -24,7 +24,7 @@ from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.model import NOTHING, ManagerStatus, Mode, Request, Resource, Usage, sid_in, type_of, vmid_of
 from kvorum.ha.placement import Scheduler
-from kvorum.ha.reports import LrmReport
+from kvorum.ha.reports import LrmReport, failed_disks
 from kvorum.ha.rules import obey_group
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.timing import Timing
@@ -63,7 +63,7 @@ class GuestFacts:
         cluster = self.fits.cluster() if placed else None
         default_age = replica_age.cluster_limit(self._store)
         lost_at = functools.cache(lambda node: self.lost_at(node, silent_s(node)))
-        damaged_at = {sid: entry.damaged_at for sid, entry in record.resources.items()} if record else {}
+        statuses, failed = (record.resources, failed_disks(self._store)) if record else ({}, {})
         for sid, (node, file) in self.configs(resources).items():
             size = self._sizes.of(vmid_of(sid), file)
             copies = self.replicas.copies(vmid_of(sid), file) if placed else None
@@ -72,8 +72,10 @@ class GuestFacts:
             is_intact = bool(copies) and self.has_left_in_order(node)
             is_sync = sync_job(self._store, vmid_of(sid)) is not None
             limit = limit_for(default_age if own_age is None else own_age, is_sync=is_sync)
-            minds_age = stays_off or is_intact or limit is not None
-            until = damaged_at.get(sid) or lost_at(node)
+            status, disk = statuses.get(sid), failed.get((node, sid))
+            resources[sid] = resources[sid].with_failed_disk(disk, status)
+            minds_age = stays_off or is_intact or limit is not None or resources[sid].has_failed_disk
+            until = (status.damaged_at if status else 0) or (disk.paused_at if disk else 0) or lost_at(node)
             resources[sid] = replace(
                 resources[sid],
                 node=node,

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from kvorum.ha.crm import Owner, Transaction
-from kvorum.ha.model import Resource
+from kvorum.ha.model import FailedDisk, Resource
 from kvorum.ha.round import Decisions, Takeover
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced, Needs
@@ -80,10 +80,15 @@ class Disks:
     def repair(self, volume: str) -> None:
         """Make a damaged volume usable again."""
         self._damaged.discard(volume)
+        self._world.changed_at = self._world.now
 
     def is_damaged(self, sid: str) -> bool:
         """Returns whether the volume in a guest's configuration is damaged."""
         return self.volumes[sid] in self._damaged
+
+    def failed_on(self, host: Host) -> frozenset[str]:
+        """Returns the guests that still run on a node, although their disk has failed."""
+        return frozenset(filter(self.is_damaged, host.running))
 
     def copies(self, sid: str) -> dict[str, float]:
         """Maps each working node that has a usable replica of the guest to the time of that replica.
@@ -105,6 +110,9 @@ class Disks:
     def described(self, resource: Resource) -> Resource:
         """Returns a resource with the facts about its replicas."""
         copies = self.copies(resource.sid)
+        if resource.sid in self.failed_on(self._world.hosts[resource.node]):
+            status = self._world.store.files.status.resources.get(resource.sid)
+            resource = resource.with_failed_disk(FailedDisk("write failed"), status)
         if resource.sid != self._limited:
             return replace(resource, copies=copies)
         lags = {node: self._written_at - at for node, at in copies.items() if at < self._written_at}

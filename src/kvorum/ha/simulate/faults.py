@@ -33,7 +33,7 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     end = world.now + seconds
     faults = FAULTS + (WATCHDOG_FAULTS if shape.watchdogs else ()) + ((suspend,) * 3 if shape.virtual else ())
     faults += (missing_bridge,) * 4 if shape.obstacles else ()
-    faults += (damaged_disk, damaged_disk, damaged_for_a_moment) * 2 if shape.damage else ()
+    faults += (damaged_disk, dying_disk, damaged_for_a_moment) * 2 if shape.damage else ()
     faults = ORDERLY_ENDS if shape.calm else faults + (SHUTDOWN_FAULTS if shape.shutdowns else ())
     pauses = (*PAUSES, 60.0) if shape.watchdogs else PAUSES  # slow watchdogs delay the recovery
     while world.now < end:
@@ -247,6 +247,13 @@ def damaged_disk(world: World, host: Host, max_s: float = 200.0) -> None:
         sid = world.rng.choice(sorted(host.running))
         host.running.remove(sid)
         _later(world, partial(world.disks.repair, world.disks.damage(sid)), 0, max_s)
+
+
+def dying_disk(world: World, host: Host) -> None:
+    """A disk fails under a guest that goes on running. It works again at once, or much later."""
+    if host.running and world.disks is not None:
+        volume = world.disks.damage(world.rng.choice(sorted(host.running)))
+        _later(world, partial(world.disks.repair, volume), 0, world.rng.choice((3, 200)))
 
 
 def damaged_for_a_moment(world: World, host: Host) -> None:

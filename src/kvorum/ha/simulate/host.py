@@ -393,13 +393,15 @@ class Host:
             return
         if not (has_waiver or (self.armed and liveness.may_act(self.clock(), files.version))):
             return
+        failed = self.world.disks.failed_on(self) if self.world.disks is not None else ()
         resources = self._resources(files)
-        agent, jobs = lrm.plan(agent, files.status, resources, self.guests_with_process())
+        agent, jobs = lrm.plan(agent, files.status, resources, self.guests_with_process(), (), failed)
         for job in jobs:
             agent = self._carry_out(job, agent, resources)
         self.agent = agent
         self.reports = (agent.mode, agent.results)
         waits = any(job.sid in self.running for job in jobs if job.target) or bool(agent.failures)
+        waits |= any(job.gives_up for job in jobs)  # the next plan confirms the end
         self._lrm_inputs = None if waits else (files.version, frozenset(self.running), agent)
 
     def _carry_out(self, job: Job, agent: Agent, resources: Mapping[str, Resource]) -> Agent:
@@ -412,6 +414,7 @@ class Host:
         if job.action is Action.START:
             self.world.start(self, job.sid)
         elif job.action is Action.STOP:
+            self.world.counts["given_up"] += job.gives_up
             self.running.discard(job.sid)
         elif disks is not None and job.sid in disks.waiting:
             return lrm.finish(agent, job, False, resources)  # the guest is locked until it has its new disks
@@ -491,7 +494,11 @@ class Host:
             self._switch_off_lost(files)
         reports = [self.world.hosts[name].reports for name in view.members]
         disks = self.world.disks
-        coverage = disks.coverage() if disks is not None else None
+        coverage = (
+            (disks.coverage(), [*map(disks.failed_on, self.world.hosts.values())])
+            if disks is not None
+            else None
+        )
         exits = [host.exit is None for host in self.world.hosts.values()]
         orders = len(self.world.orders)
         inputs = (view, files.version, reports, orders, coverage, self.world.obstacles.pairs, exits)

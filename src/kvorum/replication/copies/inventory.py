@@ -18,6 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.configs import parse_config
+from kvorum.guests.disk_failures import DiskFailures
 from kvorum.interface import Peers
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.last_state import LastState, LastStates
@@ -30,7 +31,7 @@ from kvorum.storage import StorageError, Storages, identities
 from kvorum.storage.model import Stamp
 from kvorum.storage.renames import stamp_of
 
-ANSWER_S = 10.0
+ANSWER_S, FAILED_ANSWER_S = 10.0, 3.0
 
 
 class Inventory:
@@ -43,7 +44,9 @@ class Inventory:
         peers: Peers,
         receiver: Receiver,
         last_states: LastStates,
+        failures: DiskFailures,
     ) -> None:
+        self._failures = failures
         self._manager, self._store, self._storages = manager, manager.store, storages
         self._receiver, self._replicas = receiver, receiver.replicas
         self._peers, self._last_states = peers, last_states
@@ -94,6 +97,17 @@ class Inventory:
 
     async def holding(self, vmid: int) -> Holding:
         """Returns what this node has of a guest. A disk on a storage that fails counts as missing."""
+        if (failure := self._failures.of(vmid)) is None:
+            return await self._holding(vmid)
+        found = Holding(epoch=primary.epoch_of(self._store, vmid))
+        with contextlib.suppress(KvorumError, OSError):  # a failover needs an answer without the storage
+            async with asyncio.timeout(FAILED_ANSWER_S):
+                found = found if failure.hangs else await self._holding(vmid)
+        runs = self._manager.running(vmid) is not None and vmid not in self._manager.stuck
+        is_busy = self._failures.may_start(vmid)
+        return msgspec.structs.replace(found, runs=runs, is_busy=is_busy, failure=failure.error.reason)
+
+    async def _holding(self, vmid: int) -> Holding:
         node, config, epoch = self._store.node, self.config(vmid), primary.epoch_of(self._store, vmid)
         disks, states = self._local_disks(config), await self._last_states.of(vmid)
         replicas = await asyncio.to_thread(self._replicas.of, vmid)
@@ -133,7 +147,8 @@ class Inventory:
                     KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=volumes, stamps=stamps)
                 )
         return Holding(
-            runs=(guest := self._manager.running(vmid)) is not None and not guest.is_incoming,
+            runs=(guest := self._manager.running(vmid)) is not None
+            and not (guest.is_incoming or vmid in self._manager.stuck),
             is_busy=self._manager.gate.busy(vmid) is not None,
             epoch=epoch,
             missing=tuple(sorted(disks.keys() - present.keys() if is_primary else disks)),

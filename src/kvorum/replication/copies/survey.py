@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Literal
 
@@ -96,6 +96,8 @@ class Holding(msgspec.Struct, frozen=True, kw_only=True):
     missing: tuple[str, ...] = ()
     """The keys of the guest's local disks that the node does not have as the primary."""
     copies: tuple[KeptCopy, ...] = ()
+    failure: str = ""
+    """How a local disk of the guest has failed. The node then ends the guest on request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,6 +169,13 @@ class Survey:
         holding = self.holdings.get(self.owner)
         return self.owner in self.silent if holding is None else not holding.missing
 
+    def given_up(self) -> Survey:
+        """Returns the survey as it will be once a guest with a failed disk has been ended."""
+        if (holding := self.holdings.get(self.owner)) is None or not holding.failure:
+            return self
+        ended = msgspec.structs.replace(holding, runs=False, is_busy=False)
+        return replace(self, holdings={**self.holdings, self.owner: ended})
+
     def is_original(self, copy: KeptCopy) -> bool:
         """Returns whether a copy is the guest's primary, which its configuration has left behind."""
         return copy.kind == "disks" and copy.node == self.primary != self.owner and not self.lacks(copy)
@@ -182,6 +191,8 @@ class Survey:
         """Returns why a copy of the guest may be the last one, or "" if its disks are known to exist."""
         if self.owner in self.silent:
             return f"{self.label} is on node '{self.owner}', which does not answer"
+        if self.holdings.get(self.owner, Holding()).failure:
+            return f"{self.label} is on node '{self.owner}', where one of its disks has failed"
         if not self.owner or self.owner_has_disks:
             return ""
         if self.owner in self.offline:

@@ -42,6 +42,7 @@ from kvorum.interface import (
 )
 from kvorum.replication.copies import clone, last_state_ids, primary, rights
 from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, risk
+from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.survey import DISKS, KeptCopy, Survey
@@ -54,7 +55,7 @@ from kvorum.storage.rights import covers_earlier_vms
 from kvorum.store.node_versions import need_feature
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
-_DELETABLE = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
+_COPY_OR_JOB = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
 _PATH = "/kvorum/copies/{vmid}"
 SourceIsOff = Annotated[
     Boolean, Field(alias="source-is-off", description="Confirm that the VM's old node is switched off.")
@@ -89,7 +90,20 @@ class CopyParameters(CopiesParameters):
         return value
 
 
-class RecoverParameters(CopyParameters):
+class CopyOrJobParameters(CopyParameters):
+    copy_id: str = Field(
+        alias="copy",
+        pattern=_COPY_OR_JOB,
+        description="The ID of the copy, as 'pvesr copies' lists it, or a job's ID for its replica.",
+    )
+
+    @field_validator("copy_id", mode="before")
+    @classmethod
+    def _is_copy(cls, value: object) -> object:
+        return value if re.fullmatch(_COPY_OR_JOB, str(value)) else super()._is_copy(value)
+
+
+class RecoverParameters(CopyOrJobParameters):
     source_is_off: SourceIsOff = False
     start: Boolean = Field(True, description="Start the VM afterwards.")
 
@@ -108,19 +122,14 @@ class CloneParameters(CopyParameters, NewVmParameters):
     pass
 
 
-class DeleteParameters(CopyParameters):
+class DeleteParameters(CopyOrJobParameters):
     copy_id: str = Field(
         alias="copy",
-        pattern=_DELETABLE,
+        pattern=_COPY_OR_JOB,
         description="The ID of the copy, as 'pvesr copies' lists it. The ID of a former job, such as 100-0, "
         "deletes all restore points of its replica.",
     )
     force: Boolean = Field(False, description="Delete the copy even if it may be the VM's last one.")
-
-    @field_validator("copy_id", mode="before")
-    @classmethod
-    def _is_copy(cls, value: object) -> object:
-        return value if re.fullmatch(_DELETABLE, str(value)) else super()._is_copy(value)
 
 
 Origin = Literal["primary", "job", "former-job", "set-aside", "failover", "left"]
@@ -257,7 +266,7 @@ def _primary_row(survey: Survey) -> CopyRow:
 )
 async def recover(ctx: Context, p: RecoverParameters) -> Work:
     """Start a VM from one of its copies, on the node that has the copy. All other copies stay.
-    A VM that no longer exists is created again.
+    A VM that no longer exists is created again. A running VM is stopped first if its disk has failed.
     """
     check_rights(ctx, Request(Kind.TAKE_OVER, p.vmid, start=p.start))
     if (node := await _node_of(ctx, p, "VM.Replicate")) != ctx.store.node:
@@ -393,6 +402,18 @@ async def holding(ctx: Context, p: HoldingParameters) -> dict[str, object]:
 
 @method(
     "POST",
+    "/kvorum/nodes/{node}/copies/{vmid}/give-up",
+    permission=NodeOnly(),
+    where=Where.NODE,
+    protected=True,
+)
+async def give_up(ctx: Context, p: HoldingParameters) -> None:
+    """Stop a VM whose local disk has failed, so that it can start from a copy."""
+    await ctx.service(FailedPrimaries).give_up_here(p.vmid)
+
+
+@method(
+    "POST",
     "/kvorum/nodes/{node}/copies/{vmid}/recover",
     permission=Privilege("/vms/{vmid}", "VM.Replicate"),
     where=Where.NODE,
@@ -406,13 +427,19 @@ async def recover_here(ctx: Context, p: RecoverHereParameters) -> Work:
 
 async def _recover(ctx: Context, p: RecoverParameters) -> Work:
     manager, recoveries, who = ctx.service(GuestManager), ctx.service(Recoveries), ctx.identity.name
-    copy = await copy_to_take_over(ctx, p.vmid, id=p.copy_id, start=p.start)
+    id, job = (p.copy_id, "") if re.fullmatch(COPY_ID, p.copy_id) else ("", p.copy_id)
+    copy = await copy_to_take_over(ctx, p.vmid, id=id, job=job, start=p.start)
     if manager.registry.owner(p.vmid) is None:
         return await new_vm(ctx, Request(Kind.RESTORE, p.vmid, start=p.start), copy)
-    await recoveries.permit(p.vmid, copy, confirmed=p.source_is_off)
+    gives_up = p.start  # only a start needs the right to switch the guest on and off
+    survey = await recoveries.permit(p.vmid, copy, confirmed=p.source_is_off, gives_up=gives_up)
 
     async def work(log: TaskLog) -> None:
+        primaries = ctx.service(FailedPrimaries)
+        if gives_up:
+            await primaries.give_up(survey, log)
         await recoveries.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
+        await primaries.end_ha_error(p.vmid, who)
         if p.start and not manager.registry.config(p.vmid).template:
             await power.start(manager, p.vmid, who, log)
 

@@ -25,6 +25,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.guests.disk_failures import DiskFailures
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle import disk_faults
 from kvorum.guests.point_in_time import PointsInTime
@@ -95,10 +96,12 @@ class Sessions(Participant):
         points: PointsInTime,
         sender: Sender,
         is_going_off: Callable[[str], bool],
+        failures: DiskFailures,
     ) -> None:
         """``is_going_off`` returns whether a node's shutdown waits until this node's guests leave sync."""
         self._manager, self._store, self._storages = manager, manager.store, storages
         self._points, self._sender, self._is_going_off = points, sender, is_going_off
+        self._failures = failures
         self._followed: dict[int, _Followed] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._woken = asyncio.Event()
@@ -173,6 +176,7 @@ class Sessions(Participant):
     async def run(self, job: Job, log: TaskLog, *, extra: bool, verification: Verification | None) -> Sent:
         """Like ``Sender.run``. A synchronous job's guest stays in sync meanwhile, or joins afterwards."""
         send = partial(self._sender.run, job, log, extra=extra, verification=verification)
+        await self._spare_replica(job)
         followed = self._of(job.vmid)
         if followed is None or not (self._is_sync(job) or self._is_recorded(job)):
             return await send()
@@ -191,6 +195,7 @@ class Sessions(Participant):
                 except MustLeave as error:
                     log.line(f"VM {job.vmid} leaves sync for this run, because {(reason := str(error))}")
             if sent is None:
+                await self._spare_replica(job)
                 await session.leave(reason)
                 leaves, epoch = session.leaves, primary.epoch_of(self._store, job.vmid)
                 sent = await send()
@@ -203,6 +208,21 @@ class Sessions(Participant):
             self._woken.set()
         followed.point, followed.error, followed.may_ask = sent.id, "", True
         return sent
+
+    async def _spare_replica(self, job: Job) -> None:
+        """Raise ``ReplicationError`` if a run could spoil the failover away from a failed local disk.
+
+        A disk that has only failed a read still has the right data, so an asynchronous run saves what it can.
+        """
+        reason = await self._failures.stall(job.vmid) if self._is_recorded(job) else ""
+        failure = self._failures.of(job.vmid)
+        if failure and (failure.is_given_up or self._is_recorded(job) or not failure.error.is_read):
+            reason = failure.error.reason
+        if reason:
+            raise ReplicationError(
+                f"{self._manager.label(job.vmid)}: {reason}, so its replica stays as it is; "
+                "see 'pvenode problems'"
+            )
 
     def _in_sync(self, job: Job, followed: _Followed, log: TaskLog) -> InSync | None:
         """Returns the session within which a run can make its restore point."""
@@ -408,6 +428,9 @@ class Sessions(Participant):
             try:
                 await session.inspect()
                 if reason := self._why_leave(session):
+                    if stall := await self._stall(session):
+                        await asyncio.sleep(TICK_S)
+                        raise ReplicationError(f"{stall}, so it stays in sync")
                     session.is_broken |= self._has_lost_target(session)
                     await session.leave(reason)
                     self._woken.set()
@@ -426,6 +449,11 @@ class Sessions(Participant):
                 await asyncio.sleep(HOLDING_TICK_S if session.is_broken else TICK_S)
                 continue
             await session.changed.wait()
+
+    async def _stall(self, session: Session) -> str:
+        """Returns why leaving sync would not let a guest write. A disk that hangs silences the probe too."""
+        stands = session.state.entry is Entry.STANDS and session.recorded() == session.id
+        return await self._failures.stall(session.vmid) if stands else ""
 
     async def _foresee(self, followed: _Followed) -> None:
         """Look for an obstacle before the first run has ended, which can take hours."""

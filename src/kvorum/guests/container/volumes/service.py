@@ -67,6 +67,7 @@ class ContainerVolumes:
             storages, resources, files, volumes, Drives(resources, storages, volumes), qemu_binary, tracker
         )
         self.directory = files.directory
+        self.opened = volumes
         self._storages = storages
         self._is_replicated = is_replicated
         self._attachments: dict[int, Attachment] = {}
@@ -74,6 +75,8 @@ class ContainerVolumes:
         """The containers whose volumes are attached, although nobody uses them."""
         self._keepers: dict[int, asyncio.Task[None]] = {}
         self._has_read_records = False
+        self.losses: dict[int, str] = {}
+        """Why released volumes may lack their last writes, by guest id, until ``DiskFailures`` takes it."""
         self.finisher = Finisher(
             "volumes of containers", self._release_unwanted, self._pending, asyncio.Event(),
             Urgency.BEFORE_REQUESTS, needs_quorum=False,
@@ -316,6 +319,8 @@ class ContainerVolumes:
             raise
         if attachment.loss and vmid in self._unwanted:  # no task is left that could report it
             log.error("%s", WritesLost(f"CT {vmid}", attachment.loss))
+        if attachment.loss:
+            self.losses[vmid] = attachment.loss
         del self._attachments[vmid]
         self._unwanted.discard(vmid)
 

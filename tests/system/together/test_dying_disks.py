@@ -1,0 +1,85 @@
+"""Tests that a guest whose local disk fails goes on from its replica, by HA or by one command."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from guest_copies import power
+from sync_world import JOB, World, running_world
+from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
+
+from kvorum.guests import GuestManager
+
+
+@pytest.fixture
+async def world(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[World]:
+    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
+        yield world
+
+
+def fail_writes(cluster: ThreeNodes) -> None:
+    pid = cluster["n1"].service(GuestManager).require_qemu(100).process.pid
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+
+
+async def problem(cluster: ThreeNodes, code: str = "guest-disk-failed") -> dict[str, Any]:
+    async with asyncio.timeout(DEADLINE_S):
+        while True:
+            for row in await cluster.call("POST", "/cluster/problems"):
+                if row["code"] == code:
+                    return dict(row)
+            await asyncio.sleep(0.5)
+
+
+async def start_asynchronous(world: World, storage: str = "local") -> None:
+    await world.create(storage)
+    await power(world.cluster, "start")
+    await world.witness.sees_writes("n1")
+    await world.cluster.replicate(100, "n2")
+
+
+async def test_a_replica_stays_in_sync_after_a_local_error_and_ha_fails_over_to_it(world: World) -> None:
+    cluster = world.cluster
+    await world.start()
+    session = world.session
+    fail_writes(cluster)
+    assert (await problem(cluster))["values"]["seconds"] == 0
+    await cluster["n1"].restart_daemon()
+    with pytest.raises(TaskFailed, match="so its replica stays as it is"):
+        await cluster.run_replication(100)
+    assert world.session == session
+    await cluster.call("POST", "/cluster/ha/resources", {"sid": "vm:100"})
+    await world.witness.sees_writes("n2")
+
+
+async def test_an_older_replica_takes_one_command_that_names_the_loss(world: World) -> None:
+    cluster = world.cluster
+    await start_asynchronous(world)
+    await cluster.manage(100)
+    fail_writes(cluster)
+    remedy = (await problem(cluster))["remedy"]
+    assert "lose up to" in remedy and remedy.endswith(f"pvesr recover 100 {JOB}")
+    assert cluster.runs_on(100) == "n1"
+    task = await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
+    assert "lacks up to" in task.log and cluster.runs_on(100) == "n2"
+
+
+async def test_a_guest_whose_disk_has_shrunk_fails_over_at_its_start(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=raw", start=1)
+    await cluster.write(100, 7)
+    await cluster.replicate(100, "n2")
+    await power(cluster, "stop")
+    os.truncate(cluster.image("n1", cluster.config(100).disks["scsi0"].volume), 64 << 10)
+    with pytest.raises(TaskFailed, match=r"has shrunk from .* to 64K.*qm rescan.*pvesr recover"):
+        await power(cluster, "start")
+    await cluster.call("POST", "/cluster/ha/resources", {"sid": "vm:100", "max_restart": 0})
+    await until(lambda: cluster.runs_on(100) == "n2")
+    assert cluster.read(100) == 7
