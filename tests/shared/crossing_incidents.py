@@ -5,14 +5,16 @@ An incident begins while the cluster is at rest. It ends when the guest has been
 
 from __future__ import annotations
 
+import asyncio
 import random
+import subprocess
 import time
 from collections.abc import Callable
 
 from crossing_judge import ROUNDING_S, Judge
 from crossing_operations import SPARE, Administrator, volume_of
 from crossing_plan import Guest
-from crossing_remedies import Remedies
+from crossing_remedies import Remedies, commands_in
 from crossing_site import Client, Row, Stuck
 
 from kvorum.core.errors import KvorumError
@@ -21,7 +23,7 @@ _HEADER_BYTES = 64 << 10
 
 
 class Incidents:
-    """Each public method but ``stop`` and ``start`` is one of ``crossing_plan.INCIDENTS``."""
+    """Each public method but ``stop``, ``start`` and ``compare`` is one of ``crossing_plan.INCIDENTS``."""
 
     def __init__(
         self,
@@ -64,7 +66,7 @@ class Incidents:
             if job["guest"] == vmid and guest.managed and not guest.is_sync:
                 self._judge.put_at_risk(vmid, job.get("last_sync", 0) - ROUNDING_S)
         volume = volume_of(await self._api.get(f"{await self._api.vm(vmid)}/config"), rng.choice(guest.keys))
-        image = self._site.local(node) / "images" / volume.partition(":")[2]
+        image = self._site.image(node, volume)
         for row in await self._administrator.copies(guest):
             if (row["kind"], row["node"]) == ("last-state", node):  # it may be a snapshot in this image
                 self._remedies.used.add(row["copy"])
@@ -76,6 +78,67 @@ class Incidents:
             self._note(f"  {volume} on {node} is removed")
             image.unlink()
         await self.start(guest, rng)
+
+    async def dying_disk(self, guest: Guest, rng: random.Random) -> None:
+        """Let a running VM's writes fail. Where HA must not act, run the command in the list of problems."""
+        api, judge, vmid, resource = self._api, self._judge, guest.vmid, f"/cluster/ha/resources/{guest.sid}"
+        replicas, node = await self._replicas(guest), await api.owner(vmid)
+        has_limit = guest.managed and not guest.is_sync and rng.random() < 0.5
+        entries: list[Row] = []
+
+        async def unlisted() -> list[str]:
+            rows = await api.get("/cluster/problems")
+            entries[:] = [r for r in rows if r["code"] == "guest-disk-failed" and r["values"]["vmid"] == vmid]
+            return [] if entries else [f"no problem names the disk of VM {vmid}"]
+
+        async def unmoved() -> list[str]:
+            return [f"VM {vmid} stays on its dead disk"] * (judge.counts_on(vmid, since) in ("", node))
+
+        if has_limit:
+            await api.call("PUT", resource, {"max_replica_age": 3600})
+            judge.put_at_risk(vmid, min(row["time"] for row in replicas) - ROUNDING_S)
+        judge.may_get_errors |= set() if guest.is_sync else {vmid}
+        self._note(f"  the writes of VM {vmid} on {node} fail{', and it has a limit' * has_limit}")
+        since = time.time()
+        await self._site.fail_writes(node, (await api.get(f"{await api.vm(vmid)}/status/current"))["pid"])
+        if not (has_limit or guest.is_sync):
+            await api.until_none(unlisted)
+            self._note(f"  Kvorum says: {entries[0]['message']} {entries[0]['remedy']}")
+            judge.put_at_risk(vmid, since - entries[0]["values"]["seconds"] - ROUNDING_S)
+            await self._remedies.type(*commands_in(entries[0]["remedy"]))
+        await api.until_none(unmoved)
+        if has_limit:
+            await api.call("PUT", resource, {"delete": "max_replica_age"})
+
+    async def compare(self, guest: Guest) -> int:
+        """Stop a guest, and compare all bytes of its disks with each replica. Returns how many there are."""
+        api, site, vmid = self._api, self._site, guest.vmid
+        home = await self.stop(guest)
+        config, rows = await api.get(f"{await api.vm(vmid)}/config"), await self._replicas(guest)
+        for row in rows:
+            node, spare = row["node"], f"/nodes/{row['node']}/{guest.type}/{SPARE}"
+
+            async def uncloned(job: str = row["job"], node: str = node) -> list[str]:
+                """A scheduled run may replace the restore point at any moment."""
+                copies = await self._administrator.copies(guest)
+                [id] = [
+                    e["copy"]
+                    for e in copies
+                    if (e["kind"], e.get("job"), e["node"]) == ("replica", job, node)
+                ]
+                await self._remedies.type(f"pvesr clone-copy {vmid} {id} {SPARE} --node {node}")
+                return []
+
+            await api.until_none(uncloned)
+            clone = await api.get(f"{spare}/config")
+            for key in row["disks"].split():
+                images = site.image(home, volume_of(config, key)), site.image(node, volume_of(clone, key))
+                command = ["qemu-img", "compare", "-U", *images]
+                done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+                if done.returncode:
+                    self._judge.find(f"{key} of {vmid} differs on {node}: {done.stdout}{done.stderr}")
+            await api.run("DELETE", spare)
+        return len(rows)
 
     async def keep_replica(self, guest: Guest, rng: random.Random) -> None:
         """Delete a job but keep its replica. Then clone each of its restore points, and delete it."""

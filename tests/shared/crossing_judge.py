@@ -41,7 +41,7 @@ class Judge:
         self.findings: list[str] = []
         self.latest: dict[int, Sighting] = {}
         self.may_get_errors: set[int] = set()
-        """The containers on a full storage. A VM is paused there instead."""
+        """The containers on a full storage, where a VM is paused instead, and the guests on a dying disk."""
         self._histories: dict[int, _History] = {}
         self._mounts: dict[tuple[int, str], set[str]] = {}
         """For each mount of a shared volume, the other nodes that have had it since the last look."""

@@ -71,7 +71,7 @@ FAULTS = {
     "shutdown-all": 2, "freeze": 3,
 }  # fmt: skip
 """The weight of each fault."""
-INCIDENTS = ("move-config", "damage", "keep-replica", "cuts-in-turn", "adopt")
+INCIDENTS = ("move-config", "damage", "dying-disk", "keep-replica", "cuts-in-turn", "adopt")
 """What may happen to a replicated guest between two rounds."""
 _ONLY_REPLICATED = ("replicate", "disable-job", "replace-job")
 
@@ -132,7 +132,8 @@ def incidents(seed: int, names: Collection[str], guests: Sequence[Guest] = GUEST
     rng = random.Random(f"incidents {seed}")
     while names:
         for name in rng.sample(sorted(names), len(names)):
-            yield Step(name, rng.choice([guest for guest in guests if guest.targets]), rng.randrange(1 << 30))
+            victims = [g for g in guests if g.targets and not (name == "dying-disk" and g.is_container)]
+            yield Step(name, rng.choice(victims), rng.randrange(1 << 30))
 
 
 def _applies(operation: str, guest: Guest) -> bool:

@@ -77,21 +77,10 @@ class Remedies:
         named = commands_in("\n".join([message, *(text for text in texts if f"{_RECOVER} {vmid}" in text)]))
         try:
             rows = await self.type(f"pvesr copies {vmid}")
-            if "Disable it" in message:
-                await self._disable(guest)
             command = rng.choice([command for command in named if command.startswith(_RECOVER)] or [_RECOVER])
             await self._recover(guest, command, [row for row in rows if "copy" in row])
         except KvorumError as error:
             raise Stuck(f"the remedy for VM {vmid} does not work: {error}; it was: {message}") from None
-
-    async def _disable(self, guest: Guest) -> None:
-        vmid = guest.vmid
-
-        async def in_error() -> list[str]:
-            return [f"VM {vmid} stays in error"] * ((await self._api.services())[vmid]["state"] == "error")
-
-        await self.type(f"ha-manager set {guest.sid} --state disabled")
-        await self._api.until_none(in_error)
 
     async def _recover(self, guest: Guest, command: str, rows: list[Row]) -> None:
         words = command.split()[2:]

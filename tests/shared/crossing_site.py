@@ -99,8 +99,16 @@ class Site(ABC):
         """Kill the storage daemon of a synchronous job's session, if there is one."""
 
     @abstractmethod
+    async def fail_writes(self, node: str, pid: int) -> None:
+        """Let all further writes of a QEMU to its disks fail."""
+
+    @abstractmethod
     async def recover(self) -> None:
         """End all faults: heal the network, switch the machines on, and free their storages."""
+
+    def image(self, node: str, volume: str) -> Path:
+        """Returns the file of a local volume, as the test sees it."""
+        return self.local(node) / "images" / volume.partition(":")[2]
 
     def root(self, node: str) -> Path | None:
         """Returns a node's root folder, as the test sees it, or ``None`` if the node is off."""

@@ -107,7 +107,12 @@ class Walk:
                     await self._round(round)
                     if not self._judge.findings and (incident := next(incidents, None)):
                         await self._incident(incident)
-                for check in (self._check_recovery, self._check_backups, self._check_volumes):
+                for check in (
+                    self._check_recovery,
+                    self._check_backups,
+                    self._check_replicas,
+                    self._check_volumes,
+                ):
                     if not self._judge.findings:
                         await check()
             except Stuck as error:
@@ -556,6 +561,7 @@ class Walk:
         ways = {
             "move-config": self._incidents.move_config,
             "damage": self._incidents.damage,
+            "dying-disk": self._incidents.dying_disk,
             "keep-replica": self._incidents.keep_replica,
             "cuts-in-turn": self._cut_in_turn,
             "adopt": self._adopt,
@@ -660,6 +666,14 @@ class Walk:
                 await self._administrator.check_backup(guest, backup, self._site.nodes[0])
                 self._counts["backups restored"] += 1
         self._judge.find(*(f"a partial backup remains: {path}" for path in self._site.shared.rglob("*.part")))
+
+    async def _check_replicas(self) -> None:
+        """Every replica must equal its stopped guest's disks."""
+        self._note("comparing the replicas")
+        for guest in (guest for guest in self._site.guests if guest.targets):
+            if not (count := await self._incidents.compare(guest)):
+                self._judge.find(f"{label(guest.vmid)} has no replica")
+            self._counts["replicas compared"] += count
 
     async def _check_volumes(self) -> None:
         """Destroy the guests and their last states. Every volume that remains must have been listed."""

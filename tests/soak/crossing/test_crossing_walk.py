@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import resource
 import shutil
 import signal
 from collections.abc import AsyncIterator, Iterator, Mapping
@@ -102,6 +103,9 @@ class OneProcess(Site):
             server.process.signal(signal.SIGKILL)
             await server.detach()
 
+    async def fail_writes(self, node: str, pid: int) -> None:
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+
     async def recover(self) -> None:
         for name in set(NAMES) - set(self.up()):
             await self._cluster[name].boot()
@@ -115,6 +119,10 @@ class OnLvm(OneProcess):
     def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture, lvm: FakeLvm) -> None:
         super().__init__(cluster, log)
         self._lvm, self.disk_storages = lvm, {"local": "thin", "shared": "san"}
+
+    def image(self, node: str, volume: str) -> Path:
+        storage, _, name = volume.partition(":")
+        return self._lvm.files(f"pve.{node}")[name] if storage == "thin" else super().image(node, volume)
 
     def volumes(self) -> list[tuple[str, str]]:
         groups = [("", "san", "san"), *((node, "thin", f"pve.{node}") for node in self.up())]

@@ -162,6 +162,13 @@ class LabSite(Site):
         if record := await self._run(node, "cat", path, check=False):
             await self._run(node, "kill", "-KILL", str(json.loads(record)["pid"]), check=False)
 
+    async def fail_writes(self, node: str, pid: int) -> None:
+        """Runs as QEMU's own user, because a node may lack CAP_SYS_RESOURCE."""
+        user = await self._run(node, "stat", "--format=--reuid=%u --regid=%g", f"/proc/{pid}")
+        await self._run(
+            node, "setpriv", *user.split(), "--clear-groups", "prlimit", f"--pid={pid}", "--fsize=1:"
+        )
+
     async def freeze(self, node: str) -> None:
         await asyncio.to_thread(self._lab.freeze, node)
         await self.partition(node)  # after its watchdog's reset, a container is back before HA takes over
