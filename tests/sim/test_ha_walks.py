@@ -120,3 +120,7 @@ def test_a_seed_repeats_its_walk_in_another_process() -> None:
     ]
     assert walks[0] == walks[1]
     assert walks[0].count(b"service_started") > 5
+
+
+def test_the_walks_end_running_guests_whose_disks_have_failed() -> None:
+    assert any(walk(seed, SECONDS, DAMAGE).counts["given_up"] for seed in range(20))

@@ -35,6 +35,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.io_errors import IoError
 from kvorum.guests.running import LogLine
 from kvorum.storage.host.own_thread import in_own_thread
+from kvorum.storage.model import StorageStatus
 
 log = logging.getLogger(__name__)
 CHECK = "failed-disks"
@@ -274,8 +275,12 @@ class DiskFailures(Participant):
 
     async def _is_full(self, volume: VolumeId) -> bool:
         with contextlib.suppress(KvorumError, OSError):
+            kind = self._manager.storages.of(volume)
+            folder = kind.file(volume).parent if kind.capabilities.files else None  # it may be a mount point
             async with asyncio.timeout(ANSWER_S):
-                space = await in_own_thread(self._manager.storages.of(volume).status_blocking)
+                space = await in_own_thread(
+                    partial(StorageStatus.of, folder) if folder else kind.status_blocking
+                )
             return space.avail < min(_FULL_BYTES, space.total // 10, space.max_reserve)
         return False
 

@@ -188,7 +188,8 @@ def write_until_error(file: Path) -> None:
         while True:
             opened.write(os.urandom(1 << 20))
             os.fsync(opened.fileno())
-    with contextlib.suppress(OSError):
+    subprocess.run(["sync", "--file-system", file], capture_output=True)
+    with contextlib.suppress(OSError):  # ext4 counts an error only when it next uses its failed journal
         file.with_suffix(".next").touch()
 
 
