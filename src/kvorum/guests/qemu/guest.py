@@ -259,7 +259,8 @@ class RunningGuest:
         Raises ``GuestError`` if even SIGKILL does not end it.
         """
         self.end_reason = self.end_reason or reason
-        if (self._keeps_bitmaps or self.has_shut_down.is_set()) and not (self.hang or self.io_error_message):
+        is_orderly = not (self.hang or self.io_error or self.passed_error)
+        if (self._keeps_bitmaps or self.has_shut_down.is_set()) and is_orderly:
             reading = asyncio.create_task(self._read_last_bitmaps(), name=f"bitmaps {self.vmid}")
             reading.add_done_callback(lambda task: task.cancelled() or task.exception())  # as after a crash
             self._tasks.add(reading)
