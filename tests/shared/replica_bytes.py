@@ -30,7 +30,9 @@ async def start(cluster: ThreeNodes, storage: str = "local", size_mib: int = 8) 
     await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
 
 
-async def write(cluster: ThreeNodes, byte: int, at_mib: int, length_mib: int = 1, vmid: int = 100) -> None:
+async def write(
+    cluster: ThreeNodes, byte: int, at_mib: float, length_mib: float = 1, vmid: int = 100
+) -> None:
     """Fill a range of the disk, as the guest would."""
     monitor = cluster["n1"].service(GuestManager).require_running(vmid).monitor
     for command in (f"write -P {byte} {at_mib}M {length_mib}M", "flush"):

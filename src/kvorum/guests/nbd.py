@@ -164,6 +164,12 @@ class NbdClient:
         Each range is held in memory, so it should be a few MiB at most. Do not use the client for anything
         else until the last range has been yielded.
         """
+        answers = self.read_chunks(ranges)
+        for extent in ranges:
+            yield extent.offset, b"".join([next(answers) for _ in self._chunks(extent.offset, extent.length)])
+
+    def read_chunks(self, ranges: Sequence[Extent]) -> Iterator[bytes | bytearray]:
+        """Like ``read_ahead``, for ranges of any length. Yields the data of each request, without a copy."""
         chunks = (chunk for extent in ranges for chunk in self._chunks(extent.offset, extent.length))
         count = sum(-(-extent.length // self._read_bytes) for extent in ranges)
         while len(self._connections) < min(MAX_CONNECTIONS, count // _CHUNKS_PER_CONNECTION):
@@ -177,13 +183,10 @@ class NbdClient:
 
         for connection in self._connections:
             request_next(connection)
-        for extent in ranges:
-            parts = []
-            for _ in self._chunks(extent.offset, extent.length):
-                connection = in_flight.popleft()
-                parts.append(connection.receive())
-                request_next(connection)
-            yield extent.offset, b"".join(parts)
+        while in_flight:
+            data = (connection := in_flight.popleft()).receive()
+            request_next(connection)
+            yield data
 
     def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write ``data`` at ``offset`` and wait for the answer. The data is durable only after ``flush``."""

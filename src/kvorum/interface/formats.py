@@ -104,3 +104,9 @@ Schedule = Annotated[
     SchemaPattern(calendar_event.SCHEDULE_PATTERN),
 ]
 """A calendar event, such as ``*/15`` or ``sat 02:00``."""
+ScheduleOrNever = Annotated[
+    str,
+    Field(max_length=calendar_event.MAX_LENGTH),
+    AfterValidator(lambda text: text if text == "never" else _schedule(text)),
+    SchemaPattern(f"^never$|{calendar_event.SCHEDULE_PATTERN}"),
+]

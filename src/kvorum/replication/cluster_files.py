@@ -6,7 +6,7 @@ from functools import partial
 
 from kvorum.core.sections import Section
 from kvorum.replication.copies import legacy, off_nodes, primary
-from kvorum.replication.jobs import checks
+from kvorum.replication.jobs import checks, verified
 from kvorum.replication.jobs import config as jobs
 from kvorum.replication.jobs.freshness import MARKS
 from kvorum.store.cluster_files import (
@@ -62,5 +62,6 @@ FILES = (
     ),
     ClusterFile(off_nodes.path("{node}")),
     ClusterFile(f"{legacy.JOURNAL}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),
+    ClusterFile(f"{verified.FOLDER}/{{vmid}}"),
     ClusterFile(f"{MARKS}/{{vmid}}", rename_node=partial(rename_in_json, fields=("node",))),
 )

@@ -16,6 +16,7 @@ from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.jobs import doubts
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.jobs.verifier import Verifier
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
@@ -37,6 +38,7 @@ async def running(
     keeper: CopyKeeper,
     last_states: LastStates,
     sessions: Sessions,
+    verifier: Verifier,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
     checked = asyncio.Event()
@@ -51,6 +53,7 @@ async def running(
         keep_running("boot tests", tests.run),
         keep_running("replication", runner.run_forever),
         keep_running("synchronous replication", sessions.run_forever),
+        keep_running("verifications", verifier.run_forever),
         keep_running("failovers", announce),
         keep_running("restore points", lambda: receiver.watch_points(checked)),
         keep_running("replica volumes", receiver.watch_volumes),

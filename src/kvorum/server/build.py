@@ -194,6 +194,7 @@ from kvorum.replication.copies.primary import PrimaryClaims
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.tenures import Tenures
+from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import jobs_of, sync_job
@@ -203,6 +204,7 @@ from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.jobs.problems import OutdatedReplicas, find_problems
 from kvorum.replication.jobs.requirements import Requirements
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.jobs.verifier import Verifier
 from kvorum.replication.sync.problems import GuestsAlone
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.sync.target import SessionHost
@@ -703,7 +705,17 @@ def _replication(
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
     part = replication_service.running(
-        store, runner, failovers, tests, sender, receiver, inventory, keeper, last_states, sessions
+        store,
+        runner,
+        failovers,
+        tests,
+        sender,
+        receiver,
+        inventory,
+        keeper,
+        last_states,
+        sessions,
+        _verifier(base),
     )
     _watch_replicas(base, notifications.conditions)
     add(Deletion, Deletion(manager, storages, receiver, inventory, last_states))
@@ -712,6 +724,14 @@ def _replication(
     return _Replication(
         runner, copies, failovers, PrimaryGuard(manager, keeper, recoveries), keepers, finishers, part
     )
+
+
+def _verifier(base: _Base) -> Verifier:
+    get, checks = base.services.get, base.services.checks
+    checks.add("verifications", partial(verified.find_problems, base.store))
+    on_change = partial(checks.run_soon, "verifications")
+    verifier = Verifier(get(GuestManager), get(Sender), get(Sessions), get(Runner), on_change)
+    return base.services.add(Verifier, verifier)
 
 
 def _watch_replicas(base: _Base, conditions: Conditions) -> None:

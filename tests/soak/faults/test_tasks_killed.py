@@ -602,7 +602,7 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/qemu/{vmid}/restore": "its volumes are recorded first: tests/unit/backup",
     "POST /nodes/{node}/vzdump": "the next daemon removes lock and partial file: tests/unit/backup",
     "POST /kvorum/nodes/{node}/replication/{id}/run": "cut at each step in tests/unit/replication",
-    "POST /kvorum/nodes/{node}/replication/{id}/verify": "a series of runs, each like the one above",
+    "POST /kvorum/nodes/{node}/replication/{id}/verify": "it only reads, or asks for a run",
     "POST /kvorum/nodes/{node}/replicas/{id}/take-over": "one write of the store decides",
     "POST /kvorum/nodes/{node}/copies/{vmid}/recover": "its volumes are recorded first, then as take-over",
     "POST /kvorum/copies/{vmid}/recover": "the same task as the method with a node in its path",

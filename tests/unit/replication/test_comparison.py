@@ -32,10 +32,10 @@ class Disk:
     def extents(self, start: int, end: int) -> list[Extent]:
         return [Extent(n * BLOCK_BYTES, 512, True) for n in self.blocks if start <= n * BLOCK_BYTES < end]
 
-    def read_ahead(self, ranges: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
+    def read_chunks(self, ranges: Sequence[Extent]) -> Iterator[bytes]:
         for offset, length, _ in ranges:
             self.reads.update(numbers := range(offset // BLOCK_BYTES, -(-(offset + length) // BLOCK_BYTES)))
-            yield offset, b"".join(bytes([self.blocks.get(n, 0)]) * BLOCK_BYTES for n in numbers)[:length]
+            yield b"".join(bytes([self.blocks.get(n, 0)]) * BLOCK_BYTES for n in numbers)[:length]
 
 
 def blocks(numbers: Any) -> BlockSet:

@@ -33,6 +33,7 @@ from kvorum.replication.methods.jobs import (
     UpdateParameters,
 )
 from kvorum.replication.transfer import replica
+from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sent
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership
@@ -116,6 +117,9 @@ class Sender:
         self.runs = 0
         self.may_end = asyncio.Event()
         self.may_end.set()
+
+    def progress(self, job: str) -> Progress:
+        return Progress()
 
     async def due(self, jobs: object, reachable: object) -> list[str]:
         return []

@@ -15,6 +15,7 @@ from kvorum.replication.jobs.schedule import (
     State,
     TargetBack,
     Tick,
+    keeps_waiting,
     step,
 )
 
@@ -242,3 +243,18 @@ def test_a_job_with_another_target_forgets_its_results_and_runs_at_once(end: End
     state, started = step(state, end if during_run else moved, NOON + 2)
     job = state.jobs["100-0"]
     assert started == ("100-0",) and (job.last_sync, job.failures, job.error) == (0, 0, "")
+
+
+def test_long_runs_hold_up_no_job_of_another_guest() -> None:
+    ids = tuple(f"{100 + n}-0" for n in range(MAX_AT_ONCE + 2))
+    state = initial_state(ids=ids)
+    assert step(state, Tick(ids[:1]), NOON + 1)[1] == step(state, Tick(), NOON + 9)[1] == ()
+    assert step(state, Tick(ids[:1]), NOON + 9)[1] == (ids[MAX_AT_ONCE],)
+
+
+def test_a_long_run_makes_way_for_a_job_of_its_guest_unless_that_fails() -> None:
+    state, _ = step(State(), Configured(dict.fromkeys(("100-0", "100-1"), EVERY_MINUTE)), NOON)
+    assert keeps_waiting(state, "100-0", NOON)
+    state, started = step(state, Ended("100-0", error="no route"), NOON + 1)
+    assert started == ("100-1",) and not keeps_waiting(state, "100-1", NOON + 99)
+    assert keeps_waiting(step(state, TargetBack(["100-0"]), NOON + 99)[0], "100-1", NOON + 99)

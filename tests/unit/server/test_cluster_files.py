@@ -40,6 +40,7 @@ EXAMPLES = {
     "local: 200-0\n\tsource n2\n\ttarget n1\n",
     "ha/failover/{vmid}": '{"vmid":100,"job":"100-0","source":"n2","target":"n1"}',
     "copies/{vmid}": '{"primary":"n1","copies":[{"node":"n2","name":"100-0","role":"replica"}]}',
+    "verified/{vmid}": '{"100-0":{"since":1.5}}',
     "replicated/{vmid}": '{"node":"n2","points":{"100-0":1.5}}',
     "ha/resources.cfg": f"{NOTE}vm: 100\n\nvm: 200\n",
     "ha/rules.cfg": f"{NOTE}node-affinity: a\n\tnodes n1:2,n2\n\tresources 100,vm:200\n",

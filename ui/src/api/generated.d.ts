@@ -1221,6 +1221,7 @@ export interface Answers {
       points?: number | string;
       "boot-test"?: string;
       trim?: string;
+      verify?: string;
       disable?: 0 | 1;
       comment?: string;
       source?: string;
@@ -1244,6 +1245,7 @@ export interface Answers {
       points?: number | string;
       "boot-test"?: string;
       trim?: string;
+      verify?: string;
       disable?: 0 | 1;
       comment?: string;
       source?: string;
@@ -3357,6 +3359,7 @@ export interface Answers {
       points?: number | string;
       "boot-test"?: string;
       trim?: string;
+      verify?: string;
       disable?: 0 | 1;
       comment?: string;
       source?: string;
@@ -3373,6 +3376,9 @@ export interface Answers {
       duration?: number;
       error?: string;
       catching_up?: number;
+      phase?: "comparing" | "sending";
+      remaining?: number;
+      verified?: number;
       replica_state?: "complete" | "behind" | "unusable";
       replica_text?: string;
       replica_unusable?: string;
@@ -3402,6 +3408,7 @@ export interface Answers {
       points?: number | string;
       "boot-test"?: string;
       trim?: string;
+      verify?: string;
       disable?: 0 | 1;
       comment?: string;
       source?: string;
@@ -3418,6 +3425,9 @@ export interface Answers {
       duration?: number;
       error?: string;
       catching_up?: number;
+      phase?: "comparing" | "sending";
+      remaining?: number;
+      verified?: number;
       replica_state?: "complete" | "behind" | "unusable";
       replica_text?: string;
       replica_unusable?: string;

@@ -337,6 +337,15 @@ export const deGuest: Shape<typeof enGuest> = {
     },
     kept: "Wiederherstellungspunkte",
     keptHint: "So viele bleiben erhalten. Sie können die VM auf jeden zurücksetzen.",
+    verify: "Prüfung",
+    verifications: { "": "monatlich", weekly: "wöchentlich", never: "nie" },
+    verifyHint:
+      "Vergleicht langsam jeden Block des Replikats mit den Festplatten. Der Schutz bleibt dabei bestehen.",
+    verified: (age: string) => `${age} geprüft`,
+    phases: {
+      comparing: (time: string) => `vergleicht, noch etwa ${time}`,
+      sending: (time: string) => `überträgt, noch etwa ${time}`,
+    },
     bootTest: "Starttest",
     bootTests: {
       "": "nie",

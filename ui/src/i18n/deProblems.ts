@@ -233,6 +233,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und Knoten mit HA-VMs werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
     "replication-failed":
       "Die Replikation von {guest} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
+    "replica-differed":
+      "Eine Prüfung hat Unterschiede zwischen {guest} und dem Replikat auf {target} gefunden: {disks}.|Prüfen Sie die Storages beider Knoten. Der Job bewahrt den Stand des Replikats als Kopie auf und repariert es dann.",
+    "replica-not-verified":
+      "Das Replikat von {guest} auf {target} lässt sich nicht prüfen: {reason}.|Beheben Sie die Ursache, und führen Sie 'pvesr verify {job}' aus.",
     "replica-outdated":
       "{guest} hat auf {target} kein aktuelles Replikat.|Starten Sie den Job {job} jetzt, und lesen Sie sein Protokoll.",
     "replica-not-in-sync":

@@ -331,6 +331,15 @@ export const enGuest = {
     },
     kept: "Restore points to keep",
     keptHint: "You can roll the VM back to each of them.",
+    verify: "Verification",
+    verifications: { "": "every month", weekly: "every week", never: "never" },
+    verifyHint:
+      "Slowly compares every block of the replica with the disks. The protection goes on meanwhile.",
+    verified: (age: string) => `verified ${age}`,
+    phases: {
+      comparing: (time: string) => `comparing, about ${time} left`,
+      sending: (time: string) => `sending, about ${time} left`,
+    },
     bootTest: "Boot test",
     bootTests: {
       "": "never",

@@ -117,6 +117,9 @@ export const enProblems = {
     "container-volumes-lost": "{guest} has lost its volumes: {reason}.|",
     "replication-failed":
       "The replication of {guest} to node {target} failed: {reason}.|Mend the cause. The job tries again by itself.",
+    "replica-differed":
+      "A verification found that {guest} and its replica on node {target} differed in {disks}.|",
+    "replica-not-verified": "The replica of {guest} on node {target} can't be verified: {reason}.|",
     "replica-outdated": "{guest} has no recent replica on node {target}: {reason}.|Run the job now.",
     "replica-not-in-sync": "{guest} is not in sync with its replica on node {target}: {reason}.|",
     "replica-kept-doubted":

@@ -168,6 +168,9 @@ export function JobStateCell({ row, now }: { row: ReplicationRow; now: number })
           ? t.replication.sync.catchingUp(row.catching_up ?? 0)
           : t.replication.states[state])
       )}
+      {row.phase && (
+        <div className="kv-quiet">{t.replication.phases[row.phase](duration(row.remaining ?? 0))}</div>
+      )}
       {row.replica_state === "complete" && <div className="kv-quiet">{complete}</div>}
       {row.replica_state === "behind" && (
         <div className="kv-quiet">{behind(duration(row.replica_behind ?? 0))}</div>
@@ -192,6 +195,11 @@ export function NewestPointCell({ row, now }: { row: ReplicationRow; now: number
   return (
     <td>
       <span className={isLate ? "kv-late" : undefined}>{t.replication.ago(duration(now - newest))}</span>
+      {row.verified !== undefined && (
+        <div className="kv-quiet">
+          {t.replication.verified(t.replication.ago(duration(now - row.verified)))}
+        </div>
+      )}
       {testAge && (
         <div className={row.boot_ok ? "kv-quiet" : "kv-bad"} title={row.boot_text}>
           {row.boot_ok ? t.replication.booted(testAge) : t.replication.notBooted(testAge)}
@@ -226,6 +234,7 @@ function JobDialog({
   const [rate, setRate] = useState(String(job?.rate ?? ""));
   const [points, setPoints] = useState(String(job?.points ?? 1));
   const [bootTest, setBootTest] = useState(job?.["boot-test"] ?? "");
+  const [verify, setVerify] = useState(job?.verify ?? "");
   const [trim, setTrim] = useState(job?.trim ?? "");
   const withDigest = useDigest(job && jobPath(job.id));
   const { errors, attempt, ...state } = useAttempt(
@@ -236,6 +245,7 @@ function JobDialog({
     "points",
     "boot-test",
     "trim",
+    "verify",
   );
   const submit = () =>
     attempt(async () => {
@@ -244,6 +254,7 @@ function JobDialog({
         rate: rate === "" ? undefined : rate,
         points: points === "1" ? undefined : points,
         "boot-test": bootTest || undefined,
+        ...((verify || job?.verify) && { verify: verify || undefined }),
         ...((mode === "sync" || job?.trim) && { trim: (mode === "sync" && trim) || undefined }),
       };
       const unset = Object.entries(settings).flatMap(([key, value]) => (value === undefined ? [key] : []));
@@ -302,6 +313,15 @@ function JobDialog({
         onChange={setBootTest}
         hint={t.replication.bootTestHint}
         error={errors["boot-test"]}
+      />
+      <SelectField
+        id="verify"
+        label={t.replication.verify}
+        value={verify}
+        options={toOptions(t.replication.verifications)}
+        onChange={setVerify}
+        hint={t.replication.verifyHint}
+        error={errors.verify}
       />
       {mode === "sync" && (
         <SelectField

@@ -20,6 +20,7 @@ from kvorum.store import Store
 FILE = "replication.cfg"
 SCHEDULE = "*/15"
 SYNC = "sync"
+VERIFY, NEVER = "monthly", "never"
 MB = 1_000_000
 GUARDS = Guards({"local": (DISABLE,)})
 
@@ -53,6 +54,8 @@ class Job:
     """Whether each write of the running guest also goes to the replica (``mode sync``)."""
     trim: CalendarEvent | None = None
     """The schedule on which the guest of a synchronous job leaves sync for a trim, or ``None`` for never."""
+    verify: CalendarEvent | None = None
+    """The schedule on which the replica is verified, or ``None`` for never."""
 
 
 def jobs(store: Store) -> Mapping[str, Job]:
@@ -109,6 +112,7 @@ def _job(section: Section) -> Job | None:
     except ValueError:
         rate = 0.0
     points = section.options.get("points", "1")
+    verify = section.options.get("verify", VERIFY)
     return Job(
         id=section.id,
         vmid=int(guest),
@@ -117,6 +121,7 @@ def _job(section: Section) -> Job | None:
         event=_event(section.options.get("schedule", SCHEDULE)),
         boot_test=_event(section.options.get("boot-test", "")),
         trim=_event(section.options.get("trim", "")),
+        verify=None if verify == NEVER else _event(verify) or _event(VERIFY),
         disabled=section.flag("disable", invalid=True),
         removing="remove_job" in section.options,
         keeps_replica=section.options.get("remove_job") == "local",

@@ -9,14 +9,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
-from kvorum.guests import GuestConfig, GuestLocked, GuestManager
+from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.point_in_time import Interrupted
 from kvorum.guests.registry import SUSPENDED
@@ -29,8 +30,8 @@ from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer import carried, contents
+from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sender, Sent, replicated
-from kvorum.replication.transfer.verification import Verification
 from kvorum.storage import Storages
 
 QUIET_S = 0.9
@@ -84,17 +85,6 @@ class Follower:
         """Whether each job's replica has been usable since the job last began a run, or was last made due."""
         self._checked: dict[str, _Traces] = {}
         """The traces of each stopped guest when its replica got everything."""
-        self._verifications: dict[str, Verification] = {}
-
-    @contextlib.contextmanager
-    def verifying(self, job: str, verification: Verification) -> Iterator[None]:
-        """Let a job's requested runs work on a verification. Raises ``KvorumError`` if it has another."""
-        if self._verifications.setdefault(job, verification) is not verification:
-            raise KvorumError(f"the replica of job {job} is already being verified; see that task's log")
-        try:
-            yield
-        finally:
-            self._verifications.pop(job).is_stopped = True
 
     async def due(self, jobs: Mapping[str, Job], reachable: Collection[str]) -> list[str]:
         """Returns the jobs that need a run outside their schedule. Each change is reported once.
@@ -130,20 +120,16 @@ class Follower:
         if not forced and self._is_idle(job, traces):
             log.line(f"{self._manager.label(job.vmid)} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
-        if verification := self._verifications.get(job.id) if forced else None:
-            verification.is_unchanged = self._is_idle(job, traces)
         checked = self._checked.pop(job.id, None)
         if checked and traces and checked.times != traces.times and self._is_marked(job):
             await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
         try:
-            sent = await self._sessions.run(job, log, extra=extra, verification=verification)
+            sent = await self._sender.places.run(
+                job.id, log, partial(self._sessions.run, job, log, extra=extra)
+            )
         except Interrupted as error:
             log.line(f"{error}, so the run begins again")
             return await self.run(job, log, forced=forced, extra=extra)
-        except GuestLocked:
-            if verification:
-                verification.gave_way = True
-            raise
         if not sent.extra:
             await self._expire_snapshots(job, log)
         marked = False
@@ -157,9 +143,11 @@ class Follower:
         self._was_usable[job.id] = self._is_usable(job)
         return sent
 
-    def percent(self, job: str) -> int:
+    def progress(self, job: str) -> Progress:
         """Returns how far a job's latest run is."""
-        return self._sender.progress[job].percent
+        if job in self._sender.places.waiting:
+            return Progress(is_bulk=True, can_make_way=True)  # it has nothing to lose
+        return self._sender.progress[job]
 
     async def _expire_snapshots(self, job: Job, log: TaskLog) -> None:
         """Let a new restore point displace one that a migration has turned into a snapshot."""

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import NamedTuple
 
 import msgspec
 
 from kvorum import notifications
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
@@ -45,6 +47,9 @@ log = logging.getLogger(__name__)
 LONGEST_WAIT_S = 1.0
 MAX_LINES = 1000
 MAX_WARNINGS = 5
+_MADE_WAY = "the run has made way for another job of its guest, and goes on afterwards"
+SHARE_S = 30.0
+"""How long a long run, or a verification that hangs, may keep another run of its guest waiting."""
 
 
 class JobLog:
@@ -87,6 +92,14 @@ class _Run(NamedTuple):
                 return self.task.result()
 
 
+class _Pause(NamedTuple):
+    """A time in which a guest's jobs begin no work."""
+
+    wanted: asyncio.Event
+    """Set when a run waits."""
+    ended: asyncio.Event
+
+
 class Runner:
     """Runs the replication jobs of this node."""
 
@@ -115,6 +128,8 @@ class Runner:
         self._warnings: dict[str, list[str]] = {}
         """The first warnings of the run that made each job's newest restore point."""
         self._runs: dict[str, asyncio.Task[Ended]] = {}
+        self._pauses: dict[str, _Pause] = {}
+        """By the guest's id."""
         self._woken = asyncio.Event()
         self._next_runs: dict[str, asyncio.Future[_Run | None]] = {}
         """Maps each job id to a future for its next run. A future yields ``None`` if its job is removed."""
@@ -141,6 +156,9 @@ class Runner:
         }  # fmt: skip
         row |= {"error": job.error} if job.error else {}
         row |= {"catching_up": self._percent(id)} if job.is_catching_up else {}
+        progress = self._follower.progress(id) if job.running else None
+        if progress is not None and (seconds := progress.remaining_s(time.monotonic())) is not None:
+            row |= {"phase": progress.phase, "remaining": seconds}
         if job.last_sync and (warnings := self._warnings.get(id)):
             row["kvorum-trouble"] = "\n".join(f"job {id}: {text}" for text in warnings)
         # A running job reports its start as the next run, so that a hanging run shows up as overdue.
@@ -157,15 +175,52 @@ class Runner:
         """Returns the log lines of a job's last run."""
         return self._logs[id].lines if id in self._logs else []
 
+    def enabled(self, id: str) -> Job:
+        """Returns a job. Raises ``KvorumError`` if it is disabled, or if its guest is on another node."""
+        self._configure()
+        if id not in self._state.jobs or self._state.jobs[id].removed:
+            raise self._not_enabled(id)
+        return jobs(self._store)[id]
+
+    @contextlib.asynccontextmanager
+    async def between_runs(self, job: Job, *, gives_way: bool = True) -> AsyncIterator[asyncio.Event]:
+        """Wait for the present runs of a job's guest, and let later ones wait. Raises ``KvorumError``.
+
+        The event is set when one waits. A block that ``gives_way`` gets ``GuestLocked`` ``SHARE_S`` later.
+        """
+        guest = job.id.partition("-")[0]
+        while (other := self._pauses.get(guest)) is not None:
+            await other.ended.wait()
+        pause = self._pauses[guest] = _Pause(asyncio.Event(), asyncio.Event())
+
+        async def limit(deadline: asyncio.Timeout) -> None:
+            await pause.wanted.wait()
+            deadline.reschedule(asyncio.get_running_loop().time() + SHARE_S if gives_way else None)
+
+        try:
+            async with (
+                asyncio.timeout(None) as deadline,
+                cancelled_on_exit(asyncio.create_task(limit(deadline))),
+            ):
+                if runs := [run for id, run in self._runs.items() if id.partition("-")[0] == guest]:
+                    await asyncio.wait(runs)
+                if self.enabled(job.id).target != job.target:
+                    raise KvorumError(f"replication job '{job.id}' has a new target")
+                yield pause.wanted
+        except TimeoutError:
+            raise GuestLocked(
+                f"a run of job {job.id} or of its guest's other jobs can't wait any longer"
+            ) from None
+        finally:
+            self._pauses.pop(guest).ended.set()
+
     def run_now(self, id: str, *, extra: bool = False) -> None:
         """Start a job as soon as possible.
 
         Raises ``KvorumError`` if the job is disabled, or if its guest is on another node.
         """
         before = self._runs.get(id)
-        self._configure()
-        if id not in self._state.jobs or self._state.jobs[id].removed:
-            raise self._not_enabled(id)
+        self.enabled(id)
         if self._runs.get(id) is before:  # otherwise the job is new, and has just started
             self._handle_event(Requested(id, extra))
 
@@ -180,12 +235,12 @@ class Runner:
         """
         ended = await self._run_once(id, on_line, extra)
         # The scheduler lets a failing job run beside the guest's other jobs, but only one can read the disks.
-        while ended.busy and (others := self._other_runs(id)):
+        while ended.busy and ((others := self._other_runs(id)) or ended.error == _MADE_WAY):
             on_line(f"{id}: waiting for another job of the VM")
-            await asyncio.wait(others)
+            await (asyncio.wait(others) if others else asyncio.sleep(schedule.FIRST_RETRY_S))
             ended = await self._run_once(id, on_line, extra)
         if ended.error:
-            raise KvorumError(ended.error)
+            raise (GuestLocked if ended.busy else KvorumError)(ended.error)
         job = jobs(self._store).get(id)
         if announced and job is not None and not await self._follower.until_announced(job, ended.sync):
             raise KvorumError(
@@ -221,7 +276,9 @@ class Runner:
                         self._configure()
                         self._retry_returned_targets()
                         await self._follow_guests()
-                        self._handle_event(Tick())
+                        self._handle_event(
+                            Tick([id for id in self._runs if self._follower.progress(id).is_bulk])
+                        )
                         await self._publish_errors()
                     else:
                         self._reachable = frozenset()
@@ -292,7 +349,7 @@ class Runner:
         )
 
     def _percent(self, id: str) -> int:
-        return self._follower.percent(id) if self._state.jobs[id].running else 0
+        return self._follower.progress(id).percent if self._state.jobs[id].running else 0
 
     def _retry_returned_targets(self) -> None:
         """Retry failed jobs at once if their target node has come back.
@@ -312,13 +369,17 @@ class Runner:
         self._state, started = schedule.step(self._state, event, time.time())
         for id in started:
             job_log = self._logs[id] = JobLog()
-            task = self._runs[id] = asyncio.create_task(self._run(id, job_log), name=f"replication {id}")
+            run = self._run(id, job_log, self._pauses.get(id.partition("-")[0]))
+            task = self._runs[id] = asyncio.create_task(run, name=f"replication {id}")
             if id in self._next_runs:
                 self._next_runs.pop(id).set_result(_Run(task, job_log))
         for id in self._next_runs.keys() - self._state.jobs.keys():
             self._next_runs.pop(id).set_result(None)
 
-    async def _run(self, id: str, job_log: JobLog) -> Ended:
+    async def _run(self, id: str, job_log: JobLog, pause: _Pause | None) -> Ended:
+        if pause is not None:
+            pause.wanted.set()
+            await pause.ended.wait()
         job_log.line(f"{id}: start replication job")
         try:
             if not self._store.membership.quorate:
@@ -368,12 +429,23 @@ class Runner:
                 if jobs(self._store).get(job.id, job).target != job.target:
                     return
 
+        async def until_in_the_way() -> None:
+            await asyncio.sleep(SHARE_S)
+            while True:
+                progress = self._follower.progress(job.id)
+                if progress.can_make_way and schedule.keeps_waiting(self._state, job.id, time.time()):
+                    return
+                await asyncio.sleep(LONGEST_WAIT_S)
+
         state = self._state.jobs[job.id]
         run = self._follower.run(job, job_log, forced=state.on_request, extra=state.on_change)
         sending, retargeted = asyncio.create_task(run), asyncio.create_task(until_retargeted())
-        ended = await until_first(sending, retargeted, asyncio.create_task(until_offline()))
+        in_the_way = asyncio.create_task(until_in_the_way())
+        ended = await until_first(sending, retargeted, in_the_way, asyncio.create_task(until_offline()))
         if sending in ended:
             return sending.result()
+        if in_the_way in ended:
+            raise GuestLocked(_MADE_WAY)
         if retargeted in ended:
             raise KvorumError(
                 f"the run to node '{job.target}' was cancelled, because the job has a new target"

@@ -6,6 +6,9 @@ current one has ended. At most ``MAX_AT_ONCE`` jobs run at once, and the job tha
 first. The jobs of one guest take turns, because only one run can read its disks. A job also runs when
 its guest has changed, and starts afresh when it gets another target.
 
+A comparison or a first copy can take hours. Such a *long* run does not count towards ``MAX_AT_ONCE``, and
+makes way for the other jobs of its guest (``keeps_waiting``).
+
 If another operation is using the guest, the job tries again after 5 s. A failed job is retried after 5 s, and
 the pause doubles after each failure, up to five minutes. When the job's target comes back online, a failed
 job is retried at once, and the pauses start at 5 s again.
@@ -24,6 +27,8 @@ from kvorum.tasks.schedule import next_run
 FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0
 MAX_AT_ONCE = 4
+LONG_S = 2.0
+"""After this time, a comparison or a first copy is a long run."""
 CATCH_UP_RUNS = 3
 AFTER_REQUEST_S = 1.0
 """The minimum pause between a requested run and the next scheduled run.
@@ -40,6 +45,8 @@ class Job:
     due: float | None
     """The time of the next run, or ``None`` for never."""
     running: bool = False
+    is_long: bool = False
+    """Whether the latest run is a long one."""
     requested: bool = False
     """Whether a requested run is waiting to start."""
     on_request: bool = False
@@ -93,7 +100,10 @@ class Configured:
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """An event without data. It makes the function ``step`` check which jobs are due."""
+    """An event that makes the function ``step`` check which jobs are due."""
+
+    bulk: Collection[str] = ()
+    """The running jobs that compare disks or make a first copy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +156,9 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
         jobs = _configured(jobs, event, now)
     elif isinstance(event, Requested) and event.id in jobs:
         jobs[event.id] = _requested(jobs[event.id], event, now)
+    elif isinstance(event, Tick):
+        long = [id for id in event.bulk if id in jobs and abs(now - jobs[id].last_try) >= LONG_S]
+        jobs |= {id: replace(jobs[id], is_long=True) for id in long}
     elif isinstance(event, Changed):
         jobs |= {id: _changed(job, now) for id, job in jobs.items() if id in event.ids}
     elif isinstance(event, TargetBack):
@@ -164,14 +177,14 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
         job, due = jobs[id], _next_due(jobs[id].event, now)
         jobs[id] = replace(
             job, running=True, requested=False, on_request=job.requested, last_try=now, due=due,
-            changed=False, on_change=job.changed,
+            changed=False, on_change=job.changed, is_long=False,
         )  # fmt: skip
     return State(MappingProxyType(jobs)), started
 
 
 def _to_start(jobs: Mapping[str, Job], now: float) -> tuple[str, ...]:
     """Returns the due jobs that may start, the longest waiting first."""
-    free_slots = MAX_AT_ONCE - sum(job.running for job in jobs.values())
+    free_slots = MAX_AT_ONCE - sum(job.running and not job.is_long for job in jobs.values())
     # A failing job may wait for minutes for its target, so the guest's other jobs don't wait for it.
     taken = {_guest(id) for id, job in jobs.items() if job.running and not job.failures}
     waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
@@ -181,6 +194,16 @@ def _to_start(jobs: Mapping[str, Job], now: float) -> tuple[str, ...]:
             started.append(id)
             taken.add(_guest(id))
     return tuple(started)
+
+
+def keeps_waiting(state: State, id: str, now: float) -> bool:
+    """Returns whether another job of the same guest waits for a running job, and can hope to succeed."""
+    others = (job for other, job in state.jobs.items() if other != id and _guest(other) == _guest(id))
+    # A job with an error and no retries has found the guest busy, or its target is back.
+    return any(
+        not (job.running or job.retries) and (job.error or (job.due is not None and job.due <= now))
+        for job in others
+    )
 
 
 def _guest(id: str) -> str:

@@ -12,7 +12,7 @@ from pydantic import Field
 from kvorum.core import sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
-from kvorum.core.features import CONTAINERS
+from kvorum.core.features import CONTAINERS, DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import owners, read_records
@@ -31,6 +31,7 @@ from kvorum.interface import (
     Schedule,
     method,
 )
+from kvorum.interface.formats import ScheduleOrNever
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.inventory import Inventory
@@ -52,6 +53,7 @@ _REMOVABLE = {
     "points",
     "mode",
     "trim",
+    "verify",
     "boot-test",
     "disable",
     "comment",
@@ -116,6 +118,15 @@ Trim = Annotated[
         )
     ),
 ]
+Verify = Annotated[
+    ScheduleOrNever | None,
+    Field(
+        description=(
+            "When the replica is slowly compared with the guest's disks, as a calendar event or 'never'. "
+            "Default: monthly."
+        )
+    ),
+]
 Comment = Annotated[
     str | None, Field(max_length=4096, description="A note about the job, for administrators.")
 ]
@@ -136,6 +147,7 @@ class CreateParameters(ReplicationId):
     points: Points = None
     boot_test: BootTest = None
     trim: Trim = None
+    verify: Verify = None
     disable: Boolean | None = Field(None, description="Pause the job. Its settings and its replica are kept.")
     comment: Comment = None
     source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
@@ -155,6 +167,7 @@ class UpdateParameters(ReplicationId):
     points: Points = None
     boot_test: BootTest = None
     trim: Trim = None
+    verify: Verify = None
     disable: Boolean | None = Field(None, description="Pause the job. Its settings and its replica are kept.")
     comment: Comment = None
     source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
@@ -221,6 +234,8 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
     _check_type(store, vmid, p)
+    if p.verify:
+        await need_feature(store, DISK_STATES)
     if Registry(store).type_of(vmid) is GuestType.CONTAINER:
         await need_feature(ctx.store, CONTAINERS)
     if source == p.target:
@@ -304,6 +319,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     _check_right(ctx, vmid)
     job_row(ctx, p.id)
     _check_type(ctx.store, vmid, p)
+    if p.verify:
+        await need_feature(ctx.store, DISK_STATES)
     if p.remove_job == "full":
         await _check_not_last_copy(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
@@ -461,6 +478,7 @@ def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:
         "remove_job": p.remove_job,
         "boot-test": p.boot_test,
         "trim": p.trim,
+        "verify": p.verify,
         "mode": p.mode if p.mode == SYNC else None,
     }
     settings = {key: value for key, value in values.items() if value}

@@ -34,7 +34,9 @@ from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies import rights
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.recovery import Recoveries
+from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.boot_tests import BootTests, Result, read_results
+from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
@@ -90,6 +92,9 @@ StatusRow = Annotated[
             "duration": float | None,
             "error": str | None,
             "catching_up": int | None,
+            "phase": Literal["comparing", "sending"] | None,
+            "remaining": int | None,
+            "verified": int | None,
             "replica_state": Literal["complete", "behind", "unusable"] | None,
             "replica_text": str | None,
             "replica_unusable": str | None,
@@ -111,6 +116,7 @@ StatusRow = Annotated[
 """A job with its runs and its replica. Times are in Unix seconds, and 0 means never.
 
 ``catching_up`` is a percentage. It is set after the return of the target, while ``error`` is out of date.
+``remaining`` estimates the seconds that a long run's ``phase`` will still take.
 """
 
 
@@ -292,6 +298,8 @@ def _status(ctx: Context, row: Row) -> Row:
     id = str(row["id"])
     state = ctx.service(FreshnessReader).on_node(id, str(row.get("target", "")))
     runs = ctx.service(Runner).status(id)
+    if (job := jobs(ctx.store).get(id)) is not None and (at := verified.read(ctx.store, job).at):
+        runs["verified"] = int(at)
     if state is not None and state.removal_fails:
         runs |= {"error": state.neglect_text, "kvorum-trouble": state.neglect_text}
     # Clients take a job without an error for a good one.

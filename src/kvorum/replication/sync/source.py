@@ -46,7 +46,6 @@ from kvorum.replication.transfer.carried import TPM
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import InSync, MustLeave, Sender, Sent, bitmap_prefix, replicated
-from kvorum.replication.transfer.verification import Verification
 from kvorum.storage import Storages
 
 log = logging.getLogger(__name__)
@@ -173,10 +172,10 @@ class Sessions(Participant):
         followed.may_ask = False
         return True
 
-    async def run(self, job: Job, log: TaskLog, *, extra: bool, verification: Verification | None) -> Sent:
+    async def run(self, job: Job, log: TaskLog, *, extra: bool) -> Sent:
         """Like ``Sender.run``. A synchronous job's guest stays in sync meanwhile, or joins afterwards."""
-        send = partial(self._sender.run, job, log, extra=extra, verification=verification)
-        await self._spare_replica(job)
+        send = partial(self._sender.run, job, log, extra=extra)
+        await self.spare_replica(job)
         followed = self._of(job.vmid)
         if followed is None or not (self._is_sync(job) or self._is_recorded(job)):
             return await send()
@@ -187,15 +186,13 @@ class Sessions(Participant):
             await self._trims.run_if_due(job, log)
             followed.tpm, sent = await self._tpm_checksum(session.guest), None
             reason = self._operation(job.vmid) or self._why_not(job) or "its replica needs a run"
-            if verification is not None:
-                reason = "its replica is being verified"
-            elif (in_sync := self._in_sync(job, followed, log)) is not None:
+            if (in_sync := self._in_sync(job, followed, log)) is not None:
                 try:
                     sent = await send(in_sync=in_sync)
                 except MustLeave as error:
                     log.line(f"VM {job.vmid} leaves sync for this run, because {(reason := str(error))}")
             if sent is None:
-                await self._spare_replica(job)
+                await self.spare_replica(job)
                 await session.leave(reason)
                 leaves, epoch = session.leaves, primary.epoch_of(self._store, job.vmid)
                 sent = await send()
@@ -209,7 +206,7 @@ class Sessions(Participant):
         followed.point, followed.error, followed.may_ask = sent.id, "", True
         return sent
 
-    async def _spare_replica(self, job: Job) -> None:
+    async def spare_replica(self, job: Job) -> None:
         """Raise ``ReplicationError`` if a run could spoil the failover away from a failed local disk.
 
         A disk that has only failed a read still has the right data, so an asynchronous run saves what it can.

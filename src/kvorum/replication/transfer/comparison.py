@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
-from kvorum.guests.copier import own_thread, pieces
+from kvorum.guests.copier import own_thread
 from kvorum.guests.nbd import Extent, NbdClient
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.storage import Storages
@@ -108,7 +108,7 @@ class LocalSide:
     def _digests(self, query: Query) -> bytes:
         digest, found = partial(_digest, query.secret), list[bytes]()
         with self._connect() as disk:
-            for _, data in disk.read_ahead(pieces(query.extents(disk.size))):
+            for data in disk.read_chunks(query.extents(disk.size)):
                 view = memoryview(data)
                 found += (digest(view[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES))
         return b"".join(found)

@@ -47,7 +47,10 @@ class Progress:
     """Whether the run compares a disk or makes a first copy, which can take hours."""
     can_resume: bool = True
     """Whether a later run could use this run's draft."""
-    has_draft: bool = False
+    can_make_way: bool = False
+    """Whether the run has recorded some progress, and is not recording more just now."""
+    fresh: Sequence[str] = ()
+    """The disks that have got a new volume."""
     remainders: dict[str, Remainder] = field(default_factory=dict)
     """The disks of the draft, by key."""
     copies: dict[str, Sequence[copier.Progress]] = field(default_factory=dict)
@@ -92,9 +95,10 @@ class Progress:
         while True:
             await asyncio.sleep(DRAFT_S)
             if self.is_bulk and self.remainders and (draft := await self._draft(point)) != saved:
+                self.can_make_way = False
                 with contextlib.suppress(KvorumError):  # the run notices a target's failure by itself
                     await save(draft)
-                    saved, self.has_draft = draft, True
+                    saved, self.can_make_way = draft, self.can_resume and saved is not None
 
     async def _draft(self, point: str) -> Draft:
         suspects, unsent = {}, {}

@@ -19,7 +19,7 @@ from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.storage import Source, Storages, has_file
 
-_READ_BYTES = 1 << 20
+READ_BYTES = 256 << 10
 """No guest depends on the storage daemons of a comparison, so their answers may be large."""
 
 
@@ -40,7 +40,7 @@ class Reading:
 
     def connect(self, key: str) -> NbdClient:
         """Connect to a disk of ``serve``. This call blocks."""
-        return NbdClient(self._socket, key, read_bytes=_READ_BYTES)
+        return NbdClient(self._socket, key, read_bytes=READ_BYTES)
 
     async def side(self, replica: Replica, key: str, session: session_nodes.Endpoint | None) -> LocalSide:
         """Returns a disk. One that is in sync is read through its session. Raises ``KvorumError``."""

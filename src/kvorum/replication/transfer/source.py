@@ -53,14 +53,14 @@ from kvorum.replication.transfer.comparison import (
     extents_of,
 )
 from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
+from kvorum.replication.transfer.places import Places
 from kvorum.replication.transfer.progress import Progress, Remainder
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replica import Draft, Replica, Send, send_mode
-from kvorum.replication.transfer.replicas import Change, Disk, ReplicationError, Snapshots
+from kvorum.replication.transfer.replicas import Disk, ReplicationError, Snapshots
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import Ready, Request
-from kvorum.replication.transfer.verification import Verification
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
 from kvorum.store.node_versions import check_peers, node_versions
@@ -121,6 +121,8 @@ class Sender:
         """Maps (job id, target) to the last run's epoch and restore point. A failed run leaves no entry."""
         self._numbering = Numbering(manager.store)
         self._kept: dict[str, str] = {}
+        self._suspected: dict[str, Mapping[str, BlockSet]] = {}
+        self.places = Places()
         self.progress = defaultdict[str, Progress](Progress)
         """The progress of each job's latest run."""
 
@@ -138,6 +140,26 @@ class Sender:
             if self._kept.get(job.id) == point:
                 del self._kept[job.id]
 
+    @contextlib.contextmanager
+    def suspecting(self, job: Job, blocks: Mapping[str, BlockSet]) -> Iterator[None]:
+        """Have a job's runs also compare these blocks of each disk."""
+        self._suspected[job.id] = blocks
+        try:
+            yield
+        finally:
+            del self._suspected[job.id]
+
+    def reading(
+        self, job: Job, base: str, log: TaskLog
+    ) -> contextlib.AbstractAsyncContextManager[PointInTime]:
+        """Provide a point in time as a run gets it, for a verification."""
+        disks = replicated(self._manager.registry.config(job.vmid), self._storages)
+        return self._points.take(
+            job.vmid, f"verification of the replica on {job.target}", log,
+            wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
+            history=job.points + 2,
+        )  # fmt: skip
+
     async def run(
         self,
         job: Job,
@@ -145,14 +167,13 @@ class Sender:
         *,
         keep_point: str = "",
         extra: bool = False,
-        verification: Verification | None = None,
         in_sync: InSync | None = None,
     ) -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
         A rollback passes ``keep_point``, the restore point that must survive this run. Any other run raises
-        ``GuestLocked`` while the guest is locked for a rollback. ``extra`` is as in ``Point``. The point of a
-        ``verification`` is extra, unless it replaces a damaged one. ``in_sync`` may cause ``MustLeave``.
+        ``GuestLocked`` while the guest is locked for a rollback. ``extra`` is as in ``Point``.
+        ``in_sync`` may cause ``MustLeave``.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """
@@ -183,11 +204,9 @@ class Sender:
             ) as point:  # fmt: skip
                 begin = partial(self._begin, job, point, ids, epoch, base, timeline, in_sync)
                 if in_sync is None:
-                    total = await self._transfer(job, point, begin, base, log, verification)
+                    total = await self._transfer(job, point, begin, base, log)
                 else:
                     total = await self._transfer_in_sync(job, point, begin, base, log, in_sync)
-                if verification is not None:
-                    extra = not verification.has_findings
                 text = point.config.document.render()
                 keep = {"extra": True} if extra else {"beside": keep_point or self._kept.get(job.id, "")}
                 complete = self.call(
@@ -228,12 +247,12 @@ class Sender:
     ) -> int:
         """Send only the EFI disk and the TPM. The replica has all that the other disks had at ``point``."""
         sizes = await asyncio.to_thread(_sizes, point.disks.values())
-        if (ready := await begin(sizes)).must_leave:
+        if job.id in self._suspected or (ready := await begin(sizes)).must_leave:
             raise MustLeave("the replica's disks or snapshots need an update")
         if in_sync.capture is not None:
             await in_sync.capture(point.id, ready.replica)
         rest = {key: size for key, size in sizes.items() if key in STATE_DISKS}
-        return await self._send(job, point, await self._plan(job, point, ready, base, rest, log, None), ())
+        return await self._send(job, point, await self._plan(job, point, ready, base, rest, log), ())
 
     async def _transfer(
         self,
@@ -242,26 +261,27 @@ class Sender:
         begin: _Begin,
         base: str,
         log: TaskLog,
-        verification: Verification | None,
     ) -> int:
         """Send the missing snapshots, and then the point's content. Returns the number of bytes."""
         sizes, wanted = await asyncio.to_thread(_sizes, point.disks.values()), self._snapshots(point).wanted
+        await self.places.take(job.id, sum(sizes[key] for key in sizes if not point.disks[key].incremental))
         ready = await begin(sizes)
         for warning in ready.warnings:
             log.warn(warning)
-        if verification is not None:
-            verification.begin_run(sizes)
         room = Room(job, ready, partial(self.call, job))
+
+        async def changes(now: Ready, key: str) -> list[Extent] | None:
+            return None if key in self._suspected.get(job.id, ()) else await _changes(point, base, now, key)
 
         async def send() -> int:
             history, done = SnapshotSender(self, self._storages, job, point, ready, room, log), set[str]()
             if wanted:
                 await room.check(point.disks, {key: await _all_data(point.disks[key]) for key in ready.fresh})
-                done = await point.run(history.send(wanted, sizes, begin, partial(_changes, point, base)))
+                done = await point.run(history.send(wanted, sizes, begin, changes))
             if history.sent_bytes:
                 await room.refresh()
             rest = {key: size for key, size in sizes.items() if key not in done}
-            extents = await self._plan(job, point, history.ready, base, rest, log, verification)
+            extents = await self._plan(job, point, history.ready, base, rest, log)
             await room.check(point.disks, extents)
             return history.sent_bytes + await self._send(job, point, extents, history.ready.fresh)
 
@@ -269,13 +289,17 @@ class Sender:
             await self.call(job, "draft", draft=msgspec.json.encode(draft).decode())
 
         progress = self.progress[job.id]
+        progress.fresh = ready.fresh
         progress.is_bulk = any(
             _is_bulk(ready, point.disks[key], base) for key in sizes.keys() - {*STATE_DISKS}
         )
         loops = [progress.log_forever(log)]
         loops += [] if self.has_old_target(job) else [progress.save_forever(point.id, save)]
-        async with cancelled_on_exit(*map(asyncio.create_task, loops)):
-            return await room.guard(send())
+        try:
+            async with cancelled_on_exit(*map(asyncio.create_task, loops)):
+                return await room.guard(send())
+        finally:
+            progress.can_make_way = False
 
     async def _plan(
         self,
@@ -285,7 +309,6 @@ class Sender:
         base: str,
         sizes: Mapping[str, int],
         log: TaskLog,
-        verification: Verification | None,
     ) -> dict[str, list[Extent]]:
         """Returns the ranges that must be sent of each disk. Disks that are not in ``sizes`` have none."""
         progress, remainders = self.progress[job.id], {key: Remainder() for key in point.disks}
@@ -308,27 +331,12 @@ class Sender:
             disk = point.disks[key]
             if key not in ready.fresh:
                 extents[key] = extents_of(remainders[key].to_send, size)
-            if verification is not None and key in ready.fresh:
-                verification.replaced(key)
-            elif verification is not None:
-                detour = msgspec.json.encode(Change(run=point.id, key=key, detour=True)).decode()
-                progress.remainders = {}
-                found = await verification.compare(
-                    key,
-                    await _changes(point, base, ready, key),
-                    partial(self._between, job, disk),
-                    partial(self.call, job, "change", change=detour),
-                )
-                extents[key] = extents_of(blocks_of([*found, *extents[key]]), size)
             sending = sum(extent.length for extent in extents[key])
             mode = (
                 Send.DIFFERENCES if disk.is_estimate and key not in ready.fresh else _mode(ready, disk, base)
             )
             log.line(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})")
         return extents
-
-    async def _between(self, job: Job, disk: PointDisk, end: int, start: int) -> list[Extent]:
-        return await self.differences(job, disk, end, BlockSet.of([(start, end - start)]))
 
     async def _remainder(
         self, job: Job, point: PointInTime, ready: Ready, base: str, key: str, size: int
@@ -346,7 +354,7 @@ class Sender:
             doubtful = changed if disk.is_estimate else await self._trims(disk, _volume(point, key), changes)
             suspects, unsent = drafted or (suspects, unsent)
             unsent = (unsent | changed) - doubtful
-            suspects = (suspects | doubtful) - unsent
+            suspects = (suspects | doubtful | self._suspected.get(job.id, {}).get(key, BlockSet())) - unsent
         return Remainder(unsent, await self.comparison(job, point, key, size, suspects) if suspects else None)
 
     def has_old_target(self, job: Job) -> bool:

@@ -1,138 +1,155 @@
-"""Compares a replica with its guest's disks, as a part of ordinary runs.
+"""Compares a replica with its guest's disks, in short slices between the job's runs.
 
-A block that differs although the dirty bitmap does not mark it is damage. The run sends it with the changes.
-Each run compares for ``SLICE_S``, so that the replica stays fresh and the scratch file stays small.
+A block that differs although the dirty bitmap does not mark it is damage. A slice only reads, so a guest
+stays in sync, and a mark stays.
 """
 
 from __future__ import annotations
 
-import bisect
+import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 
-from kvorum.guests.point_in_time import Extent
+import msgspec
+
+from kvorum.guests import GuestLocked
+from kvorum.guests.block_set import BlockSet
+from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.guests.point_in_time import PointDisk, PointInTime
 from kvorum.interface import TaskLog
+from kvorum.replication.jobs.config import Job
+from kvorum.replication.transfer.comparison import all_blocks, blocks_of
+from kvorum.replication.transfer.progress import time_left
+from kvorum.replication.transfer.replica import Replica, Send, send_mode
+from kvorum.replication.transfer.source import MIB, Sender, size_of
 
-SLICE_S = 120.0
-STEP_BYTES = 256 << 20
+SLOW_BYTES_S = 50 << 20
 LISTED_RANGES = 10
-_MIB = 1 << 20
+_LOOK_S = 0.2
 
 
+@dataclass
 class Verification:
-    """The progress and the findings of one verification."""
+    """The progress and the findings of one verification. The mappings are by disk key."""
 
-    def __init__(self, log: TaskLog) -> None:
-        self._log = log
-        self._sizes: Mapping[str, int] = {}
-        self._compared: dict[str, int] = {}
-        """The offset up to which each disk is verified."""
-        self._deadline = 0.0
-        self._damage: dict[str, list[Extent]] = {}
-        self._unexplained: dict[str, int] = {}
-        """The bytes that differed in each disk for which nothing has recorded the guest's writes."""
-        self._replaced = set[str]()
-        self.is_unchanged = False
-        """Whether the guest is known not to have written since the newest restore point."""
-        self.gave_way = False
-        """Whether the last run has ended because another operation needed the guest."""
-        self.is_stopped = False
+    sender: Sender
+    job: Job
+    log: TaskLog
+    is_slow: bool
+    positions: dict[str, int]
+    """The offset up to which each disk is verified."""
+    damage: dict[str, BlockSet]
+    sizes: Mapping[str, int] = field(default_factory=dict)
+    untracked: set[str] = field(default_factory=set)
+    """The disks without a dirty bitmap. Each run compares them, and can't tell damage from changes."""
+    began: float = field(default_factory=time.monotonic)
 
     @property
     def is_done(self) -> bool:
         """Whether all disks were compared."""
-        return bool(self._sizes) and all(
-            self._compared.get(key, 0) >= size for key, size in self._sizes.items()
-        )
+        return bool(self.sizes) and all(self.positions.get(k, 0) >= size for k, size in self.sizes.items())
 
-    @property
-    def has_findings(self) -> bool:
-        """Whether the replica was, or may have been, damaged."""
-        return bool(self._damage or self._unexplained)
+    async def replica(self) -> Replica | None:
+        """Returns the replica's record. The target closes the volumes that are in no session."""
+        answer = await self.sender.call(self.job, "record", serving=True)
+        return None if answer is None else msgspec.convert(answer, Replica, strict=False)
 
-    def begin_run(self, sizes: Mapping[str, int]) -> None:
-        """Start the slice of a run that has disks of these sizes."""
-        self._sizes, self._deadline = sizes, time.monotonic() + SLICE_S
+    async def slice(self, must_end: Callable[[], bool], *, follows_run: bool) -> bool:
+        """Compare until ``must_end``. No run may be going on. Returns ``False`` if the job must run first.
 
-    def replaced(self, key: str) -> None:
-        """Note that a disk is sent to a new volume."""
-        self._log.line(f"{key}: the target has no usable copy of it, so all of it is sent")
-        self._replaced.add(key)
-        self._advance(key, self._sizes[key])
-
-    async def compare(
-        self,
-        key: str,
-        changes: Sequence[Extent] | None,
-        differences: Callable[[int, int], Awaitable[list[Extent]]],
-        on_damage: Callable[[], Awaitable[object]],
-    ) -> list[Extent]:
-        """Returns the ranges outside ``changes`` that the run must send. Raises ``KvorumError``.
-
-        ``changes`` is ``None`` if the run must compare the whole disk anyway. ``differences`` takes the end
-        and the start of a range. ``on_damage`` is called once, as soon as damage is found.
+        Raises ``GuestLocked`` if the slice was disturbed, and other ``KvorumError``s.
         """
-        size, found = self._sizes[key], list[Extent]()
-        for start in range(0 if changes is None else self._compared.get(key, 0), size, STEP_BYTES):
-            end = min(size, start + STEP_BYTES)
-            if new := list(outside(await differences(end, start), changes or ())):
-                if not found:
-                    await on_damage()
-                found += new
-                if changes is not None or self.is_unchanged:
-                    self._damage.setdefault(key, []).extend(new)
-                else:
-                    self._unexplained[key] = sum(extent.length for extent in found)
-            self._advance(key, end)
-            # Once damage is known, the next restore point must have none.
-            if (
-                changes is not None
-                and not self._damage
-                and (self.is_stopped or time.monotonic() > self._deadline)
-            ):
+        if (replica := await self.replica()) is None:
+            return False
+        async with self.sender.reading(self.job, replica.base, self.log) as point:
+            sizes = {key: await asyncio.to_thread(size_of, disk) for key, disk in point.disks.items()}
+            untracked = {key for key, disk in point.disks.items() if not disk.incremental}
+            is_new = bool(untracked - self.untracked - {*STATE_DISKS})
+            if not _is_settled(replica, sizes) or (is_new and not follows_run):
+                return False
+            positions = self.positions | {key: sizes[key] for key in untracked}
+            found = await point.run(self._compare(point, sizes, positions, must_end))
+            after = await self.replica()
+        if after is None or after.base != replica.base or not _is_settled(after, sizes):
+            raise GuestLocked(f"the replica of job {self.job.id} has changed while it was compared")
+        if found:
+            await self._confirm(replica.base, found)
+        self.sizes, self.positions, self.untracked = sizes, positions, untracked
+        return True
+
+    async def _compare(
+        self,
+        point: PointInTime,
+        sizes: Mapping[str, int],
+        positions: dict[str, int],
+        must_end: Callable[[], bool],
+    ) -> dict[str, BlockSet]:
+        """Advance ``positions``, and return the blocks that differed on the way."""
+        found = {}
+        for key in [key for key in sizes if positions.get(key, 0) < sizes[key]]:
+            skipped = all_blocks(positions.get(key, 0)) | await asyncio.to_thread(_written, point.disks[key])
+            suspects = all_blocks(sizes[key]) - skipped
+            comparison = await self.sender.comparison(self.job, point, key, sizes[key], suspects)
+            while not comparison.is_done:
+                began, size = time.monotonic(), await comparison.step()
+                self._show(sum({**positions, key: comparison.position}.values()), sum(sizes.values()))
+                # Leave the disks to the guests for at least half of the time.
+                until = began + max(size / SLOW_BYTES_S, 2 * (time.monotonic() - began))
+                while self.is_slow and not must_end():
+                    if (left_s := until - time.monotonic()) <= 0:
+                        break
+                    await asyncio.sleep(min(_LOOK_S, left_s))
+                if must_end():
+                    break
+            positions[key], found[key] = comparison.position, comparison.found
+            if must_end():
                 break
-        return found
+        return {key: blocks for key, blocks in found.items() if blocks}
 
-    def report(self, job: str) -> None:
-        """Write the findings to the log, after the last run has mended them."""
-        for key in self._sizes:
-            if damage := self._damage.get(key):
-                ranges = [f"{each.offset}-{each.offset + each.length - 1}" for each in damage[:LISTED_RANGES]]
-                more = f" and {len(damage) - len(ranges)} more ranges" if len(damage) > len(ranges) else ""
-                self._log.warn(
-                    f"{key}: {sum(each.length for each in damage) / _MIB:.2f} MiB of the replica were wrong, "
-                    f"and are mended: bytes {', '.join(ranges)}{more}"
+    async def _confirm(self, base: str, found: Mapping[str, BlockSet]) -> None:
+        """Note as damage what the guest has not written meanwhile, which a replica in sync has at once.
+
+        A write is in the bitmap only when it has ended. A new point in time waits for that.
+        """
+        async with self.sender.reading(self.job, base, self.log) as point:
+            for key, blocks in found.items():
+                if key not in point.disks or not point.disks[key].incremental:
+                    raise GuestLocked(f"{key} has changed while it was compared")
+                if damage := blocks - await asyncio.to_thread(_written, point.disks[key]):
+                    self.damage[key] = self.damage.get(key, BlockSet()) | damage
+
+    def _show(self, done: int, total: int) -> None:
+        if 0 < done < total:
+            left = time_left((time.monotonic() - self.began) * (total - done) / done)
+            self.log.progress(done / total, f"compared {done / MIB:.0f} of {total / MIB:.0f} MiB, {left}")
+
+    def report(self) -> None:
+        """Write the findings to the log, after a run has mended them."""
+        for key, size in self.sizes.items():
+            if damage := self.damage.get(key):
+                ranges = [f"{offset}-{offset + length - 1}" for offset, length in damage.ranges(size)]
+                more = f" and {len(ranges) - LISTED_RANGES} more ranges" if ranges[LISTED_RANGES:] else ""
+                self.log.warn(
+                    f"{key}: {damage.size_bytes / MIB:.2f} MiB of the replica differed, and are mended: "
+                    f"bytes {', '.join(ranges[:LISTED_RANGES])}{more}"
                 )
-            elif key in self._replaced:
-                self._log.warn(f"{key}: the replica lacked this disk, or it was unusable; it is complete now")
-            elif size := self._unexplained.get(key):
-                self._log.line(
-                    f"{key}: {size / _MIB:.2f} MiB differed and were sent; the VM's own writes since the "
-                    "last run are among them, because nothing has recorded these"
-                )
+            elif key in self.untracked:
+                self.log.line(f"{key}: each run compares all of it, because nothing records its changes")
             else:
-                self._log.line(f"{key}: no damage in {self._sizes[key] / _MIB:.1f} MiB")
-        if self._damage:
-            self._log.warn(
-                f"earlier restore points of job {job} may have the same damage; check the target's storage"
-            )
-
-    def _advance(self, key: str, offset: int) -> None:
-        self._compared[key] = offset
-        if not self.is_stopped:
-            done, total = sum(self._compared.get(each, 0) for each in self._sizes), sum(self._sizes.values())
-            self._log.progress(
-                min(1.0, done / total), f"compared {done / _MIB:.0f} of {total / _MIB:.0f} MiB"
-            )
+                self.log.line(f"{key}: no damage in {size / MIB:.1f} MiB")
 
 
-def outside(extents: Iterable[Extent], others: Sequence[Extent]) -> Iterator[Extent]:
-    """Yields the parts of ``extents`` that are not in ``others``, which must be sorted. Does no I/O."""
-    for extent in extents:
-        start, end = extent.offset, extent.offset + extent.length
-        index = bisect.bisect_right(others, start, key=lambda other: other.offset + other.length)
-        while start < end:
-            other = others[index] if index < len(others) else Extent(end, 0, True)
-            if other.offset > start:
-                yield Extent(start, min(end, other.offset) - start, True)
-            start, index = other.offset + other.length, index + 1
+def _is_settled(replica: Replica, sizes: Mapping[str, int]) -> bool:
+    """Returns whether a replica should equal disks of these sizes, outside of their dirty bitmaps."""
+    return all(
+        key in replica.volumes
+        and replica.volumes[key][1] == size
+        and send_mode(replica, key, fresh=False, incremental=True) is Send.CHANGES
+        for key, size in sizes.items()
+    )
+
+
+def _written(disk: PointDisk) -> BlockSet:
+    with disk.open() as source:
+        return blocks_of(extent for extent in source.extents() if extent.data)

@@ -104,6 +104,7 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
     async def data_ranges(self, volume: VolumeId) -> Sequence[tuple[int, int]] | None:
         try:
             device = await self._active_device(volume)
+            await asyncio.to_thread(device_stamps.sync, device)  # QEMU flushes nothing with cache=unsafe
             return await asyncio.to_thread(thin_devices.allocated_ranges, device, self._metadata_record)
         except StorageError as error:
             log.warning("the holes of '%s' are unknown: %s", volume, error)

@@ -1,0 +1,123 @@
+"""Stores how far each job's verification is, and what it has found, in the file ``verified/VMID``.
+
+The file is in the store, so a verification goes on after a restart, and on the guest's next node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests.registry import Registry
+from kvorum.replication.jobs.config import Job, jobs
+from kvorum.store import Edit, Store, edit_files
+from kvorum.tasks.schedule import next_run
+
+FOLDER = "verified"
+
+
+class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The verifications of one job. It is stored, so fields may only be added. Times are in Unix seconds."""
+
+    since: float = 0.0
+    """When the job was first seen."""
+    at: float = 0.0
+    """When the last verification ended."""
+    is_asked: bool = False
+    positions: Mapping[str, int] | None = None
+    """The offset up to which each disk is verified, while a verification is under way."""
+    damage: Mapping[str, str] = {}
+    """A packed superset of each disk's blocks that differ, until they are mended."""
+    is_kept: bool = False
+    """Whether the target has kept the state with this damage."""
+    error: str = ""
+    """Why the scheduled verification keeps failing."""
+
+    def is_due(self, job: Job, now: float) -> bool:
+        """Returns whether a verification should begin or go on."""
+        if self.damage or job.verify is None:
+            return bool(self.damage)
+        due_at = next_run(job.verify, self.at or self.since or now)
+        return self.is_asked or self.positions is not None or (due_at is not None and due_at <= now)
+
+
+def read(store: Store, job: Job) -> Entry:
+    """Returns a job's entry."""
+    file = store.read(f"{FOLDER}/{job.vmid}")
+    return _parse(file.text if file else "").get(job.id, Entry())
+
+
+async def update(store: Store, job: Job, **fields: object) -> None:
+    """Change fields of a job's entry. Raises ``KvorumError``."""
+
+    def change(edit: Edit) -> None:
+        entries = _parse(edit.text(path := f"{FOLDER}/{job.vmid}"))
+        entries[job.id] = msgspec.structs.replace(entries.get(job.id, Entry()), **fields)
+        _write(edit, path, entries)
+
+    await edit_files(store, change, who="root@pam")
+
+
+async def ask(store: Store, job: Job) -> None:
+    """Have a job's replica verified soon, unless the job says ``verify never``. Raises ``KvorumError``."""
+    await update(store, job, is_asked=True)
+
+
+async def forget_removed(store: Store) -> None:
+    """Delete the entries of the jobs that no longer exist. Raises ``KvorumError``."""
+
+    def change(edit: Edit) -> None:
+        for path in (f"{FOLDER}/{name}" for name in store.names(FOLDER)):
+            if (file := store.read(path)) is not None and _parse(file.text).keys() - jobs(store).keys():
+                _write(edit, path, _parse(edit.text(path)))
+
+    await edit_files(store, change, who="root@pam")
+
+
+async def find_problems(store: Store) -> list[Problem]:
+    """Returns the unmended differences and the failing verifications of this node's guests."""
+    registry, problems = Registry(store), []
+    for job in (job for job in jobs(store).values() if not job.removing and registry.exists(job.vmid)):
+        entry, label = read(store, job), registry.label(job.vmid)
+        problems += [_differed(job, label, ", ".join(entry.damage))] if entry.damage else []
+        problems += [_failed(job, label, entry.error)] if entry.error and job.verify else []
+    return problems
+
+
+def _differed(job: Job, label: str, disks: str) -> Problem:
+    return Problem(
+        code="replica-differed",
+        severity=Severity.WARNING,
+        object=Object.guest(job.vmid),
+        message=f"A verification found that {label} and its replica on node {job.target} "
+        f"differed in {disks}.",
+        remedy="Check both nodes' storages. The job keeps the replica's state as a copy, and then mends it.",
+        values={"vmid": job.vmid, "job": job.id, "target": job.target, "disks": disks},
+    )
+
+
+def _failed(job: Job, label: str, reason: str) -> Problem:
+    return Problem(
+        code="replica-not-verified",
+        severity=Severity.WARNING,
+        object=Object.guest(job.vmid),
+        message=f"The replica of {label} on node {job.target} can't be verified: {reason}.",
+        remedy=f"Mend the cause, and run 'pvesr verify {job.id}'.",
+        values={"vmid": job.vmid, "job": job.id, "target": job.target, "reason": reason},
+    )
+
+
+def _write(edit: Edit, path: str, entries: Mapping[str, Entry]) -> None:
+    if wanted := {id: entry for id, entry in entries.items() if id in jobs(edit.store)}:
+        edit.update(path, msgspec.json.encode(wanted).decode())
+    else:
+        edit.delete(path)
+
+
+def _parse(text: str) -> dict[str, Entry]:
+    try:
+        return msgspec.json.decode(text, type=dict[str, Entry])
+    except (msgspec.MsgspecError, UnicodeError):
+        return {}
