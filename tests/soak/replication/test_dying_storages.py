@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import resource
 import signal
 import subprocess
 import threading
@@ -21,7 +20,6 @@ from system.together.test_dying_disks import fail_writes, problem, start_asynchr
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.guests import GuestManager
-from kvorum.guests.container.volumes.service import ContainerVolumes
 from kvorum.guests.disk_failures import DiskFailures
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle import disk_probe
@@ -196,9 +194,10 @@ def write_until_error(file: Path) -> None:
 @needs_mounts
 @pytest.mark.parametrize("is_full", [False, True])
 async def test_a_container_fails_over_unless_its_storage_is_only_full(
-    cluster: ThreeNodes, is_full: bool
+    cluster: ThreeNodes, is_full: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with own_disk(cluster) as (folder, _):
+    monkeypatch.setattr(disk_probe, "read_error", lambda path: "")  # only ext4 tells
+    with own_disk(cluster) as (folder, die):
         await plain_containers.create(cluster)
         await cluster.replicate(200, "n2")
         await cluster.call("POST", "/cluster/ha/resources", {"sid": "ct:200", "max_replica_age": 900})
@@ -206,8 +205,7 @@ async def test_a_container_fails_over_unless_its_storage_is_only_full(
         if is_full:
             await asyncio.to_thread(write_until_error, folder / "filler")
         else:
-            pid = cluster["n1"].service(ContainerVolumes).attachment(200).record.server[0]
-            resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+            die()
         await asyncio.to_thread(write_until_error, plain_containers.root_of(cluster, "n1") / "data")
         if not is_full:
             await until(lambda: cluster["n2"].service(GuestManager).running(200))
