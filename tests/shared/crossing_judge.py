@@ -276,11 +276,14 @@ def lost_copies(
         node = row["node"]
         if row["copy"] in released or any((e["node"], e["copy"]) == (node, row["copy"]) for e in after):
             continue
+        if row.get("remark") in ("spare", "in-sync"):  # the primary has all its writes
+            continue
         if row["origin"] in ("job", "former-job"):  # a job that is created again continues its replica
             later = [
                 e for e in after if (e["node"], e["origin"]) == (node, "job") and e["time"] >= row["time"]
             ]
-            kept_for = 1 if row.get("note") == "kept until the next run" else guest.points
+            is_extra = row.get("note") == "kept until the next run" or row.get("remark") == "ahead"
+            kept_for = 1 if is_extra else guest.points
             is_used = row["origin"] == "job" and (row["job"] in released or node in hosts)
             if is_used or sum(e["job"] == row["job"] for e in later) >= kept_for:
                 continue

@@ -4,6 +4,8 @@ A node may crash between any two steps, so each step may be the last of its oper
 arrive late, and anybody may move the configuration. Data is described relative to the primary, so writes,
 migrations and failovers are unlimited. Then each rule is broken in turn, which must lead to a fault.
 
+A second model, ``copies_contents``, has the single writes, and whole operations as its steps.
+
 Assumed: the store is linearizable, fencing works, and a disk keeps what it has acknowledged. Left out:
 several disks, snapshots, names of volumes, older versions, and liveness.
 """
@@ -16,26 +18,25 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+import copies_contents
 import pytest
 from msgspec.structs import replace
 
-from kvorum.replication.copies import legacy
+from kvorum.replication.copies import primary, states
 from kvorum.replication.copies.record import Copy, Promotion, Record, Refused, Role
+from kvorum.replication.copies.states import History
 
 NODES, JOB = "abc", "job"
 NOW, OLD, TORN, GONE = "all writes", "an earlier state", "half written", ""
-OLDER, NEWER, LAST = 1.0, 2.0, 3.0
-"""The times of restore points, and of the disks that a failover leaves behind."""
 
 
 class Data(NamedTuple):
     volume: str = GONE
-    at: float = 0.0
-    """The time of the newest restore point; 0 if there is none."""
+    has_point: bool = False
     is_usable: bool = False
     """Whether that restore point has the ids of the guest's present disks."""
     is_unique: bool = False
-    """Whether it is the only copy of writes that the guest has lost."""
+    """Whether it may be the only copy of writes that the guest has lost."""
 
 
 class Run(NamedTuple):
@@ -106,7 +107,7 @@ def continue_run(state: State, node: str) -> State | None:
     record, data = state.record, state.of(node)
     record.check_run(node, run.source, run.epoch)
     if run.next == "begin":
-        if (entry := record.find(node, JOB)).role is Role.KEPT and data.at > entry.shared_until:
+        if record.find(node, JOB).role is Role.KEPT:
             data = data._replace(is_unique=False)  # a snapshot has secured it
         record = record.receiving(node, JOB, run.source, run.epoch)
         return state._replace(record=record, run=run._replace(next="write")).put(node, data)
@@ -114,8 +115,7 @@ def continue_run(state: State, node: str) -> State | None:
         raise Fault("a run overwrites the only copy of lost writes")
     if run.next == "write":
         return state._replace(run=run._replace(next="complete")).put(node, data._replace(volume=TORN))
-    others = tuple(d._replace(at=OLDER) if d.is_usable else d for d in state.data)
-    return state._replace(run=None, data=others).put(node, Data(OLD, NEWER, is_usable=True))
+    return state._replace(run=None).put(node, Data(OLD, has_point=True, is_usable=True))
 
 
 def prepared(state: State, node: str, by: str, volume: str) -> State:
@@ -139,7 +139,7 @@ def migrate(state: State, node: str) -> State | None:
 def fail_over(state: State, node: str) -> State | None:
     """The primary's node is fenced, or has confirmed that the guest is off."""
     data = state.of(node)
-    if state.runs_on or not data.at or node == state.record.primary:
+    if state.runs_on or not data.has_point or node == state.record.primary:
         return None
     return prepared(state, node, node, OLD)
 
@@ -150,18 +150,13 @@ def commit(state: State, node: str) -> State | None:
     record, old = state.record, state.record.primary
     if not sent.is_failover:
         record = record.promoted(node, sent.epoch, [Copy(old, JOB, Role.REPLICA)])
-        others = tuple(d._replace(at=OLDER) if d.is_usable else d for d in state.data)
-        state = state._replace(data=others).put(old, Data(NOW, NEWER, is_usable=True))
+        state = state.put(old, Data(NOW, has_point=True, is_usable=True))
         volume = state.of(node).volume
     else:
         chosen = state.of(node)
-        record = legacy.branched(record, chosen.at if chosen.is_usable else 0.0).promoted(node, sent.epoch)
-        lost = [d.is_usable and (not chosen.is_usable or d.at > chosen.at) for d in state.data]
-        data = (
-            Data(d.volume and OLD, d.at, False, d.is_unique or has_more)
-            for d, has_more in zip(state.data, lost, strict=True)
-        )
-        state = state._replace(data=tuple(data)).put(old, Data(OLD, LAST, is_unique=True))
+        record = record.branched(None).promoted(node, sent.epoch)
+        data = (Data(d.volume and OLD, d.has_point, is_unique=d.has_point) for d in state.data)
+        state = state._replace(data=tuple(data)).put(old, Data(OLD, has_point=True, is_unique=True))
         volume = NOW if chosen.volume == OLD else chosen.volume
     if state.runs_on:
         raise Fault("the primary changes while the guest runs")
@@ -301,3 +296,32 @@ def test_each_broken_rule_leads_to_a_fault(rule: str, monkeypatch: pytest.Monkey
     with pytest.raises(Fault) as fault:
         explore()
     print(fault.value)
+
+
+def test_the_only_copy_of_a_write_never_vanishes_unasked() -> None:
+    count, taken = copies_contents.explore()
+    print(f"{count} states")
+    assert count > 10_000 and taken == {step.__name__ for step in copies_contents.STEPS}
+
+
+CARELESS: dict[str, tuple[object, str, Step]] = {
+    "unknown counts as contained": (
+        copies_contents, "is_contained",
+        lambda record, id: states.relation(record.ancestry, id) is not states.Relation.DIVERGED,
+    ),
+    "clocks order the replicas": (primary, "ranks", lambda record, copies: [each.at for each in copies]),
+    "a restarted daemon counts in the old timeline": (Record, "counting", lambda record, *_: record),
+    "a failover does not branch": (History, "branched", lambda history, state: history),
+    "a session ends at its last restore point": (History, "exact", lambda _, id: replace(id, session="")),
+    "a primary that has gone back is believed": (Record, "gone_back", lambda record, node: record),
+    "forced quorum leaves no trace": (Record, "forced", lambda record, tag: record),
+    "a node believes a store that has gone back": (History, "revives", lambda history, known: False),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("rule", CARELESS)
+def test_each_careless_rule_loses_a_write(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(*CARELESS[rule])
+    with pytest.raises(copies_contents.Loss) as loss:
+        copies_contents.explore()
+    print(loss.value)

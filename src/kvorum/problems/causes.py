@@ -26,7 +26,7 @@ _OWN_CAUSE = re.compile(r"(disk|link|file-system|thin-pool|lvm|container-volume|
 """The codes about one part of one node or guest. Two failing disks have two causes."""
 _DATA_AT_RISK = re.compile(
     r"backup-(failed|overdue|missing|package-missing)"
-    r"|replication-failed|replica-(differed|outdated|not-in-sync|unannounced|kept-(doubted|differs|undone))"
+    r"|replication-failed|replica-(differed|outdated|not-in-sync|unannounced|kept)"
     r"|guest-disk-(failed|errors)"
     r"|ha-(unprotected|old-replica)|disk-(failing|silent|damaged|pool-degraded)|storage-full"
     r"|thin-pool-(broken|filling|metadata)|ceph-pool-filling|container-volume-errors|(nfs|smb)-mount-unsafe"

@@ -46,10 +46,8 @@ async def test_no_acknowledged_write_is_lost_when_the_target_and_then_the_source
         await pair.witness.sees_writes("n2")
         assert len(pair.witness.boots) == 2
     await pair.power("n1")
-    await pair.until("n1", f"pvesr copies {pair.vmid} | grep -q last-state")
-    await pair.until(
-        "n1", f"pvesr delete-copy {pair.vmid} $(pvesr copies {pair.vmid} | grep -o 'last-state-[0-9-]*')"
-    )
+    await pair.in_sync("n2")
+    assert "last-state" not in await pair.run("n1", "pvesr", "copies", str(pair.vmid))
 
 
 @pytest.mark.timeout(2400)

@@ -7,6 +7,7 @@ import os
 import resource
 from collections.abc import AsyncIterator
 
+import msgspec
 import pytest
 from guest_copies import OFF, cloned, copies, delete, power, recover, replicated
 from sync_world import World, running_world
@@ -16,6 +17,7 @@ from kvorum.guests import GuestManager, config_path, disk_ids
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.problems import find_problems
+from kvorum.replication.jobs import doubts
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.source import Sender
 from kvorum.storage import Storages
@@ -39,13 +41,13 @@ async def fail_over(cluster: ThreeNodes, lost: str, target: str) -> None:
 
 
 async def kept_problems(cluster: ThreeNodes) -> list[str]:
-    codes = set()
+    causes = set()
     for node in (cluster["n1"], cluster["n2"]):
         found = await find_problems(
             node.service(GuestManager).store, *map(node.service, (Storages, LastStates))
         )
-        codes |= {problem.code for problem in found}
-    return sorted(codes - {"replica-kept-space"})
+        causes |= {problem.values["cause"] for problem in found if problem.code == "replica-kept"}
+    return sorted(causes)
 
 
 async def test_a_replica_is_kept_after_a_doubt_or_a_difference_but_not_after_a_power_cut(
@@ -64,15 +66,15 @@ async def test_a_replica_is_kept_after_a_doubt_or_a_difference_but_not_after_a_p
 
     await cluster.write(100, 5)
     await primary.doubt(cluster["n1"].service(GuestManager).store, 100)
-    assert await kept_problems(cluster) == ["replica-kept-doubted"]
+    assert await kept_problems(cluster) == ["doubted"]
     await cluster.run_replication(100)
     name = await cluster["n1"].service(Sender).call(jobs(store)["100-0"], "keep")
     await cluster.write(100, 6)
     await cluster.run_replication(100)
-    assert await kept_problems(cluster) == ["replica-kept-differs", "replica-kept-doubted"]
+    assert await kept_problems(cluster) == ["differs", "doubted"]
     rows = await copies(cluster, ("last-state", "n2"), ("last-state", "n2"), kind="last-state")
     for newid, row in enumerate(rows, 101):
-        assert await cloned(cluster, row, newid) == (5 if row["copy"] == name else 8)
+        assert await cloned(cluster, row, newid) == (5 if row["copy"] == name else 8) and row["size"]
         await delete(cluster, row)
     assert await kept_problems(cluster) == []
 
@@ -88,6 +90,28 @@ async def test_a_failover_that_loses_nothing_leaves_nothing(world: World) -> Non
         await until(lambda: world.state.session and failover.read(cluster.store, 100) is None)
         await copies(cluster, kind="last-state")
         assert len(cluster[lost].images()) == 1
+
+
+async def test_a_stale_node_says_what_is_unknown_and_its_ids_outlast_the_seal(world: World) -> None:
+    cluster, store = world.cluster, world.cluster.store
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await world.add_job()
+    await power(cluster, "start")
+    await until(lambda: world.state.session)
+    await cluster.write(100, 8)
+    await cluster["n1"].kill()
+    membership = store.membership
+    store.set_membership(msgspec.structs.replace(membership, quorate=False, adoptable=True))
+    assert world.state.state == "unknown" and "in sync" not in world.state.text()
+    newest, *_, lost = await cluster.call("GET", "/kvorum/copies/100")
+    assert newest["newest"] and newest["remark"] == "ahead" and "may have newer data" in lost["note"]
+    question = await cluster.call("GET", "/kvorum/cluster/adopt")
+    assert f"VM 100: the newest known copy is {newest['copy']}" in question and "'n1' is unknown" in question
+    store.set_membership(membership)
+    await doubts.forget(store, ["n1"], "root@pam")
+    assert await cloned(cluster, newest, 101) == 8
+    await recover(cluster, newest, start=0, **OFF)
+    assert cluster.read(100) == 8
 
 
 async def test_deleting_a_last_state_spares_newer_disks_in_the_same_volume(three_nodes: ThreeNodes) -> None:
@@ -107,7 +131,7 @@ async def test_deleting_a_last_state_spares_newer_disks_in_the_same_volume(three
     for node in ("n2", "n1"):
         await cluster[node].boot()
     new, old = await copies(cluster, ("last-state", "n1"), ("last-state", "n1"), kind="last-state")
-    assert await kept_problems(cluster) == ["replica-kept-undone"]
+    assert await kept_problems(cluster) == ["undone"]
     await delete(cluster, old)
     rows = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["node"] == "n1"]
     assert [row["copy"] for row in rows] == [new["copy"]]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -15,6 +16,7 @@ from kvorum.cluster.methods.models import Expected
 from kvorum.core.errors import DeadlineExceeded
 from kvorum.interface import Context, Identity, Services
 from kvorum.replication.copies import primary
+from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.record import Copy, Record, Role, Sync
 from kvorum.replication.jobs.freshness import Mark, mark_path
 from kvorum.replication.jobs.freshness_reader import read_mark
@@ -42,6 +44,7 @@ async def test_the_absent_nodes_marks_and_sessions_are_forgotten(
         await store.transact([Write(path, msgspec.json.encode(data)) for path, data in files.items()])
     store.set_membership(replace(WRITABLE, quorate=False, adoptable=True))
     ctx, log = Context(store, Services(), Identity("root@pam"), Everything()), Lines()
+    ctx.services.add(Inventory, Mock(summaries=AsyncMock(return_value=[])))
 
     def force(*_: object) -> None:
         if not is_late:

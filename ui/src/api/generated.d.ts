@@ -1849,11 +1849,12 @@ export interface Answers {
       disks?: string;
       lacks?: string;
       note?: string;
-      remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra";
+      remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone";
       job?: string;
       origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
       primary?: 0 | 1;
       last?: 0 | 1;
+      newest?: 0 | 1;
       size?: number;
       recorded?: string;
     }>;
@@ -3379,7 +3380,7 @@ export interface Answers {
       phase?: "comparing" | "sending";
       remaining?: number;
       verified?: number;
-      replica_state?: "complete" | "behind" | "unusable";
+      replica_state?: "complete" | "behind" | "unusable" | "unknown";
       replica_text?: string;
       replica_unusable?: string;
       replica_neglect?: string;
@@ -3428,7 +3429,7 @@ export interface Answers {
       phase?: "comparing" | "sending";
       remaining?: number;
       verified?: number;
-      replica_state?: "complete" | "behind" | "unusable";
+      replica_state?: "complete" | "behind" | "unusable" | "unknown";
       replica_text?: string;
       replica_unusable?: string;
       replica_neglect?: string;

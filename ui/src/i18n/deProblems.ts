@@ -243,12 +243,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} ist mit ihrem Replikat auf {target} nicht synchron: {reason}.|So lange würde ein Failover Daten verlieren. Das Replikat holt auf, sobald die Ursache behoben ist.",
     "replica-not-removed":
       "Knoten {target} kann das Replikat des Jobs {job} nicht entfernen: {reason}.|Beheben Sie die Ursache. Der Knoten versucht es dann von selbst erneut.",
-    "replica-kept-doubted":
-      "{guest} fehlen möglicherweise Daten, die eine Kopie auf {target} hat: Es ist unklar, ob die aktuellen Disks von ihr abstammen.|Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
-    "replica-kept-differs":
-      "{guest} fehlen möglicherweise Daten, die eine Kopie auf {target} hat: Eine Prüfung hat einen Unterschied gefunden.|Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
-    "replica-kept-undone":
-      "{guest} fehlen möglicherweise Daten, die eine Kopie auf {target} hat: Der Gast hat sie benutzt, bevor der Cluster zu einer älteren Konfiguration zurückgekehrt ist.|Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
+    "replica-kept":
+      "{guest} fehlen möglicherweise Daten, die eine aufbewahrte Kopie auf {target} hat.|Die Liste der Kopien nennt den Grund. Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
     "replica-kept-space":
       "Storage {storage} auf {node} ist fast voll und enthält aufbewahrte Kopien von Gästen: {copies}.|Löschen Sie nicht mehr benötigte Kopien beim jeweiligen Gast unter Replikation.",
     "replica-unannounced":

@@ -159,6 +159,13 @@ export const deProtection: ProtectionText = {
       extra: "Der nächste Lauf ersetzt diese Kopie.",
       "in-sync":
         "Das Replikat ist synchron. Nur ein Klon verwendet stattdessen den letzten Wiederherstellungspunkt.",
+      ahead: "Das Replikat war synchron. Wie lange nach diesem Zeitpunkt noch, ist unbekannt.",
+      spare:
+        "Die Kopie hat keine eigenen Daten und wird gelöscht, sobald der Knoten wieder ein Replikat hat.",
+      doubted: "Aufbewahrt, weil unklar ist, ob die aktuellen Disks von ihr abstammen.",
+      differs: "Aufbewahrt, weil eine Prüfung einen Unterschied gefunden hat.",
+      undone:
+        "Die VM hat diese Disks benutzt, bevor der Cluster zu einer älteren Konfiguration zurückkehrte.",
       neglected: "Kein Job hält diese Kopie aktuell.",
     },
     isOff: (nodes, count) => `${nodes} ${count === 1 ? "ist" : "sind"} ausgeschaltet`,

@@ -122,12 +122,8 @@ export const enProblems = {
     "replica-not-verified": "The replica of {guest} on node {target} can't be verified: {reason}.|",
     "replica-outdated": "{guest} has no recent replica on node {target}: {reason}.|Run the job now.",
     "replica-not-in-sync": "{guest} is not in sync with its replica on node {target}: {reason}.|",
-    "replica-kept-doubted":
-      "{guest} may lack data that a copy on node {target} has: the present disks are not known to descend from it.|Check a clone of the copy. Then start from the copy, or delete it.",
-    "replica-kept-differs":
-      "{guest} may lack data that a copy on node {target} has: a verification has found a difference.|Check a clone of the copy. Then start from the copy, or delete it.",
-    "replica-kept-undone":
-      "{guest} may lack data that a copy on node {target} has: the guest used it before the cluster went back to an older configuration.|Check a clone of the copy. Then start from the copy, or delete it.",
+    "replica-kept":
+      "{guest} may lack data that a kept copy on node {target} has.|The list of copies says why. Check a clone of the copy. Then start from the copy, or delete it.",
     "replica-kept-space":
       "Storage {storage} on node {node} is nearly full, and has kept copies of guests: {copies}.|Delete those that you no longer need on the Replication tab of each guest.",
     "replica-unannounced":

@@ -97,7 +97,9 @@ export function Copies({ vmid, guest, cluster }: Props) {
                   {unseen.includes(row.node) && <div className="kv-bad">{p.offline}</div>}
                 </td>
                 <OriginCell row={row} />
-                <td className="kv-wide">{row.size ? bytes(row.size, language) : ""}</td>
+                <td className="kv-wide">
+                  {row.size ? `${row.kind === "last-state" ? "≤ " : ""}${bytes(row.size, language)}` : ""}
+                </td>
                 <td className="kv-acts">
                   <span>{actionsOf(row).map((action) => button(row, action))}</span>
                 </td>

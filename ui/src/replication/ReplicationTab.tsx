@@ -162,6 +162,8 @@ export function JobStateCell({ row, now }: { row: ReplicationRow; now: number })
       {sync && <div className={isOutOfSync(row) ? "kv-late" : undefined}>{sync}</div>}
       {state === "failed" ? (
         <span className="kv-bad">{row.error}</span>
+      ) : row.replica_state === "unknown" ? (
+        <span className="kv-late">{t.unknown}</span>
       ) : (
         showsRuns &&
         (state === "catching-up"

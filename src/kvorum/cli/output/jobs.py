@@ -84,6 +84,9 @@ def copies(value: object, presentation: Presentation) -> str:
         remarks = [f"{key} {row[key]}" for key in ("job", "lacks") if row.get(key)] + [row.get("note")]
         remarks += [f"has {', '.join(row['recorded'].split())}"] if row.get("recorded") else []
         remarks += ["the primary" * bool(row.get("primary") and row["kind"] != "primary")]
+        remarks += ["the newest known copy" * bool(row.get("newest"))]
+        if row["kind"] == "last-state" and row.get("size"):
+            remarks.append(f"takes up to {row['size'] / (1 << 20):.1f} MiB")
         remarks += ["may be the last copy" * bool(row.get("last"))]
         origin, said = _ORIGINS.get(row.get("origin"), "-"), "; ".join(filter(None, remarks))
         line = _COPY % (row.get("copy", "-"), row["kind"], row["node"], age, origin, said)

@@ -27,6 +27,8 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.jobs.doubts import shared_with
 from kvorum.store import Membership, Store
 from kvorum.store.node_versions import node_versions
 
@@ -58,11 +60,18 @@ class Adopt(Parameters):
 async def waiting_for(ctx: Context, p: NoParameters) -> str:
     """Get a sentence that says which offline nodes this node is waiting for, and when they were last seen.
 
-    If the online nodes have never met the offline nodes, the sentence has no names and no time.
+    If the online nodes have never met the offline nodes, the sentence has no names and no time. A line
+    follows for each guest with a copy on these nodes. It says which copy is the newest, and what is unknown.
 
     The call works only while this node is read-only because offline nodes may have newer changes.
     """
-    return _read_only_reason(ctx.store.membership)
+    return ".\n".join([_read_only_reason(ctx.store.membership), *await _copies(ctx)])
+
+
+async def _copies(ctx: Context) -> list[str]:
+    membership = ctx.store.membership
+    vmids = shared_with(ctx.store, {*membership.nodes} - {*membership.online})
+    return await ctx.service(Inventory).summaries(vmids) if vmids else []
 
 
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
@@ -80,7 +89,8 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
         )
 
     async def run(log: TaskLog) -> None:
-        log.line(f"this node is {reason}")
+        for line in (f"this node is {reason}", *await _copies(ctx)):
+            log.line(line)
         log.line(
             f"{who} gave up the changes that only the missing nodes have; the cluster continues with the "
             "configuration of this node"

@@ -64,6 +64,7 @@ class PrimaryGuard(Participant):
                 await self._keeper.release(vmid)
         if kind is Kind.START:
             await off_nodes.forget(store, [store.node])
+        if kind in (Kind.START, Kind.READ_DISKS):
             await self._keeper.tenures.note(vmid)
         if kind is Kind.MIGRATE and record is not None and record.primary == store.node:
             await self._keeper.tenures.end(vmid)

@@ -22,16 +22,18 @@ from kvorum.guests.disk_failures import DiskFailures
 from kvorum.interface import Peers
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.record import Record, Sync
 from kvorum.replication.copies.survey import DISKS, Holding, KeptCopy, Survey
 from kvorum.replication.jobs.config import jobs_of
 from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.replica import Point, Replica, same_guest, space
+from kvorum.replication.transfer.replica import Point, Replica, same_guest, sealed, space
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, identities
 from kvorum.storage.model import Stamp
 from kvorum.storage.renames import stamp_of
 
 ANSWER_S, FAILED_ANSWER_S = 10.0, 3.0
+SURVEYS_AT_ONCE = 8
 
 
 class Inventory:
@@ -80,8 +82,22 @@ class Inventory:
             vmid, owner, self._local_disks(config).keys(), jobs_of(store, vmid), holdings,
             set(membership.nodes) - set(membership.online), set(others) - holdings.keys(),
             off_nodes.may_run(store, vmid), primary.node_of(store, vmid) or _only_copy(owner, holdings),
-            time.time(), self._manager.type_of(vmid),
+            time.time(), self._manager.type_of(vmid), (primary.stored(store, vmid) or Record("")).ancestry,
+            not membership.quorate,
         )  # fmt: skip
+
+    async def summaries(self, vmids: Iterable[int]) -> list[str]:
+        """Returns the ``Survey.summary`` of each guest, or why it has none."""
+        turns = asyncio.Semaphore(SURVEYS_AT_ONCE)
+
+        async def summary(vmid: int) -> str:
+            try:
+                async with asyncio.timeout(2 * ANSWER_S), turns:
+                    return (await self.survey(vmid)).summary()
+            except (KvorumError, TimeoutError):
+                return f"{self._manager.label(vmid)}: its copies are unknown; see 'pvesr copies {vmid}'"
+
+        return await asyncio.gather(*map(summary, sorted(vmids)))
 
     async def doubt(self, vmid: int) -> str:
         """Returns why a copy of a guest may be its last one, or "" if it is safe to remove."""
@@ -118,22 +134,10 @@ class Inventory:
             needs = contents.Needs(
                 contents.read_identity(self._store, config), disks, contents.uuid_of(config), ids
             )
-        copies = [
-            KeptCopy(
-                id=point.id, kind="replica" if point is replica.newest else "restore-point", node=node,
-                at=point.at, job=replica.job, source=replica.source, identity=replica.identity,
-                volumes={key: (volume, point.snapshot) for key, volume in point.disks.items()},
-                is_foreign=needs is not None
-                and (not same_guest(replica, needs) or self._receiver.is_earlier(replica)),
-                is_outdated=needs is not None and _is_outdated(replica, point, needs),
-                size=size, is_extra=point.extra,
-                session=replica.last_session if point is replica.newest and self._is_in_sync(replica) else "",
-            )
-            for replica in replicas
-            for point, size in zip(replica.points, space(replica).values(), strict=True)
-        ]  # fmt: skip
+        copies = [copy for replica in replicas for copy in self._points(replica, needs)]
         for state in states:
             copy = _last_state_copy(state, node, needs, await self._last_states.vanished(state))
+            copy = msgspec.structs.replace(copy, is_spare=self._last_states.is_spare(state))
             if identities.is_earlier(self._store, vmid, state.identity, state.at):
                 copy = msgspec.structs.replace(copy, is_foreign=True)
             copies += [copy] if copy.volumes else []
@@ -155,11 +159,29 @@ class Inventory:
             copies=tuple(copies),
         )
 
-    def _is_in_sync(self, replica: Replica) -> bool:
-        record = primary.stored(self._store, replica.vmid)
-        return (
-            record is not None and record.find(self._store.node, replica.job).session == replica.last_session
+    def _points(self, replica: Replica, needs: contents.Needs | None) -> list[KeptCopy]:
+        """Returns a replica's restore points. A session's content has the id that its seal will have."""
+        store, base = self._store, replica.newest if replica.session else None
+        sync = (primary.stored(store, replica.vmid) or Record("")).find(store.node, replica.job).sync
+        sync = sync if sync is not None and sync.session == replica.last_session else Sync("", {})
+        session = sync.session if sync.until is None and store.membership.quorate else ""
+        is_foreign = needs is not None and (
+            not same_guest(replica, needs) or self._receiver.is_earlier(replica)
         )
+        replica = sealed(replica, sync.until or 0.0) if base else replica
+        return [
+            KeptCopy(
+                id=point.id, kind="replica" if point is replica.newest else "restore-point", node=store.node,
+                at=point.at, job=replica.job, source=replica.source, identity=replica.identity,
+                volumes={key: (volume, point.snapshot) for key, volume in point.disks.items()},
+                is_foreign=is_foreign, is_outdated=needs is not None and _is_outdated(replica, point, needs),
+                size=size, is_extra=point.extra, state=point.state_with(),
+                session=session if point is replica.newest else "",
+                base=base.id if base and point is replica.newest else "",
+                is_ahead=point.id == point.session and not sync.until,
+            )
+            for point, size in zip(replica.points, space(replica).values(), strict=True)
+        ]  # fmt: skip
 
     def _unlisted(
         self, vmid: int, disks: Mapping[str, str], replicas: Iterable[Replica], states: Iterable[LastState]
@@ -228,5 +250,6 @@ def _last_state_copy(state: LastState, node: str, needs: contents.Needs | None, 
     is_foreign = needs is not None and bool(state.uuid) and state.uuid != needs.uuid
     return KeptCopy(
         id=state.snapshot, kind="last-state", node=node, at=state.at, job=state.job, source=node,
-        volumes=volumes, is_foreign=is_foreign, identity=state.identity,
+        volumes=volumes, is_foreign=is_foreign, identity=state.identity, size=state.size,
+        reason=state.reason, state=state.state,
     )  # fmt: skip

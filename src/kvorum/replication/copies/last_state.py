@@ -233,7 +233,8 @@ class LastStates(Keeper):
         if left := {key: name for key, name in (await self._old_disks(record)).items() if name not in in_use}:
             # With forced quorum, the VM may have gone on here without the others' knowledge.
             tenure = (await self.tenures.all()).get(vmid)
-            state = record.state if tenure is not None and self._is_contained(vmid, tenure.state) else None
+            is_known = tenure is not None and self._is_contained(vmid, tenure.history.state())
+            state = record.state if is_known else None
             await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state))
 
     async def _end_tenure(self, vmid: int, job: str, failovers: Iterable[Failover]) -> None:
@@ -290,6 +291,10 @@ class LastStates(Keeper):
         taken |= {each.last_state for each in failover.of(self._manager.store, vmid)}
         return next(name for name in map(last_state_name, itertools.count(at)) if name not in taken)
 
+    def is_spare(self, state: LastState) -> bool:
+        """Returns whether a last state is a former primary of which the present one has all writes."""
+        return not state.point and self._is_contained(state.vmid, state.state)
+
     def _is_contained(self, vmid: int, state: State | None) -> bool:
         return relation(primary.history(self._manager.store, vmid), state) is Relation.CONTAINED
 
@@ -309,7 +314,7 @@ class LastStates(Keeper):
         """Forget a last state's whole volumes, because the VM now writes to them."""
         for state in await self.of(vmid):
             if state.snapshot == snapshot and state.volumes:
-                rest = msgspec.structs.replace(state, unchanged_volumes={})
+                rest = msgspec.structs.replace(state, unchanged_volumes={}, reason="")
                 await durable.in_thread(self._intent(state).write, rest)
             elif state.snapshot == snapshot:
                 await durable.in_thread(self._intent(state).remove)
@@ -329,8 +334,8 @@ class LastStates(Keeper):
         """
         store, vmid, job = self._manager.store, request.vmid, request.job
         for state in await self.of(vmid):
-            is_spare = state.job == job and not state.point and not self._receiver.replicas.is_held(job)
-            if is_spare and request.state is not None and self._is_contained(vmid, state.state):
+            is_free = state.job == job and not self._receiver.replicas.is_held(job)
+            if is_free and self.is_spare(state):
                 await self._receiver.stop_serving(job)
                 async with primary.removing(store, vmid, state.snapshot, request.source):
                     await self._remove(state, DaemonLog())

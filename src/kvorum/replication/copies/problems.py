@@ -39,13 +39,13 @@ async def find_problems(store: Store, storages: Storages, last_states: LastState
 
 def _own_data(registry: Registry, vmid: int, node: str, reason: str) -> Problem:
     return Problem(
-        code=f"replica-kept-{reason}",
+        code="replica-kept",
         severity=Severity.WARNING,
         object=Object.guest(vmid),
         message=f"{registry.label(vmid)} may lack data that a copy on node {node} has: {REASONS[reason]}.",
         remedy=f"Find the copy with 'pvesr copies {vmid}', and check a clone of it. "
         "Then recover it or delete it.",
-        values={"vmid": vmid, "target": node},
+        values={"vmid": vmid, "target": node, "cause": str(reason)},
     )
 
 

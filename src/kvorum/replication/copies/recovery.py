@@ -148,7 +148,7 @@ class Recoveries:
             self._receiver.exclusive(copy.job),
         ):
             file = self._manager.registry.find_file(vmid)
-            copy = await self.find(vmid, await self._id_after_seal(copy))
+            copy = await self.find(vmid, copy.id)
             survey = await self.permit(vmid, copy, confirmed=confirmed)
             if file is None:
                 raise ReplicationError(f"VM {vmid} no longer exists")
@@ -163,11 +163,13 @@ class Recoveries:
                 survey = await self._permit_in_epoch(vmid, copy, epoch, confirmed=confirmed)
                 await self._switch_to(file, survey, copy, local, epoch, operation, who, log)
 
-    async def _id_after_seal(self, copy: KeptCopy) -> str:
-        """A replica stands for its present content, which has become a newer point when its session ended."""
-        replica = await self._receiver.replicas.current(copy.job) if copy.kind == "replica" else None
-        newest = replica.newest if replica is not None else None
-        return newest.id if newest is not None and newest.session else copy.id
+    async def for_clone(self, vmid: int, copy: KeptCopy) -> KeptCopy:
+        """Returns a copy that can be read. For a replica that is in sync, that is its last restore point."""
+        if copy.base and copy.session:
+            return await self.find(vmid, copy.base)
+        if copy.base:
+            await self._receiver.end(copy.job)
+        return copy
 
     async def _permit_in_epoch(
         self, vmid: int, copy: KeptCopy, epoch: int | None, *, confirmed: bool
@@ -195,7 +197,9 @@ class Recoveries:
     ) -> LocalCopy:
         """Returns volumes with a copy's data. New ones are removed afterwards, unless the guest has them."""
         if copy.kind == "replica":
-            replica, _ = await asyncio.to_thread(self._receiver.replicas.point, copy.job, copy.id)
+            replica, _ = await asyncio.to_thread(
+                self._receiver.replicas.point, copy.job, copy.base or copy.id
+            )
             return LocalCopy.of_replica(replica)
         disks = {}
         for key, (name, snapshot) in copy.volumes.items():

@@ -86,6 +86,16 @@ class History(msgspec.Struct, frozen=True, omit_defaults=True):
         ids, id = [(each.epoch, each.tag) for each in self.timelines], (state.epoch, state.tag)
         return self.timelines[ids.index(id) :] if id in ids else ()
 
+    def position(self, state: State) -> tuple[int, int, bool]:
+        """Returns a key that sorts a state after its ancestors."""
+        state = self.exact(state)
+        return state.epoch, state.count, bool(state.session)
+
+    def revives(self, known: History) -> bool:
+        """Returns whether this history has an ancestor that the same disks had lost in ``known``."""
+        whole = (each for each in self.timelines if each.until is None and each.epoch <= known.epoch)
+        return any(each not in known.timelines for each in whole)
+
     def branched(self, state: State | None) -> History:
         """Returns the history of a primary that goes on from ``state``, or from disks of unknown origin."""
         if state is None:
@@ -122,7 +132,7 @@ def ranks(history: History, states: Sequence[State]) -> list[int]:
     def key(state: State) -> tuple[int, int, int, bool]:
         rivals = (other for other in exact if other != state)
         above = sum(relation(history, state, other) is Relation.CONTAINED for other in rivals)
-        return -above, state.epoch, state.count, bool(state.session)
+        return -above, *history.position(state)
 
     exact = [history.exact(state) for state in states]
     keys = [key(state) for state in exact]

@@ -14,6 +14,8 @@ from typing import Literal
 import msgspec
 
 from kvorum.core.guest_types import GuestType
+from kvorum.replication.copies.record import NO_HISTORY
+from kvorum.replication.copies.states import History, State
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import Job
 from kvorum.storage.model import Stamp
@@ -65,13 +67,22 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     identity: str = ""
     """The identity of the copy's guest (``storage.identities``), if the copy carries one."""
     size: int = 0
-    """Roughly the number of bytes that the deletion of an earlier restore point frees; else 0."""
+    """Roughly what the deletion of an earlier restore point frees, or the data of a last state, in bytes."""
     stamps: Mapping[str, Stamp] = {}
     """The stamps of a set of disks, by key. Kvorum 0.3 sends none."""
     is_extra: bool = False
     """Whether the job's next run replaces this restore point (``Point.extra``)."""
     session: str = ""
     """The session in which the replica is in sync. A guest then starts from its present content."""
+    state: State | None = None
+    base: str = ""
+    """For the content of a session that has no seal yet: the id of the restore point before it."""
+    is_ahead: bool = False
+    """Whether the copy has a session's writes, which may be later than ``at``."""
+    reason: str = ""
+    """The ``Reason`` of a last state."""
+    is_spare: bool = False
+    """Whether a last state has nothing of its own, and goes when its node has a replica again."""
 
     @property
     def storages(self) -> frozenset[str]:
@@ -80,7 +91,7 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
 
     def describe(self, now: float) -> str:
         """Returns a phrase such as ``the replica on node 'n2', which is 80 s old``."""
-        age = f", which is {span(max(0.0, now - self.at))} old" if self.at else ""
+        age = f", which is {'at most ' * self.is_ahead}{span(max(0.0, now - self.at))} old" if self.at else ""
         age = ", which is in sync" if self.session else age
         return f"the {_NAMES[self.kind]} on node '{self.node}'{age}"
 
@@ -121,6 +132,9 @@ class Survey:
     """The node that has the guest's primary."""
     now: float
     type: GuestType = GuestType.VM
+    history: History = NO_HISTORY
+    is_stale: bool = False
+    """Whether the store is read-only, so that the offline nodes may have gone on."""
 
     @property
     def label(self) -> str:
@@ -137,7 +151,36 @@ class Survey:
             if copy.kind != "disks" or not copy.node == self.owner == self.primary
             if not self.shared_files(copy)
         ]
-        return sorted(found, key=lambda copy: (copy.is_foreign, -self._time(copy), copy.node))
+        found.sort(key=lambda copy: (copy.is_foreign, -self._time(copy), copy.node))
+        # Times place only the copies without an id. The others take their places in the order of their ids.
+        known = {place: copy.state for place, copy in enumerate(found) if copy.state and not copy.is_foreign}
+        ordered = iter(sorted(known, key=lambda place: self.history.position(known[place]), reverse=True))
+        return [found[next(ordered) if place in known else place] for place in range(len(found))]
+
+    @property
+    def newest(self) -> KeptCopy | None:
+        """The best copy to start from while the primary's node gives no answer."""
+        usable = (copy for copy in self.copies if not copy.is_foreign and self.primary not in self.holdings)
+        return min(usable, key=lambda copy: copy.kind != "replica" or copy.is_outdated, default=None)
+
+    def unknown(self, node: str) -> str:
+        """Returns a clause that says what a node without an answer may have, or "" if the record knows it."""
+        if node != self.primary:
+            return f"the {self.type.noun} may have moved there, and have newer data" if self.is_stale else ""
+        is_in_sync = any(copy.session for copy in self.copies)
+        return "" if is_in_sync else "it has the primary, which may have newer data"
+
+    def summary(self) -> str:
+        """Returns a line that says which copy is the newest, and what is unknown."""
+        if self.primary in self.holdings:
+            best = f"its disks on node '{self.primary}' are the newest known copy, and it will use them"
+        elif (copy := self.newest) is not None:
+            best = f"the newest known copy is {copy.id}, {copy.describe(self.now)}"
+        else:
+            best = "no online node has a copy"
+        absent = sorted({*self.offline, *self.silent})
+        doubts = [f"node '{node}' is unknown: {clause}" for node in absent if (clause := self.unknown(node))]
+        return "; ".join([f"{self.label}: {best}", *doubts])
 
     @property
     def primary_disks(self) -> KeptCopy | None:

@@ -22,7 +22,7 @@ from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.gate import Kind
 from kvorum.replication.copies import primary
-from kvorum.replication.copies.states import State
+from kvorum.replication.copies.states import History
 from kvorum.replication.transfer.contents import read_shared_storages, uuid_of
 from kvorum.storage import identities
 
@@ -35,8 +35,8 @@ class Tenure(msgspec.Struct, frozen=True, kw_only=True):
     vmid: int
     volumes: Mapping[str, str]
     """The volume of each replicated disk, by key."""
-    state: State | None
-    """The beginning of the latest timeline that this node knew."""
+    history: History
+    """The ancestors of these volumes."""
     config: str
     uuid: str
     identity: str
@@ -61,7 +61,8 @@ class Tenures:
     async def note(self, vmid: int) -> bool:
         """Update the note of a guest that is here with its primary. Returns ``False`` if that has to wait.
 
-        A migration has no note, because it looks after the disks that it leaves behind.
+        A migration has no note, because it looks after the disks that it leaves behind. Raises
+        ``KvorumError``.
         """
         store, registry, notes = self._store, self._manager.registry, await self.all()
         async with self._locks[vmid]:
@@ -71,8 +72,10 @@ class Tenures:
             busy = self._manager.gate.busy(vmid)
             if registry.lock(vmid) == "migrate" or (busy is not None and busy.kind is Kind.MIGRATE):
                 return False
+            if (old := notes.get(vmid)) is not None and record.history.revives(old.history):
+                await primary.doubt(store, vmid)  # the store has forgotten that these disks have gone back
             try:
-                old, new = notes.get(vmid), self._present(vmid, record.history.state())
+                new = self._present(vmid, primary.history(store, vmid))
                 if old is None or msgspec.structs.replace(old, config=new.config) != new:
                     await durable.in_thread(self._intent(vmid).write, new)
                     notes[vmid] = new
@@ -93,7 +96,7 @@ class Tenures:
                     ) from error
                 del notes[vmid]
 
-    def _present(self, vmid: int, state: State | None) -> Tenure:
+    def _present(self, vmid: int, history: History) -> Tenure:
         store, registry = self._store, self._manager.registry
         config = registry.config(vmid)
         volumes = {
@@ -102,8 +105,8 @@ class Tenures:
             if disk.flag("replicate", True) and not is_foreign(vmid, disk)
         }
         return Tenure(
-            vmid=vmid, volumes=volumes, state=state, config=registry.file(vmid).text, uuid=uuid_of(config),
-            identity=identities.token_of(store, vmid),
+            vmid=vmid, volumes=volumes, history=history, config=registry.file(vmid).text,
+            uuid=uuid_of(config), identity=identities.token_of(store, vmid),
         )  # fmt: skip
 
     def _intent(self, vmid: int) -> Intent[Tenure]:

@@ -30,7 +30,7 @@ DOWNGRADE_S = 5.0
 
 def has_claims(store: Store, nodes: Collection[str]) -> bool:
     """Returns whether ``forget`` has work to do."""
-    return bool(_marks(store, nodes) or _shared_with(store, nodes))
+    return bool(_marks(store, nodes) or shared_with(store, nodes))
 
 
 async def forget(store: Store, nodes: Collection[str], who: str) -> list[int]:
@@ -44,7 +44,7 @@ async def forget(store: Store, nodes: Collection[str], who: str) -> list[int]:
         marks = _marks(store, nodes)
         for vmid, mark in marks.items():
             edit.write(mark_path(vmid), msgspec.json.encode(msgspec.structs.replace(mark, until=0.0)))
-        for vmid in _shared_with(store, nodes):
+        for vmid in shared_with(store, nodes):
             primary.apply(edit, vmid, without_nodes)
         return sorted({*marks, *_in_sync(store, nodes)})
 
@@ -82,7 +82,8 @@ def _in_sync(store: Store, nodes: Collection[str]) -> list[int]:
     return [vmid for vmid, each in records if each is not None and each.in_sync and each.primary in nodes]
 
 
-def _shared_with(store: Store, nodes: Collection[str]) -> list[int]:
+def shared_with(store: Store, nodes: Collection[str]) -> list[int]:
+    """Returns the guests that have their primary or another copy on one of these nodes."""
     records = ((vmid, primary.stored(store, vmid)) for vmid in primary.vmids(store))
     return [
         vmid for vmid, each in records if each and {each.primary, *(c.node for c in each.copies)} & {*nodes}

@@ -120,6 +120,8 @@ class Freshness:
     """The state of a synchronous job."""
     catching_up: int | None = None
     """How far the job is, in percent, while it makes up for its target's absence. ``error`` is then old."""
+    is_unknown: bool = False
+    """Whether the replica lacked nothing when this node last had quorum. The guest may have gone on since."""
     type: GuestType = GuestType.VM
 
     @property
@@ -139,7 +141,9 @@ class Freshness:
 
     @property
     def state(self) -> str:
-        """``complete``, ``behind`` or ``unusable``."""
+        """``complete``, ``behind``, ``unusable`` or ``unknown``."""
+        if self.is_unknown:
+            return "unknown"
         return "complete" if self.loses_nothing else "behind" if self.usable else "unusable"
 
     @property
@@ -159,6 +163,8 @@ class Freshness:
         until = time.time() if until is None else until
         if not self.usable:
             text = f"the replica is unusable, because {self.unusable_text}"
+        elif self.is_unknown:
+            text = "what the replica lacks is unknown, because this node may have missed changes"
         elif self.session:
             text = "the replica is in sync, so a failover loses nothing"
         elif self.is_marked:
@@ -197,6 +203,8 @@ class Guest:
     type: GuestType = GuestType.VM
     catching_up: Mapping[str, int] = field(default_factory=dict)
     """See ``Freshness.catching_up``, by job."""
+    is_stale: bool = False
+    """Whether the store is read-only, so that it may lack the withdrawal of a mark or a session."""
 
 
 def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
@@ -215,7 +223,11 @@ def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
                 f"job {id} now replicates to node {targets[id]}" if id in targets else f"job {id} was deleted"
             )
             states.append(replace(_replica(guest, id, node), neglect=Neglect.NO_JOB, neglect_text=text))
-    return tuple(states)
+    return tuple(_unknown(state) if guest.is_stale and state.loses_nothing else state for state in states)
+
+
+def _unknown(state: Freshness) -> Freshness:
+    return replace(state, is_unknown=True, is_marked=False, session="", sync=None)
 
 
 def _replica(guest: Guest, job: str, node: str) -> Freshness:

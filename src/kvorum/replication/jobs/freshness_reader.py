@@ -89,7 +89,7 @@ class FreshnessReader:
                 read_mark(store, vmid), errors, online,
                 announcement.refusals(store, vmid) if has_refusals else {}, primary.stored(store, vmid),
                 reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {}, type,
-                catch_ups.get(node, {}),
+                catch_ups.get(node, {}), is_stale=not store.membership.quorate,
             )  # fmt: skip
             found[vmid] = judge(guest, now)
         return found

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import Annotated, Literal, NotRequired, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict, cast
 
 import msgspec
 from pydantic import Field, field_validator
@@ -45,7 +45,7 @@ from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, ri
 from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Recoveries
-from kvorum.replication.copies.survey import DISKS, KeptCopy, Survey
+from kvorum.replication.copies.survey import DISKS, REASONS, KeptCopy, Survey
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
@@ -133,14 +133,19 @@ class DeleteParameters(CopyOrJobParameters):
 
 
 Origin = Literal["primary", "job", "former-job", "set-aside", "failover", "left"]
-Remark = Literal["present", "foreign", "orphaned", "outdated", "neglected", "in-sync", "extra"]
+Remark = Literal[
+    "present", "foreign", "orphaned", "outdated", "neglected", "in-sync", "extra",
+    "ahead", "spare", "doubted", "differs", "undone",
+]  # fmt: skip
 
 
 class CopyRow(TypedDict):
     """A copy of a VM's disks. ``lacks`` has the keys of missing disks, and the word ``snapshots``.
 
     ``primary`` marks the VM's present disks, and ``last`` a copy that is deleted only with ``force``.
-    ``size`` is roughly the number of bytes that the deletion of an earlier restore point frees.
+    ``size`` is roughly the number of bytes that the deletion of an earlier restore point frees. For a last
+    state, it is all its data, of which a snapshot shares some with its volume. While the primary's node does
+    not answer, ``newest`` marks the best copy to start from.
     For a node that does not answer, ``recorded`` names its replicas and last states.
     """
 
@@ -157,6 +162,7 @@ class CopyRow(TypedDict):
     origin: NotRequired[Origin]
     primary: NotRequired[bool]
     last: NotRequired[bool]
+    newest: NotRequired[bool]
     size: NotRequired[int]
     recorded: NotRequired[str]
 
@@ -193,13 +199,16 @@ async def copies(ctx: Context, p: ListParameters) -> list[CopyRow]:
     survey, config = await inventory.survey(p.vmid), inventory.config(p.vmid)
     announced = FreshnessReader(ctx.store).copies().get(p.vmid, {})
     rows: list[CopyRow] = []
+    newest = survey.newest
     for copy in survey.copies:
         if not rights.may_use(ctx, p.vmid, copy, "VM.Audit"):
             continue
-        same = (each for each in announced.get(copy.node, ()) if (each.job, each.at) == (copy.job, copy.at))
+        same = (each for each in announced.get(copy.node, ()) if each.job == copy.job)
         ids = b"".join(each.snapshots for each in same if copy.kind == "replica")
         loses = config is not None and tree.snapshots(config).keys() - carried.announced(config, ids)
         rows.append(_row(survey, copy, lacks_snapshots=bool(loses)))
+        if copy is newest:
+            rows[-1]["newest"] = True
     if p.primary and survey.disks and not any(row.get("primary") for row in rows):
         rows.append(_primary_row(survey))
     unknown = (("offline", survey.offline), ("does not answer", survey.silent))
@@ -207,6 +216,8 @@ async def copies(ctx: Context, p: ListParameters) -> list[CopyRow]:
     for note, nodes in unknown:
         for node in sorted(nodes):
             row: CopyRow = {"kind": "unknown", "node": node, "note": note}
+            if survey.is_stale and survey.disks:
+                row["note"] = f"{note}; {survey.unknown(node)}"
             names = [each.name for each in record.copies if each.node == node] if record else []
             rows.append(row | {"recorded": " ".join(names)} if names else row)
     return rows
@@ -223,6 +234,10 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
         row |= {"remark": "foreign", "note": f"of an earlier {survey.type.noun} with this id"}
     elif not survey.owner:
         row |= {"remark": "orphaned", "note": "the VM no longer exists"}
+    elif copy.reason in REASONS:
+        row |= {"remark": cast(Remark, copy.reason), "note": f"kept, because {REASONS[copy.reason]}"}
+    elif copy.is_spare:
+        row |= {"remark": "spare", "note": "has no data of its own, and goes when this node has a replica"}
     elif copy.is_outdated:
         row |= {"remark": "outdated", "note": "from before a failover, a restore or a change of disks"}
     elif origin in ("former-job", "set-aside"):
@@ -230,6 +245,8 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     elif copy.session:
         row |= {"remark": "in-sync", "note": "in sync; only a clone uses its last restore point"}
         row["time"] = int(survey.now)
+    elif copy.is_ahead:
+        row |= {"remark": "ahead", "note": "was in sync; it is unknown how long after this time"}
     elif copy.is_extra:
         row |= {"remark": "extra", "note": "kept until the next run"}
     if copy.size:
@@ -243,7 +260,7 @@ def _origin(survey: Survey, copy: KeptCopy) -> Origin:
     if copy.kind == "disks":
         return "primary" if is_primary(survey, copy) else "left"
     if copy.kind == "last-state":
-        return "failover"
+        return "set-aside" if copy.reason else "failover"
     if has_job(survey, copy.job, copy.node):
         return "job"
     return "set-aside" if int(copy.job.partition("-")[2]) >= ASIDE else "former-job"
@@ -359,6 +376,7 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     rights.require(ctx, vmid, copy, "VM.Clone")
     rights.require_mounting(ctx, vmid, copy)
     if copy.kind in ("replica", "restore-point"):
+        copy = await ctx.service(Recoveries).for_clone(vmid, copy)
         _, original = await clone.of_point(replicas, copy.job, copy.id)
     else:
         original = await ctx.service(Recoveries).original(vmid, copy.id)

@@ -95,7 +95,7 @@ StatusRow = Annotated[
             "phase": Literal["comparing", "sending"] | None,
             "remaining": int | None,
             "verified": int | None,
-            "replica_state": Literal["complete", "behind", "unusable"] | None,
+            "replica_state": Literal["complete", "behind", "unusable", "unknown"] | None,
             "replica_text": str | None,
             "replica_unusable": str | None,
             "replica_neglect": str | None,

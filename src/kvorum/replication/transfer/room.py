@@ -94,7 +94,10 @@ class Room:
         return next(filter(None, reasons), "")
 
     def _error(self, reason: str) -> NoSpace:
-        return NoSpace(f"the replica does not fit: {reason}; free some space there, or enlarge the storage")
+        return NoSpace(
+            f"the replica does not fit: {reason}; free some space there, or enlarge the storage; "
+            "'qm disk leftovers' there lists the kept copies"
+        )
 
 
 async def forecast(
