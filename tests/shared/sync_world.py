@@ -136,11 +136,14 @@ class World:
         node, target = self.cluster.node_of(100), self.state.node
         guest = self.cluster[node].service(GuestManager).require_running(100)
         await guest.pause()
-        for key, (name, _) in self.replica(target).volumes.items():
-            disk = self.cluster.config(100).disks[key].volume
-            assert disk is not None
-            images = self.cluster.image(node, disk), self.cluster.image(target, VolumeId.parse(name))
-            subprocess.run(["qemu-img", "compare", "-U", *images], check=True, capture_output=True)
+        receiver = self.cluster[target].service(Receiver)
+        async with receiver.exclusive(JOB, while_served=True):
+            await receiver.sessions.settle(JOB)  # during a run, overlays have the latest writes
+            for key, (name, _) in self.replica(target).volumes.items():
+                disk = self.cluster.config(100).disks[key].volume
+                assert disk is not None
+                images = self.cluster.image(node, disk), self.cluster.image(target, VolumeId.parse(name))
+                subprocess.run(["qemu-img", "compare", "-U", *images], check=True, capture_output=True)
         await guest.resume()
 
 

@@ -51,6 +51,9 @@ class FakeVolumes(Volumes):
         self.blocks[volume] = [0] * size_bytes
         return volume
 
+    def takes_replicas(self, storage: str) -> bool:
+        return True
+
     async def exists(self, volume: str) -> bool:
         return volume in self.blocks
 

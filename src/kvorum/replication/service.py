@@ -13,6 +13,7 @@ from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.spent_points import SpentPoints
 from kvorum.replication.jobs import doubts
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.runner import Runner
@@ -39,6 +40,7 @@ async def running(
     last_states: LastStates,
     sessions: Sessions,
     verifier: Verifier,
+    spent: SpentPoints,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
     checked = asyncio.Event()
@@ -57,6 +59,8 @@ async def running(
         keep_running("failovers", announce),
         keep_running("restore points", lambda: receiver.watch_points(checked)),
         keep_running("replica volumes", receiver.watch_volumes),
+        keep_running("space of replicas", receiver.watch_reserve),
+        keep_running("spent restore points", spent.run),
         keep_running("disk ids", lambda: follow_hand_edits(store)),
         keep_running("lost nodes", inventory.run),
         keep_running("copies", keeper.run),

@@ -193,6 +193,7 @@ from kvorum.replication.copies.last_state import FailoverClaims, LastStateClaims
 from kvorum.replication.copies.primary import PrimaryClaims
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.recovery import Recoveries
+from kvorum.replication.copies.spent_points import SpentPoints
 from kvorum.replication.copies.tenures import Tenures
 from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.boot_tests import BootTests
@@ -651,7 +652,9 @@ def _replication(
         storages,
         replicas,
         base.services.get(Renames),
-        SessionHost(store, storages, replicas, manager.starter.resources, folder / "sessions"),
+        SessionHost(
+            store, storages, replicas, manager.starter.resources, folder / "sessions", state / "overlays"
+        ),
         folder,
         is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
         before_run=lambda request: last_states.before_run(request),
@@ -704,6 +707,7 @@ def _replication(
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
+    spent = add(SpentPoints, SpentPoints(manager, storages, replicas))
     part = replication_service.running(
         store,
         runner,
@@ -716,6 +720,7 @@ def _replication(
         last_states,
         sessions,
         _verifier(base),
+        spent,
     )
     _watch_replicas(base, notifications.conditions)
     add(Deletion, Deletion(manager, storages, receiver, inventory, last_states))

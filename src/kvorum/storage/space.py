@@ -50,6 +50,11 @@ class Need:
     """Whether the operation ends by removing the volume's predecessor from the same storage."""
 
 
+def reserve_bytes(status: StorageStatus) -> int:
+    """Returns how much of a storage must stay free."""
+    return min(int(status.total * RESERVE_FRACTION), status.max_reserve)
+
+
 def shortage(
     status: StorageStatus,
     needed_bytes: int,
@@ -65,7 +70,7 @@ def shortage(
     back at its end (``replaces``) leaves a quarter of that. ``promised_bytes`` is what other operations have
     yet to write. A storage of unknown size takes anything.
     """
-    reserve = min(int(status.total * RESERVE_FRACTION), status.max_reserve) // (4 if replaces else 1)
+    reserve = reserve_bytes(status) // (4 if replaces else 1)
     if not status.total or needed_bytes + promised_bytes + reserve <= status.avail:
         return ""
     has = f"storage '{storage}' on node '{node}' has {_size(status.avail)} free"

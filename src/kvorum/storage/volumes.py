@@ -240,6 +240,13 @@ class Volumes:
         """Returns a clause that says why a volume must stay as it is, or ""."""
         return frozen(self._claimants, volume)
 
+    async def holders(self, storage: str, labels: Collection[str]) -> list[str]:
+        """Returns the holders of some types of claims on a storage's volumes. Accesses no storage."""
+        claims = [
+            claim for each in self._claimants if each.label in labels for claim in await each.claims(())
+        ]
+        return sorted({claim.holder for claim in claims if claim.name.startswith(f"{storage}:")})
+
     def check_storage_unfrozen(self, storage: str) -> None:
         """Raise ``StorageError`` if a storage must stay, because it has frozen volumes."""
         for claimant in self._claimants:

@@ -374,7 +374,7 @@ async def test_points_in_time_work_in_sync_and_survive_a_release(pair: Pair) -> 
     await pair.assert_equal()
 
 
-async def test_the_server_takes_snapshots_while_it_serves_and_outlives_the_daemon(pair: Pair) -> None:
+async def test_the_server_outlives_the_daemon(pair: Pair) -> None:
     await pair.start()
     first = await pair.join()
     await pair.counts_on()
@@ -382,19 +382,13 @@ async def test_the_server_takes_snapshots_while_it_serves_and_outlives_the_daemo
     server = ReplicaServer.attach(pair.world.root / "server")
     assert server is not None and server.endpoint == first.endpoint and server.keys == {"scsi0"}
     pair.servers = [server]
-    before = await pair.flushed()
-    for name in ("old", "new"):
-        await server.snapshot(server.keys, name)
     await server.flush(pair.replicas.values())
-    after = await pair.flushed()
-    await server.delete_snapshot(server.keys, "old")
     await pair.counts_on()
     async with pair.guest.monitor.listen("STOP") as pauses:
         await pair.graph.release(orderly=True)
         assert pauses.queue.empty()
     await server.stop()
     assert ReplicaServer.attach(pair.world.root / "server") is None
-    assert before <= pair.highest("scsi0", "new") <= after + 1
 
 
 async def test_only_a_guest_that_was_started_in_the_mode_can_join(pair: Pair) -> None:

@@ -24,6 +24,7 @@ from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources
 from kvorum.guests.qemu.process import AWAIT_DAEMON, Process, start_time
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.synchronous.nodes import Endpoint, export_name
+from kvorum.guests.synchronous.overlays import OVERLAY, VIEW, OverlayGraph, overlay_node, view_node
 from kvorum.storage import Source, has_file, supports_guest_direct_io
 
 READY_S = 30.0
@@ -35,6 +36,8 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     started: int
     endpoint: Endpoint
     qcow2: frozenset[str]
+    overlays: storage_daemon.Nodes = {}
+    """The options of each image's overlay. A storage daemon of Kvorum 0.4 has none."""
 
 
 class ReplicaServer:
@@ -43,7 +46,8 @@ class ReplicaServer:
     def __init__(self, folder: Path, record: _Record, process: Process) -> None:
         self.endpoint = record.endpoint
         self.keys = record.qcow2
-        """The disks whose snapshots the storage daemon takes."""
+        """The disks with qcow2 images."""
+        self.has_overlays = record.overlays.keys() == record.qcow2
         self.process = process
         self._folder = folder
         self._record = record
@@ -60,11 +64,13 @@ class ReplicaServer:
         secure: bool = True,
         key: str = "",
         inactive: Collection[str] = (),
+        overlays: Mapping[str, Path] | None = None,
     ) -> ReplicaServer:
         """Serve ``images``, by disk key, under a new session id. Raises ``KvorumError``.
 
         ``folder`` is for this replica alone, and must vanish with a reboot. An earlier server in it is ended.
         Without a ``key`` for TLS, a new one is made. The ``inactive`` images are as after ``set_active``.
+        ``overlays`` has an existing file for each qcow2 image, which ``graph`` needs.
         """
         if (earlier := cls.attach(folder)) is not None:
             await earlier.stop()
@@ -78,13 +84,15 @@ class ReplicaServer:
                 key=(key or secret.new_key()) if secure else "", disks=tuple(images),
             )  # fmt: skip
             fds = (listener.fileno(), control.fileno())
-            nodes, objects = await durable.in_thread(_prepare, folder, endpoint, images, inactive)
-            arguments = await storage_daemon.command(nodes, objects) + _arguments(
-                endpoint, nodes, objects, *fds
+            nodes, later, objects = await durable.in_thread(
+                _prepare, folder, endpoint, images, inactive, overlays or {}
             )
+            visible = {**nodes, **{OVERLAY + disk: node for disk, node in later.items()}}
+            arguments = await storage_daemon.command(visible, objects)
+            arguments += _arguments(endpoint, nodes, objects, *fds)
             process = await Process.start(arguments, fds, folder / _LOG, None)
         record = _Record(
-            pid=process.pid, started=start_time(process.pid), endpoint=endpoint,
+            pid=process.pid, started=start_time(process.pid), endpoint=endpoint, overlays=later,
             qcow2=frozenset(disk for disk, image in images.items() if image.format == "qcow2"),
         )  # fmt: skip
         server = cls(folder, record, process)
@@ -113,12 +121,12 @@ class ReplicaServer:
         """Whether the storage daemon still runs."""
         return not self.process.ended.is_set()
 
-    async def snapshot(self, keys: Collection[str], name: str) -> None:
-        """Take a snapshot of some of ``self.keys``, at one instant. Raises ``QmpError``."""
-        await self._execute(storage_daemon.take_snapshot(keys, name))
+    async def graph(self) -> OverlayGraph:
+        """Returns the block graph of the qcow2 images. Raises ``QmpError``."""
+        return OverlayGraph(await self._connected(), self._record.overlays)
 
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        """Delete a snapshot of some of ``self.keys``. Raises ``QmpError``."""
+        """Delete a snapshot of some of ``self.keys``. All requests wait meanwhile. Raises ``QmpError``."""
         await self._execute(storage_daemon.delete_snapshot(keys, name))
 
     async def set_active(self, active: bool) -> None:
@@ -165,12 +173,16 @@ class ReplicaServer:
             reason = self.process.last_output().removeprefix(f"{storage_daemon.PROGRAM}: ") or error
             raise GuestError(f"the replica can't be served: {reason}") from error
 
-    async def _execute(self, commands: Iterable[storage_daemon.Command]) -> None:
+    async def _connected(self) -> Monitor:
         if self._monitor is None or self._monitor.closed.is_set():
             path = str(self._folder / _MONITOR)
             self._monitor = await Monitor.connect("the replica's storage daemon", path, READY_S)
+        return self._monitor
+
+    async def _execute(self, commands: Iterable[storage_daemon.Command]) -> None:
+        monitor = await self._connected()
         for command, arguments in commands:
-            await self._monitor.execute(command, arguments, deadline_s=storage_daemon.SNAPSHOT_S)
+            await monitor.execute(command, arguments, deadline_s=storage_daemon.SNAPSHOT_S)
 
 
 def _arguments(
@@ -178,7 +190,7 @@ def _arguments(
 ) -> list[str]:
     """Returns the storage daemon's arguments. Each disk has a second export, for the join's copy."""
     exports = []
-    for key in nodes:
+    for key in endpoint.disks:
         for seed in (False, True):
             name, through = export_name(endpoint.session, key, seed=seed), "on" if seed else "off"
             options = f"writable=on,allow-inactive=on,writethrough={through}"
@@ -203,10 +215,11 @@ def _listen(stack: contextlib.ExitStack, folder: Path, address: str) -> tuple[so
 
 
 def _prepare(
-    folder: Path, endpoint: Endpoint, images: Mapping[str, Source], inactive: Collection[str]
-) -> tuple[storage_daemon.Nodes, list[str]]:
-    """Returns the storage daemon's block nodes and objects, and writes the TLS key that they name."""
-    objects, nodes = [], {}
+    folder: Path, endpoint: Endpoint, images: Mapping[str, Source], inactive: Collection[str],
+    overlays: Mapping[str, Path],
+) -> tuple[storage_daemon.Nodes, storage_daemon.Nodes, list[str]]:  # fmt: skip
+    """Returns the storage daemon's block nodes, overlays and objects, and writes the TLS key."""
+    objects, nodes, later = [], {}, {}
     if endpoint.key:
         secret.write(folder / _KEYS, PlainHostResources(), 0, endpoint.key)
         objects.append(secret.option(folder / _KEYS, "server"))
@@ -215,4 +228,7 @@ def _prepare(
         direct = direct and supports_guest_direct_io(image.path, image.format)
         node = storage_daemon.node(image, read_only=False, direct=direct, active=key not in inactive)
         nodes[key] = {**node, "detect-zeroes": "unmap"}
-    return nodes, objects
+        if key in overlays:
+            nodes[VIEW + key] = view_node(image, direct=direct)
+            later[key] = overlay_node(overlays[key], direct=direct)
+    return nodes, later, objects

@@ -245,7 +245,7 @@ class Failovers:
     async def _use_replica(self, record: Failover, log: TaskLog) -> None:
         vmid, store = record.vmid, self._store
         operation = Operation(Kind.TAKE_OVER, vmid, Origin.RECOVERY, "start from replica")
-        async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job):
+        async with self._manager.gate.hold(operation), self._receiver.exclusive(record.job, promoting=True):
             file = config_file(store, store.node, vmid)
             if file is None or failover.unfinished(store, vmid) != record:
                 return

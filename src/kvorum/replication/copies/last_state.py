@@ -372,6 +372,8 @@ class LastStates(Keeper):
 
     async def _keep(self, replica: Replica, reason: str) -> str:
         """Preserve a replica's newest state in snapshots, unless that is done. Returns their name, or ""."""
+        await self._receiver.sessions.end(replica.job, must_seal=True)
+        replica = await self._receiver.replicas.current(replica.job) or replica
         if (point := replica.newest) is None:
             return ""
         replicas, content = self._receiver.replicas, replica.session or point.id

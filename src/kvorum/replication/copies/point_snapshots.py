@@ -27,6 +27,7 @@ from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.transfer.storages import has_slow_snapshots
 from kvorum.storage import Storages
 from kvorum.store import Store
 
@@ -233,13 +234,19 @@ async def expire(
     busy = manager.gate.busy(vmid)
     if oldest() is None or (busy is not None and busy.kind is not Kind.CLEAN_UP):
         return
-    async with manager.gate.hold(removal(vmid)):
+    held = [await _quick(storages, each.disks) for each in expiring(registry.config(vmid), job.id)]
+    async with manager.gate.hold(removal(vmid, stays_in_sync=not any(held))):
         while (snapshot := oldest()) is not None:
             disks = await present_disks(manager, storages, vmid)
-            await disks.delete(snapshot.disks, snapshot.name, log)
+            await disks.delete(await _quick(storages, snapshot.disks), snapshot.name, log)
             config = registry.config(vmid)
             await registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
             log.line(f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}")
+
+
+async def _quick(storages: Storages, disks: Mapping[str, Disk]) -> dict[str, Disk]:
+    """Returns the disks that lose a restore point at once. The others keep it for ``SpentPoints``."""
+    return {key: disk for key, disk in disks.items() if not await has_slow_snapshots(storages, disk.file)}
 
 
 async def delete_point_snapshots(
@@ -254,7 +261,9 @@ async def delete_point_snapshots(
     for point in replica.points:
         if point.snapshot not in tree.snapshots(config):
             disks = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}
-            await snapshots.delete(disks, point.snapshot, log)
+            await snapshots.delete(
+                disks if config.template else await _quick(storages, disks), point.snapshot, log
+            )
     used = {ref.disk.file for ref in volume_references(config)}
     for volume in used & replica.snapshots.keys():
         labels = replica.snapshots[volume]

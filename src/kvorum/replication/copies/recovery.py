@@ -145,7 +145,7 @@ class Recoveries:
         await self._receiver.release_promoted(vmid)
         async with (
             self._manager.gate.hold(Operation(Kind.TAKE_OVER, vmid, Origin.USER)),
-            self._receiver.exclusive(copy.job),
+            self._receiver.exclusive(copy.job, promoting=copy.kind == "replica"),
         ):
             file = self._manager.registry.find_file(vmid)
             copy = await self.find(vmid, copy.id)

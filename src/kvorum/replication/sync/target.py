@@ -4,6 +4,9 @@ A session begins at the replica's newest restore point, and its volumes then fol
 confirmed session ends, their content is *sealed*: it becomes an extra restore point, before anything else may
 change them. So a failover, a catch-up and every other user of a replica only ever deal with restore points.
 
+The storage daemon never takes a snapshot of a qcow2 image, because the guest would wait. Overlays take the
+writes while qemu-img does that, and ``settle`` merges them.
+
 ``Receiver`` calls all this, and holds the replica's lock meanwhile.
 """
 
@@ -15,6 +18,7 @@ import logging
 import time
 from collections.abc import AsyncIterator, Collection, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
@@ -29,11 +33,15 @@ from kvorum.guests.transport.serving import OpenVolumes
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Sync
 from kvorum.replication.sync.obstacles import session_keys
+from kvorum.replication.sync.overlays import Overlays
 from kvorum.replication.transfer.replica import Replica
-from kvorum.replication.transfer.replicas import Replicas, ReplicationError
-from kvorum.replication.transfer.storages import StorageVolumes
-from kvorum.storage import OpenVolume, Storages
+from kvorum.replication.transfer.replicas import Replicas, ReplicationError, SessionLost
+from kvorum.replication.transfer.storages import StorageVolumes, has_slow_snapshots
+from kvorum.storage import NoSpace, NotADiskImage, OpenVolume, Storages
 from kvorum.storage.images.formats import Holds
+from kvorum.storage.images.inspection import inspect
+from kvorum.storage.images.operations import merge_overlay
+from kvorum.storage.space import shortage
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)
@@ -47,15 +55,26 @@ class _Hosted:
     server: ReplicaServer
     volumes: dict[str, OpenVolume] = field(default_factory=dict)
     captured: str = ""
-    """The name of the snapshots that ``capture`` has last taken."""
+    """The name of the snapshots that ``capture`` has last begun."""
+    untaken: set[str] = field(default_factory=set)
+    """The disks whose covered images still lack that snapshot."""
+    is_settled: bool = False
+    """Whether the overlays are known to be out of use."""
+    is_blank: bool = False
+    """Whether the overlays are ready for use."""
 
 
 class SessionHost:
     """Runs a storage daemon for each session. The storage daemons outlive this daemon."""
 
     def __init__(
-        self, store: Store, storages: Storages, replicas: Replicas, resources: HostResources, folder: Path
-    ) -> None:
+        self, store: Store, storages: Storages, replicas: Replicas, resources: HostResources, folder: Path,
+        records: Path,
+    ) -> None:  # fmt: skip
+        """``folder`` vanishes with a reboot, and ``records`` does not."""
+        self._overlays = partial(Overlays, records)
+        self.has_begun = asyncio.Event()
+        """Set when a session begins."""
         self._store, self._storages, self._replicas = store, storages, replicas
         self._resources, self._folder = resources, folder
         self._volumes = StorageVolumes(storages, store)
@@ -83,6 +102,24 @@ class SessionHost:
         """Returns the keys of the disks whose volumes a session has open."""
         return hosted.server.endpoint.disks if (hosted := self.attached().get(job)) else ()
 
+    def images(self, job: str) -> Collection[str]:
+        """Returns those of ``keys`` that have qcow2 images."""
+        return hosted.server.keys if (hosted := self.attached().get(job)) else ()
+
+    def storages(self) -> dict[str, set[str]]:
+        """Returns the storages to which each job's session writes."""
+        alive = {job: hosted for job, hosted in self.attached().items() if hosted.server.is_alive}
+        return {job: {use.id.storage for use in hosted.volumes.values()} for job, hosted in alive.items()}
+
+    async def is_turning(self, job: str) -> bool:
+        """Returns whether a migration is still making a replica. Raises ``KvorumError``."""
+        replica = await self._replicas.current(job)
+        return replica is None or not replica.points or replica.owed is not None
+
+    def can_capture(self, job: str, session: str) -> bool:
+        """Returns whether a restore point is possible within a session."""
+        return self.serves(job, session) and self.attached()[job].server.has_overlays
+
     def serves(self, job: str, session: str) -> bool:
         """Returns whether the guest can write to the replica in this session."""
         hosted = self.attached().get(job)
@@ -95,7 +132,14 @@ class SessionHost:
         if newest is None or (newest.id, newest.disks) != (point, names) or replica.detoured or replica.draft:
             raise ReplicationError(f"the replica of job {job} has changed since its last run")
         keys = session_keys(parse_config(replica.vmid, newest.config), names)
-        return await self.serve(job, {key: VolumeId.parse(names[key]) for key in keys}, address, secure)
+        disks = {key: VolumeId.parse(names[key]) for key in keys}
+        for name, status in (
+            await self._storages.space.look(each.storage for each in disks.values())
+        ).items():
+            if reason := shortage(status, 0, storage=name, node=self._store.node):
+                raise NoSpace(f"the replica has no room for writes: {reason}; free some space there")
+        await self.end(job, must_seal=True)
+        return await self.serve(job, disks, address, secure)
 
     async def serve(
         self, job: str, disks: Mapping[str, VolumeId], address: str, secure: bool, key: str = "",
@@ -117,9 +161,11 @@ class SessionHost:
                 secure=secure,
                 key=key,
                 inactive=inactive,
+                overlays=await self._overlays(job).create(images),
             )
-            self.attached()[job] = _Hosted(server, volumes)
+            self.attached()[job] = _Hosted(server, volumes, is_settled=True)
             stack.pop_all()
+        self.has_begun.set()
         return server.endpoint
 
     async def confirm(self, job: str, session: str) -> None:
@@ -128,20 +174,79 @@ class SessionHost:
         await self._replicas.set_session(job, session)
 
     async def capture(self, replica: Replica, session: str, name: str) -> None:
-        """Take a snapshot of each volume of a session, for a restore point. Raises ``KvorumError``."""
+        """Hold the present content of a session's volumes, for a restore point. Raises ``KvorumError``.
+
+        The guest may be paused, so a qcow2 image gets its snapshot later, by ``take_captured``.
+        """
+        await self.settle(replica.job)
         hosted = self._serving(replica.job, session)
         server = hosted.server
         self._replicas.note_untidy(replica.job)
-        if server.keys:
-            await server.snapshot(server.keys, name)
+        await self._cover(replica.job, hosted)
         await server.flush(use.source for use in hosted.volumes.values())
         for key in sorted({*server.endpoint.disks} - server.keys):
             await self._volumes.snapshot(replica.volumes[key][0], name)
         self._serving(replica.job, session).captured = name
+        hosted.untaken = {*server.keys}
 
-    async def set_active(self, job: str, session: str, *, active: bool) -> None:
-        """Let a session's volumes take writes, or fail them. Raises ``KvorumError``."""
-        await self._serving(job, session).server.set_active(active)
+    async def take_captured(self, job: str) -> None:
+        """Complete the snapshots that ``capture`` has begun. Raises ``KvorumError``."""
+        if (hosted := self.attached().get(job)) is None or not hosted.untaken:
+            return
+        name, keys = hosted.captured, hosted.untaken
+        hosted.captured, hosted.untaken = "", set()
+        await self.release_images(job)
+        for key in sorted(keys):
+            await self._volumes.snapshot(str(hosted.volumes[key].id), name)
+        hosted.captured = name
+
+    async def release_images(self, job: str) -> None:
+        """Let others take and delete the snapshots of a session's volumes, until ``settle``."""
+        if (hosted := self.attached().get(job)) is not None and hosted.server.keys:
+            await self._cover(job, hosted)
+            await (await hosted.server.graph()).release()
+
+    async def _cover(self, job: str, hosted: _Hosted) -> None:
+        is_blank, hosted.is_blank, hosted.is_settled = hosted.is_blank, False, False
+        await self._overlays(job).cover(hosted.server, is_blank=is_blank)
+
+    async def settle(self, job: str) -> None:
+        """Take a session's outstanding snapshots, and merge its overlays. A failure ends the session."""
+        if (hosted := self.attached().get(job)) is None:
+            return
+        try:
+            if (replica := await self._replicas.current(job)) is not None and replica.owed is not None:
+                await self.release_images(job)
+                await self._replicas.take_owed(job)
+                await self._replicas.tidy(job)
+            if not hosted.is_settled:
+                await self.take_captured(job)
+                await self._overlays(job).merge(hosted.server)
+                hosted.is_settled = True
+        except KvorumError as error:
+            log.warning("replication job %s: the guest must leave sync: %s", job, error)
+            await self.interrupt(job)
+
+    async def interrupt(self, job: str) -> None:
+        """Fail all further writes of a session. This needs no lock, and ``end`` does the rest."""
+        if (hosted := self.attached().get(job)) is not None:
+            await hosted.server.process.kill()
+
+    async def deactivate(self, job: str, session: str) -> None:
+        """Let a session's volumes fail all writes. Raises ``KvorumError``."""
+        await self._serving(job, session).server.set_active(False)
+
+    async def prepare_activation(self, job: str, session: str) -> None:
+        """Do the part of ``activate`` that needs no paused guest. Raises ``KvorumError``."""
+        hosted = self._serving(job, session)
+        await self._overlays(job).blank(hosted.server)
+        hosted.is_blank = True
+
+    async def activate(self, job: str, session: str) -> None:
+        """Let a session take writes. Its images stay as they are until ``settle``. Raises ``KvorumError``."""
+        hosted = self._serving(job, session)
+        await hosted.server.set_active(True)
+        await self._cover(job, hosted)
 
     @contextlib.asynccontextmanager
     async def renaming(self, job: str) -> AsyncIterator[None]:
@@ -160,7 +265,7 @@ class SessionHost:
 
         The guest is paused meanwhile. Its QEMU could not delete a snapshot inside an image while it is in
         sync, so the storage daemon first deletes the restore points that the guest does not keep. While one
-        is being read, that is left to ``CopyKeeper``.
+        is being read, that is left to ``CopyKeeper``. Those of a large image are left to ``SpentPoints``.
         """
         hosted, replica = self.attached().get(job), await self._replicas.current(job)
         if hosted is None or replica is None or not primary.is_promoted(self._store, replica):
@@ -169,6 +274,8 @@ class SessionHost:
         unwanted = [point for point in replica.points if point.snapshot not in kept]
         for point in () if self._replicas.is_held(job) else unwanted:
             for key in server.keys & point.disks.keys():
+                if await has_slow_snapshots(self._storages, point.disks[key]):
+                    continue
                 try:
                     await server.delete_snapshot([key], point.snapshot)
                 except KvorumError as error:  # ``CopyKeeper`` then does it, out of sync
@@ -183,10 +290,30 @@ class SessionHost:
     def open_volumes(self, replica: Replica, others: OpenVolumes | None) -> OpenVolumes | None:
         """Returns the volumes of a replica's session, joined with the ``others`` that a run has open."""
         hosted = self.attached().get(replica.job)
-        return others if hosted is None else _SessionVolumes(hosted, replica, self._volumes, others)
+        return others if hosted is None else _SessionVolumes(self, hosted, replica, self._volumes, others)
 
     async def stop(self, job: str) -> None:
-        """End a session's exports. The guest then completes no write. Raises ``KvorumError``."""
+        """End a session's exports, and leave all its writes in the volumes. Raises ``KvorumError``."""
+        await self._stop_server(job)
+        overlays = self._overlays(job)
+        if (replica := await self._replicas.current(job)) is not None:
+            for key, path in (await overlays.used(replica.session)).items():
+                await self._merge_closed(job, path, replica.volumes[key][0])
+        await overlays.remove()
+
+    async def _merge_closed(self, job: str, overlay: Path, volume: str) -> None:
+        if not await self._volumes.exists(volume):  # it may come back with its file system
+            raise SessionLost(f"the target's storage has lost '{volume}'")
+        await self._replicas.take_owed(job)
+        try:
+            await inspect(overlay, "qcow2")
+            async with self._storages.volumes.open(VolumeId.parse(volume), _user(job)) as image:
+                await merge_overlay(overlay, image.path)
+        except NotADiskImage as error:
+            await self._replicas.set_session(job, "")
+            raise SessionLost(f"the target's storage has lost the latest writes: {error}") from error
+
+    async def _stop_server(self, job: str) -> None:
         if (hosted := self.attached().get(job)) is None:
             return
         await hosted.server.stop()
@@ -195,23 +322,32 @@ class SessionHost:
             for use in hosted.volumes.values():
                 stack.push_async_callback(self._storages.volumes.opened.close, use)
 
-    async def end(self, job: str) -> None:
+    async def end(self, job: str, *, promoting: bool = False, must_seal: bool = False) -> None:
         """End a replica's session, and seal it. Raises ``KvorumError`` if the exports can't be ended.
 
-        If the seal fails, the replica refuses every rollback until it is sealed, or its source catches up.
+        With ``promoting``, a guest waits for the volumes as they are, so the seal takes no snapshots yet. If
+        the seal fails, the replica refuses every rollback. ``must_seal`` raises that error, unless the
+        session's writes are lost anyway.
         """
-        await self.stop(job)
+        await self._stop_server(job)
         try:
+            await self.stop(job)
             replica = await self._replicas.current(job)
-            if replica is not None and replica.session and not primary.is_promoted(self._store, replica):
+            if replica is None or primary.is_promoted(self._store, replica):
+                return
+            if replica.session:
                 await self._replicas.seal(job, await self._last_moment(replica))
+            if not promoting:
+                await self._replicas.take_owed(job)
         except KvorumError as error:
+            if must_seal and not isinstance(error, SessionLost):
+                raise
             log.warning("replication job %s: the replica's content became no restore point: %s", job, error)
 
     def is_over(self, replica: Replica) -> bool:
-        """Returns whether a replica has a session that only waits for ``end``."""
+        """Returns whether a replica only waits for ``end``."""
         if not replica.session:
-            return False
+            return replica.owed is not None
         sync = self._entry(replica)
         is_withdrawn = sync is not None and sync.until is not None
         return is_withdrawn or not self.serves(replica.job, replica.session)
@@ -242,22 +378,24 @@ class SessionHost:
 
 class _SessionVolumes(OpenVolumes):
     def __init__(
-        self, hosted: _Hosted, replica: Replica, volumes: StorageVolumes, others: OpenVolumes | None
-    ) -> None:
+        self, host: SessionHost, hosted: _Hosted, replica: Replica, volumes: StorageVolumes,
+        others: OpenVolumes | None,
+    ) -> None:  # fmt: skip
+        self._host = host
         self._hosted, self._replica, self._volumes, self._others = hosted, replica, volumes, others
         self._own = frozenset(hosted.server.endpoint.disks)
         self.keys = self._own | (others.keys if others is not None else frozenset())
 
     async def snapshot(self, keys: Collection[str], name: str) -> None:
+        await self._host.take_captured(self._replica.job)
         if self._hosted.captured != name:
             raise ReplicationError(f"replication job {self._replica.job}: its volumes have no snapshot yet")
         if self._others is not None and (rest := {*keys} - self._own):
             await self._others.snapshot(rest, name)
 
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        server = self._hosted.server
-        await server.delete_snapshot(server.keys & {*keys}, name)
-        for key in sorted(self._own & {*keys} - server.keys):
+        await self._host.release_images(self._replica.job)
+        for key in sorted(self._own & {*keys}):
             await self._volumes.delete_snapshot(self._replica.volumes[key][0], name)
         if self._others is not None and (rest := {*keys} - self._own):
             await self._others.delete_snapshot(rest, name)

@@ -3,6 +3,7 @@
 Before the commit, this node serves the guest's disks in a new session, but *inactive*: the storage daemon
 fails every write. The target's QEMU gets its quorum on these exports. After the commit, and while the guest
 is still paused, the disks get a restore point and a replica's record. Only then do they take writes.
+A qcow2 image gets its snapshot after the guest has resumed, and an overlay takes the writes until then.
 
 So the new session is true from the commit on. Either the disks get each write, or no write completes.
 """
@@ -66,12 +67,13 @@ class SyncTurn(Turn):
                     self._converted[disk] = await self._replica.empty_copy(disk, volume, sizes[disk])
             volumes |= {disk: VolumeId.parse(name) for disk, name in self._converted.items()}
             endpoint = await receiver.open_turned_session(job.id, volumes, self._converted, key)
+            await receiver.sessions.prepare_activation(job.id, endpoint.session)
         self._new = endpoint.session
         return endpoint, sorted(self._converted)
 
     async def end_copies(self) -> None:
         if self._converted:
-            await self._receiver.sessions.set_active(self._job.id, self._new, active=False)
+            await self._receiver.sessions.deactivate(self._job.id, self._new)
 
     def promote(self, edit: Edit, file: File, moved: GuestConfig, ids: Ids | None, epoch: int | None) -> None:
         primary.promote(
@@ -81,10 +83,15 @@ class SyncTurn(Turn):
     async def keep(self, left: Departure) -> None:
         assert self._replica is not None
         async with self._receiver.exclusive(self._job.id, while_served=True):
-            await self._replica.make(msgspec.structs.replace(left, at=time.time()), self._converted)
+            left, images = (
+                msgspec.structs.replace(left, at=time.time()),
+                self._receiver.sessions.images(self._job.id),
+            )
+            await self._replica.make(left, self._converted, images)
 
     async def activate(self) -> None:
-        await self._receiver.sessions.set_active(self._job.id, self._new, active=True)
+        async with self._receiver.exclusive(self._job.id, while_served=True):
+            await self._receiver.sessions.activate(self._job.id, self._new)
 
     async def undo(self) -> None:
         if self._replica is not None:

@@ -88,8 +88,11 @@ class NewReplica:
         async with self._storages.space.reserve(needs):
             return str(await self._allocate(key, volume, size))
 
-    async def make(self, left: Departure, copies: Mapping[str, str]) -> None:
-        """Take the restore point, and write the record. ``copies`` has the results of ``empty_copy``."""
+    async def make(self, left: Departure, copies: Mapping[str, str], deferred: Collection[str] = ()) -> None:
+        """Take the restore point, and write the record. ``copies`` has the results of ``empty_copy``.
+
+        The snapshots of the disks ``deferred`` stay as they are, for ``SessionHost.settle``.
+        """
         config = self._config
         old = {key: VolumeId.parse(config.disks[key].file) for key in left.ids}
         earlier, name = [tree.snapshot(config, each) for each in left.earlier], PREFIX + left.point
@@ -98,6 +101,8 @@ class NewReplica:
         for key, volume in old.items():
             names = [each.name for each in earlier if str(volume) in (d.file for d in each.disks.values())]
             new[key] = new.get(key) or await self._converted(key, volume, names)
+            if key in deferred:
+                continue
             found = await self._volumes.snapshots(new[key])
             for unwanted in found.intersection(tree.restore_points(config)).difference(left.earlier):
                 await self._volumes.delete_snapshot(new[key], unwanted)
@@ -127,6 +132,7 @@ class NewReplica:
             kept=tuple(volume for volume in held if volume not in reused),
             lent=True,
             session=left.session,
+            deferred=left.point if deferred else "",
         )
         await durable.in_thread(self._replicas.register, replica)
         self._replicas.changed.set()

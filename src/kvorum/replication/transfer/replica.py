@@ -147,6 +147,8 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The restore points before some were missed on the volumes. They may come back until the next run."""
     session: str = ""
     """The synchronous session whose writes the volumes have, beyond the newest restore point."""
+    deferred: str = ""
+    """The id of a restore point that was recorded before its snapshots, because a guest was waiting."""
     draft: Draft | None = None
     """If there is one, it alone says what the volumes have."""
 
@@ -154,6 +156,11 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     def base(self) -> str:
         """The id of the point in time whose dirty bitmap the next run needs, or ""."""
         return self.draft.base if self.draft else self.points[-1].bitmap_id if self.points else ""
+
+    @property
+    def owed(self) -> Point | None:
+        """The newest restore point, if some of its volumes have it only as their present content."""
+        return self.points[-1] if self.points and self.points[-1].id == self.deferred else None
 
     @property
     def last_session(self) -> str:
@@ -250,7 +257,9 @@ def sealed(replica: Replica, at: float) -> Replica:
         base, id=replica.session, at=max(at, base.at + 0.001), sent_bytes=0, extra=True,
         session=replica.session, base=base.bitmap_id,
     )  # fmt: skip
-    return msgspec.structs.replace(replica, points=(*replica.points, point), before_loss=(), session="")
+    return msgspec.structs.replace(
+        replica, points=(*replica.points, point), before_loss=(), session="", deferred=point.id
+    )
 
 
 def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
@@ -276,6 +285,8 @@ def with_found(replica: Replica, found: Mapping[str, Collection[str]]) -> Replic
     next run measures and compares it, and sends the guest's later snapshots again.
     """
     recorded = replica.before_loss or replica.points
+    if (owed := replica.owed) is not None:
+        found = {volume: {*names, owed.snapshot} for volume, names in found.items()}
     points = []
     for point in recorded:
         disks = {k: v for k, v in point.disks.items() if v not in found or point.snapshot in found[v]}

@@ -39,6 +39,10 @@ class ReplicationError(KvorumError):
     """A guest could not be replicated. The message says why."""
 
 
+class SessionLost(ReplicationError):
+    """The target's storage no longer has the writes of a session."""
+
+
 class Disk(msgspec.Struct, frozen=True, kw_only=True):
     """A disk that the source sends."""
 
@@ -126,6 +130,8 @@ class Replicas:
         """The jobs whose run has sent snapshots, which may have left a helping snapshot."""
         self._vanished: dict[str, set[str]] = {}
         """The volumes that ``find_vanished`` has missed, by job."""
+        self._unchecked = set[str]()
+        """The jobs whose storages did not answer ``watch``."""
         self._expired: dict[str, tuple[Point, ...]] = {}
         """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
         self._readers: Counter[tuple[str, str]] = Counter()
@@ -167,7 +173,17 @@ class Replicas:
         return [
             core.without_volumes(replica, gone) if (gone := self._vanished.get(replica.job)) else replica
             for replica in self.all()
+            if replica.job not in self._unchecked
         ]
+
+    async def watch(self, job: str, deadline_s: float) -> None:
+        """Like ``find_vanished``. While a storage can't tell, ``existing`` leaves the replica out."""
+        try:
+            async with asyncio.timeout(deadline_s):
+                await self.find_vanished(job)
+        except (KvorumError, TimeoutError):
+            self._unchecked.add(job)
+            self.changed.set()
 
     async def find_vanished(self, job: str) -> set[str]:
         """Returns the volumes of a replica that no longer exist. Raises ``KvorumError``.
@@ -180,7 +196,8 @@ class Replicas:
         if await self.current(job) != replica:
             return set()  # a volume may have been renamed meanwhile
         self._known -= gone
-        if gone != self._vanished.get(job, set()):
+        if gone != self._vanished.get(job, set()) or job in self._unchecked:
+            self._unchecked.discard(job)
             self._vanished[job] = gone
             self.changed.set()
         return gone
@@ -270,9 +287,19 @@ class Replicas:
             or stored.draft
             or carried.pruned(stored, snapshots.wanted, disks) != stored
             or _lacking(stored, snapshots)
+            or self._moved(stored, disks)
         ):
             return False
         return {key: size for key, (_, size) in stored.volumes.items()} == _sizes(disks)
+
+    def _moved(self, replica: Replica, disks: Mapping[str, Disk]) -> set[str]:
+        """Returns the disks that have gone to another storage, to which their replicas can follow."""
+        return {
+            key
+            for key in disks.keys() & replica.volumes.keys()
+            if replica.volumes[key][0].partition(":")[0] != disks[key].storage
+            and self._volumes.takes_replicas(disks[key].storage)
+        }
 
     async def begin(
         self, blank: Replica, disks: Mapping[str, Disk], snapshots: Snapshots = NO_SNAPSHOTS
@@ -295,7 +322,7 @@ class Replicas:
         if job not in self._tidied:
             replica = await self._tidy(replica)
         lacking = _lacking(replica, snapshots)
-        fresh = core.outdated(replica, sizes)
+        fresh = core.outdated(replica, sizes) | self._moved(replica, disks)
         for key, wanted in lacking.items():
             volume = replica.volumes[key][0]
             if VolumeId.parse(volume).storage != disks[key].storage:
@@ -539,23 +566,38 @@ class Replicas:
     async def seal(self, job: str, at: float) -> None:
         """Make a restore point of what an ended session has left in the closed volumes.
 
-        Raises ``KvorumError``. A failed call can be repeated.
+        Its snapshots are left to ``take_owed``. Raises ``KvorumError``. A failed call can be repeated.
         """
+        await self.take_owed(job)
         await self.check(job)
         replica = await self.current(job)
         assert replica is not None and replica.session
         base = replica.newest
         if base is None or replica.before_loss[-1:] not in ((), (base,)) or self._vanished.get(job):
-            raise ReplicationError("the target's storage has lost a volume, or has older data")
-        after, name = core.sealed(replica, at), core.PREFIX + replica.session
+            raise SessionLost("the target's storage has lost a volume, or has older data")
         self._receiving.pop(job, None)
         self._tidied.discard(job)
         for key, volume in base.disks.items():
             if key in STATE_DISKS:  # only runs write to it, and the last one may have been interrupted
                 await self._roll_back(replica, volume, base)
-            if name not in await self._volumes.snapshots(volume):
-                await self._volumes.snapshot(volume, name)
-        await self._write(after)
+        await self._write(core.sealed(replica, at))
+
+    async def take_owed(self, job: str) -> None:
+        """Take the snapshots of ``Replica.owed``. No process writes to them. Raises ``KvorumError``."""
+        if (replica := await self.current(job)) is None or (point := replica.owed) is None:
+            return
+        for volume in point.disks.values():
+            with contextlib.suppress(NotADiskImage):  # ``check`` then misses the snapshot
+                if await self._volumes.exists(volume) and point.snapshot not in await self._volumes.snapshots(
+                    volume
+                ):
+                    await self._volumes.snapshot(volume, point.snapshot)
+        await self._write(msgspec.structs.replace(replica, deferred=""))
+
+    async def tidy(self, job: str) -> None:
+        """Remove the snapshots that a replica's record does not list. Raises ``KvorumError``."""
+        if (replica := await self.current(job)) is not None:
+            await self._tidy(replica)
 
     def register(self, replica: Replica) -> None:
         """Write the record of a new replica whose volumes the caller provides.
@@ -584,7 +626,8 @@ class Replicas:
 
     async def roll_back_volume(self, replica: Replica, volume: str, point: core.Point) -> None:
         """Roll a volume back to a restore point. Raises ``KvorumError``."""
-        await self._roll_back(_check_sealed(replica), volume, point)
+        if replica.session or point != replica.owed:
+            await self._roll_back(_check_sealed(replica), volume, point)
 
     async def _roll_back(self, replica: Replica, volume: str, point: core.Point) -> None:
         self._receiving.pop(replica.job, None)  # what a run has compared or sent is void
@@ -714,7 +757,7 @@ class Replicas:
 
 
 def _check_sealed(replica: Replica) -> Replica:
-    if replica.session:
+    if replica.session or replica.owed:
         raise ReplicationError(
             f"the replica of job {replica.job} has newer data than its restore points, and no snapshot could "
             "be taken of it; check the space and the state of its storage"

@@ -28,6 +28,7 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import NotADiskImage, NoVolume, Source, StorageError, StorageKind, Storages
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
+from kvorum.storage.images.qcow2_snapshots import is_present_state, table_bytes
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
@@ -37,6 +38,8 @@ from kvorum.store import Store
 
 LAST_STATE = "last-state-"
 """The name prefix of the snapshots that preserve a disk as it was when its node failed."""
+QUICK_TABLE_BYTES = 512 << 10
+"""A guest may wait for a snapshot of a qcow2 image with tables up to this size. They map 4 GiB."""
 
 
 class ReplicaClaims(RecordClaimant[Replica]):
@@ -89,8 +92,14 @@ class StorageVolumes(Volumes):
             )
         )
 
+    def takes_replicas(self, storage: str) -> bool:
+        try:
+            return bool(snapshot_format(self._storages.get(storage)))
+        except (StorageError, ReplicationError):
+            return False
+
     async def exists(self, volume: str) -> bool:
-        return await self._storage_of(volume).exists(VolumeId.parse(volume))
+        return not self._is_retired(volume) and await self._storage_of(volume).exists(VolumeId.parse(volume))
 
     async def size(self, volume: str) -> int:
         return await self._storage_of(volume).size(VolumeId.parse(volume))
@@ -104,6 +113,8 @@ class StorageVolumes(Volumes):
             await GuestDisks.of(kind).grow(id, size_bytes)
 
     async def free(self, volume: str, job: str) -> None:
+        if self._is_retired(volume):
+            return
         id = VolumeId.parse(volume)
         if vmids := await guests_naming(self._storages, id):  # the volume is now a guest's disk
             files = (config_file(self._store, self._store.node, vmid) for vmid in vmids)
@@ -119,6 +130,8 @@ class StorageVolumes(Volumes):
                 raise
 
     async def snapshots(self, volume: str) -> frozenset[str]:
+        if self._is_retired(volume):
+            return frozenset()
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         if kind.format(id) not in kind.capabilities.snapshots:
             with contextlib.suppress(StorageError):  # only a small volume may have some, such as a TPM's
@@ -141,6 +154,9 @@ class StorageVolumes(Volumes):
 
     async def roll_back(self, volume: str, name: str) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
+        with contextlib.suppress(StorageError, OSError, OverflowError, ValueError):  # the rollback says why
+            if kind.format(id) == "qcow2" and await kind.access(is_present_state, kind.file(id), name):
+                return
         try:
             await Snapshots.of(kind).check_rollback(id, name)
         except StorageError:
@@ -165,20 +181,37 @@ class StorageVolumes(Volumes):
             await asyncio.to_thread(differences.copy, point, disk, disk, size, None, RateLimiter(0), progress)
 
     async def delete_snapshot(self, volume: str, name: str) -> None:
-        await Snapshots.of(self._storage_of(volume)).delete_snapshot(VolumeId.parse(volume), name)
+        if not self._is_retired(volume):
+            await Snapshots.of(self._storage_of(volume)).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
         """Remove the replication snapshots from a former replica, which is now a guest's disk.
 
-        Keeps the snapshots that ``config`` lists. Removes nothing if the volume is in use.
+        Keeps the snapshots that ``config`` lists. Removes nothing if the volume is in use, or is large.
         """
         with contextlib.suppress(StorageError):
+            if await has_slow_snapshots(self._storages, volume):
+                return
             for name in await self.snapshots(volume):
                 if name.startswith(PREFIX) and f"[{name}]" not in config:
                     await self.delete_snapshot(volume, name)
 
+    def _is_retired(self, volume: str) -> bool:
+        """Returns whether a volume's storage was removed from the cluster."""
+        storage = VolumeId.parse(volume).storage
+        return all(entry.id != storage for entry in self._storages.config().entries)
+
     def _storage_of(self, volume: str) -> StorageKind:
         return self._storages.of(VolumeId.parse(volume))
+
+
+async def has_slow_snapshots(storages: Storages, volume: str) -> bool:
+    """Returns whether no guest should wait while a snapshot of a volume is taken or deleted."""
+    with contextlib.suppress(StorageError, OSError):  # the work on the snapshot reports that
+        kind = storages.of(id := VolumeId.parse(volume))
+        if kind.format(id) == "qcow2":
+            return await kind.access(table_bytes, kind.file(id)) > QUICK_TABLE_BYTES
+    return False
 
 
 async def conversion_needs(storages: Storages, old: VolumeId, size: int, *, replaces: bool) -> list[Need]:

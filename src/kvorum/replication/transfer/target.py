@@ -39,6 +39,7 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.copies.states import State
 from kvorum.replication.jobs.config import jobs
+from kvorum.replication.sync.reserve import watch_reserve
 from kvorum.replication.sync.target import SessionHost
 from kvorum.replication.transfer.comparison import LocalSide, old_digests, parse_query
 from kvorum.replication.transfer.disk_names import DiskNames
@@ -196,9 +197,11 @@ class Receiver:
     async def _prepare_in_session(self, blank: Replica, request: Request) -> Ready:
         """Begin a run that changes no volume of the session."""
         job, disks = request.job, {disk.key: disk for disk in request.disks}
+        await self.sessions.settle(job)
         is_intact = (
             (await self._replica(job)).session == request.session
-            and (request.is_last or self.sessions.serves(job, request.session))
+            and (request.is_last or self.sessions.can_capture(job, request.session))
+            and (await self._replica(job)).owed is None
             and not await self.replicas.check(job)
         )
         if is_intact and not await self.replicas.find_vanished(job):
@@ -333,7 +336,7 @@ class Receiver:
         store, job, vmid = self._store, request.job, request.vmid
         if self.sessions.keys(job):
             await self.stop_serving(job)  # it has only the volumes that the session lacks
-        await self.sessions.end(job)
+        await self.sessions.end(job, must_seal=True)
         record = self._check_run(request)
         entry, replica = record.find(store.node, job), await self.replicas.current(job)
         if replica is not None and (entry.role is Role.DOOMED or primary.is_promoted(store, replica)):
@@ -343,9 +346,8 @@ class Receiver:
             await self.stop_serving(job)
             await self.replicas.set_aside(job)
         await self._before_run(request)
-        await self.replicas.set_session(
-            job, ""
-        )  # even without a seal: the source has this data, or it is kept
+        await self.replicas.set_session(job, "")  # one without a seal has lost a volume, and the rest is kept
+        await self.sessions.end(job, must_seal=True)
         if entry.role is Role.DOOMED:
             await primary.update(store, vmid, lambda record: record.without(store.node, job))
         await primary.update(
@@ -622,6 +624,7 @@ class Receiver:
             points = tuple(point for point in replica.points if f"[{point.snapshot}]" not in text)
             await durable.in_thread(self.replicas.register, msgspec.structs.replace(replica, points=points))
         await self.replicas.remove(job, keeping=disks)
+        await self.sessions.stop(job)  # removes the overlays that could not be merged
 
     async def release_promoted(self, vmid: int) -> None:
         """Drop the records of a guest's promoted replicas, unless the guest is here. Raises ``KvorumError``.
@@ -642,7 +645,9 @@ class Receiver:
 
     async def watch_volumes(self) -> None:
         """Look for vanished volumes, and for sessions that are over. Runs until it is cancelled."""
-        self.sessions.attached()
+        for job in list(self.sessions.attached()):
+            async with self._locks[job]:  # an interrupted merge may be holding the guest's writes
+                await self.sessions.settle(job)
         while True:
             await self._check_volumes()
             await asyncio.sleep(WATCH_S)
@@ -651,18 +656,24 @@ class Receiver:
         for replica in await asyncio.to_thread(self.replicas.all):
             with contextlib.suppress(KvorumError, TimeoutError):
                 if not self._locks[replica.job].locked():
-                    async with asyncio.timeout(WATCH_S):
-                        await self.replicas.find_vanished(replica.job)
-                if replica.session and self._store.membership.quorate:
+                    await self.replicas.watch(replica.job, WATCH_S)
+                if (replica.session or replica.owed) and self._store.membership.quorate:
                     await self._end_session_if_over(replica.job)
 
     async def _end_session_if_over(self, job: str) -> None:
         if self._locks[job].locked():
             return
         async with self._locks[job]:
-            if self.sessions.is_over(await self._replica(job)):
+            if (replica := await self._replica(job)).owed and self._is_busy(replica.vmid):
+                return  # the guest is waiting
+            if self.sessions.is_over(replica):
                 await self.stop_serving(job)
                 await self.sessions.end(job)
+            await self.sessions.settle(job)
+
+    async def watch_reserve(self) -> None:
+        """End each session whose storage is down to its reserve. Runs until it is cancelled."""
+        await watch_reserve(self.sessions, self._storages.space)
 
     async def close(self) -> None:
         """Stop serving all volumes, except in sessions. A running operation first gets ``CLOSE_S``."""
@@ -670,22 +681,26 @@ class Receiver:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CLOSE_S), self.exclusive(job, while_served=True):
                     await self.stop_serving(job)
+            self._cancel_delayed_close(job)  # the next daemon completes a clean-up
             await self.stop_serving(job)
         await self.sessions.detach()
 
     @contextlib.asynccontextmanager
-    async def exclusive(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
+    async def exclusive(
+        self, job: str, *, while_served: bool = False, promoting: bool = False
+    ) -> AsyncIterator[None]:
         """Get exclusive access to a job's replica: hold its lock, and stop serving its volumes.
 
         A session ends, and its content becomes a restore point. There is one exception: with
-        ``while_served``, volumes that are open for the source node's writes stay open.
+        ``while_served``, volumes that are open for the source node's writes stay open. For ``promoting``,
+        see ``SessionHost.end``.
         """
         async with self._locks[job]:
             self._cancel_delayed_close(job)
             if not (while_served and job in self._served):
                 await self.stop_serving(job)
             if not while_served:
-                await self.sessions.end(job)
+                await self.sessions.end(job, promoting=promoting)
             yield
 
     @contextlib.asynccontextmanager
@@ -693,6 +708,7 @@ class Receiver:
         """Like ``exclusive``. With ``serving``, a session goes on, and only its volumes stay open."""
         async with self.exclusive(job, while_served=serving):
             await self.stop_serving(job)
+            await self.sessions.settle(job)
             yield
 
     def _cancel_delayed_close(self, job: str) -> None:
@@ -710,6 +726,7 @@ class Receiver:
             await self.replicas.clean_up(job, await self._in_use(job))
             if not (request := self._runs[job]).session:
                 await self._after_run(request)
+            await self.sessions.settle(job)
         except KvorumError as error:
             log.info("replication job %s: expired restore points are removed later: %s", job, error)
         finally:

@@ -26,6 +26,10 @@ class Volumes(ABC):
         """
 
     @abstractmethod
+    def takes_replicas(self, storage: str) -> bool:
+        """Returns whether this node has a storage, and that storage has snapshots."""
+
+    @abstractmethod
     async def exists(self, volume: str) -> bool:
         """Returns whether a volume exists. Raises ``KvorumError`` if its storage can't tell."""
 

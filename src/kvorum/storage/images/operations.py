@@ -85,6 +85,28 @@ async def overlay(path: Path, base: str, base_format: str) -> None:
         raise StorageError(f"could not create '{path}' on '{base}': {error}") from None
 
 
+async def create_loose_overlay(path: Path, size_bytes: int) -> None:
+    """Write a durable, empty qcow2 image that names no backing file. Raises ``StorageError``."""
+    options = "cluster_size=128k,extended_l2=on"  # a write of 4 KiB then copies nothing from below
+    arguments = ["create", "-q", "-f", "qcow2", "-o", options, "--", str(path), str(size_bytes)]
+    try:
+        await qemu_img.run(arguments, CREATE_TIMEOUT_S)
+    except qemu_img.Failed as error:
+        raise StorageError(f"could not create '{path}': {error}") from None
+    await asyncio.to_thread(make_durable, path)
+
+
+async def merge_overlay(path: Path, image: Path) -> None:
+    """Copy the data of a loose overlay into a qcow2 image. Raises ``StorageError``, and can be repeated."""
+    options = f"{await _image_options(path, 'qcow2')},{await _image_options(image, 'qcow2', 'backing.')}"
+    box = replace(qemu_img.sandbox(await qemu_img.bases(image, "qcow2"), [path, image]), uses_reserve=True)
+    try:
+        await qemu_img.run(["commit", "-q", "-d", "--image-opts", options], SNAPSHOT_TIMEOUT_S, box)
+    except qemu_img.Failed as error:
+        raise StorageError(f"could not merge '{path}' into '{image}': {error}") from None
+    await asyncio.to_thread(make_durable, image)
+
+
 async def _touch(path: Path) -> None:
     """Create a file that qemu-img is to write, because a sandbox has only files that exist."""
     try:

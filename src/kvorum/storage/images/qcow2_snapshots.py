@@ -20,7 +20,7 @@ _HEADER = struct.Struct(">4sIQIIQIIQQIIQ")
 """The fields that versions 2 and 3 share."""
 _ENTRY = struct.Struct(">QIHH20xI")
 _INCOMPATIBLE, _AUTOCLEAR = 72, 88
-_DATA_FILE, _EXTENDED_L2 = 1 << 2, 1 << 4
+_CORRUPT, _DATA_FILE, _EXTENDED_L2 = 1 << 1, 1 << 2, 1 << 4
 _OFFSET = 0x00FF_FFFF_FFFF_FE00
 _NOT_COPIED = (1 << 63) - 1
 _MAX_SNAPSHOTS, _MAX_L1_ENTRIES, _MAX_NAME_BYTES = 65536, 4 << 20, 255
@@ -82,6 +82,40 @@ def _snapshots(path: Path) -> Iterator[tuple[bytes, Snapshot]]:
                 tables = (1 << bits, entry_bytes, l1_offset, l1_entries)
                 yield file.read(name_bytes), Snapshot(path, size, *tables, size != present, backing)
             position = -(-(name_at + name_bytes) // 8) * 8
+
+
+def table_bytes(path: Path) -> int:
+    """Returns the size of an image's L2 tables, which each work on a snapshot visits. Raises ``OSError``."""
+    with path.open("rb") as file:
+        cluster_bytes, entries = _present_l1(file.fileno())
+    return cluster_bytes * sum(map(bool, entries))
+
+
+def is_present_state(path: Path, name: str) -> bool:
+    """Returns whether a closed image is unchanged since a snapshot. Raises ``StorageError`` and ``OSError``.
+
+    QEMU copies a shared L2 table before any write, so equal L1 tables mean equal data. An entry with the flag
+    "copied" counts as different, because an interrupted rollback can leave one.
+    """
+    snapshot = find(path, name)
+    with path.open("rb") as file:
+        _, present = _present_l1(file.fileno())
+        then = [entry & _OFFSET for entry in _l1(file.fileno(), snapshot.l1_offset, snapshot.l1_entries)]
+    return bool(present) and present == then and not snapshot.is_resized
+
+
+def _present_l1(descriptor: int) -> tuple[int, list[int]]:
+    """Returns an image's cluster size and L1 table. The table of a damaged image is empty."""
+    head = os.pread(descriptor, _AUTOCLEAR, 0).ljust(_AUTOCLEAR, b"\0")
+    magic, version, _, _, bits, _, _, entries, offset, *_ = _HEADER.unpack_from(head)
+    if magic != _MAGIC or not 9 <= bits <= 21 or (version > 2 and head[_INCOMPATIBLE + 7] & _CORRUPT):
+        return 0, []
+    return 1 << bits, _l1(descriptor, offset, entries)
+
+
+def _l1(descriptor: int, offset: int, entries: int) -> list[int]:
+    data = os.pread(descriptor, 8 * min(entries, _MAX_L1_ENTRIES), offset & _OFFSET)
+    return list(struct.unpack(f">{entries}Q", data)) if len(data) == 8 * entries else []
 
 
 def changed_ranges(first: Snapshot, second: Snapshot) -> Iterator[tuple[int, int]]:

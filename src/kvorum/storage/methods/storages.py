@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import re
 from collections.abc import Mapping
 from typing import Annotated, Any, NotRequired, TypedDict
@@ -11,7 +13,7 @@ from pydantic import ConfigDict, Field
 from kvorum.access import objects
 from kvorum.core import ids
 from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import DISCARD_DEFAULT
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
@@ -21,7 +23,9 @@ from kvorum.interface import (
     Fields,
     LoggedIn,
     NodeName,
+    NodeOnly,
     Parameters,
+    Peers,
     Privilege,
     SchemaPattern,
     StorageName,
@@ -58,6 +62,9 @@ from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_p
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
 from kvorum.store.node_versions import need_feature
+
+_COPIES = ("replica", "last-state")
+"""The types of the claims that only their own node knows."""
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 _REDIRECTING = frozenset({"addr", "ip", "path", "port", "target", "unc"})
@@ -407,6 +414,19 @@ async def delete(ctx: Context, p: StoragePath) -> None:
     ctx.warnings.extend(keys.warnings)
     removal.warn(ctx)
     _warn_of_guests(ctx, p.storage, "they would use a later storage with this name")
+    await _warn_of_copies(ctx, p.storage)
+
+
+@method(
+    "POST",
+    "/kvorum/nodes/{node}/storage/{storage}/copies",
+    permission=NodeOnly(),
+    where=Where.NODE,
+    protected=True,
+)
+async def copies(ctx: Context, p: NodeStoragePath) -> list[str]:
+    """List the replicas and last states that have volumes on a node's storage."""
+    return await ctx.service(Storages).volumes.holders(p.storage, _COPIES)
 
 
 @method(
@@ -472,6 +492,27 @@ def _warn_of_guests(ctx: Context, storage: str, effect: str) -> None:
     files = ((vmid, ctx.store.read(path)) for vmid, path in ctx.store.guests().items())
     if vmids := sorted(int(vmid) for vmid, file in files if file is not None and volume.search(file.text)):
         ctx.warnings.append(f"storage '{storage}' is named by {objects.named_guests(ctx, vmids)}; {effect}")
+
+
+async def _warn_of_copies(ctx: Context, storage: str) -> None:
+    """Warn of the replicas on a removed storage, as far as their nodes answer."""
+
+    async def ask(node: str) -> list[str]:
+        found: object = []
+        with contextlib.suppress(KvorumError):
+            if node == ctx.store.node:
+                found = await ctx.service(Storages).volumes.holders(storage, _COPIES)
+            else:
+                path = f"/kvorum/nodes/{node}/storage/{storage}/copies"
+                found = await ctx.service(Peers).call(node, "POST", path, timeout=5.0)
+        return [f"{name} on node {node}" for name in found] if isinstance(found, list) else []
+
+    answers = await asyncio.gather(*map(ask, ctx.store.membership.online))
+    if names := sorted(name for answer in answers for name in answer):
+        ctx.warnings.append(
+            f"storage '{storage}' has volumes of these replicas or last states: {', '.join(names)}; their "
+            "restore points there are lost, unless you add the storage again before their jobs run"
+        )
 
 
 def _judge_failure(entry: StorageEntry, node: str, failure: str, *, must_work: bool) -> CodedWarning:

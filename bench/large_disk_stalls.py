@@ -1,0 +1,116 @@
+"""Measures how long a synchronous VM waits, with a large qcow2 disk and with a small one.
+
+Three nodes run in one process. The images have preallocated metadata, which stands for a filled disk.
+
+- ``point_stall_ms`` is the slowest write of 4 KiB with its flush, while a restore point is made and the
+  previous one is deleted. That takes ``point_s``. ``idle_stall_ms`` is the slowest write without a run.
+- ``migration_pause_ms`` is the downtime of a live migration to the replica.
+- ``failover_s`` lasts from ``pvesr recover`` until the VM runs. HA's wait for fencing comes on top.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import random
+import re
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Awaitable
+from pathlib import Path
+
+import pytest
+from figures import show
+from replication_sync import exported
+
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
+
+import three_nodes
+from guest_copies import OFF, copies, recover
+from large_disks import at_rest
+from sync_world import World, running_world
+from three_nodes import until
+
+from kvorum.guests import GuestManager
+from kvorum.guests.nbd import NbdClient
+
+BLOCK, WRITTEN_BYTES, IDLE_S = 4096, 64 << 20, 3.0
+
+
+def slowest_write_ms(path: Path, done: threading.Event, pause_s: float) -> float:
+    """Write to random blocks until ``done`` is set."""
+    data, slowest_s = os.urandom(BLOCK), 0.0
+    with NbdClient(path, "bench") as disk:
+        while not done.wait(pause_s):
+            started = time.perf_counter()
+            disk.write(random.randrange(0, WRITTEN_BYTES, BLOCK), data)
+            disk.flush()
+            slowest_s = max(slowest_s, time.perf_counter() - started)
+    return round(slowest_s * 1000, 1)
+
+
+async def stall_ms(world: World, work: Awaitable[object], pause_s: float) -> float:
+    """Returns the slowest write of the guest during some work, and in the second after it."""
+    manager, done = world.cluster["n1"].service(GuestManager), threading.Event()
+    async with exported(manager, "sync-drive-scsi0", "bench", writable=True) as path:
+        writing = asyncio.create_task(asyncio.to_thread(slowest_write_ms, path, done, pause_s))
+        try:
+            await work
+            await asyncio.sleep(1.0)
+        finally:
+            done.set()
+        return await writing
+
+
+async def measure(world: World, gib: float, pause_s: float) -> None:
+    """Print the figures for one size of disk."""
+    cluster, figures = world.cluster, dict[str, float]()
+
+    async def restore_point() -> None:
+        started = time.monotonic()
+        await cluster.run_replication(100)
+        await at_rest(cluster)
+        figures["point_s"] = round(time.monotonic() - started, 1)
+
+    await cluster.call("PUT", "/storage/local", {"preallocation": "metadata"})
+    disk = f"local:{gib},format=qcow2,werror=stop"
+    await cluster.create(100, scsi0=disk, args="-global scsi-hd.share-rw=on", start=1)
+    await world.add_job()
+    await until(lambda: world.state.session)
+    session = world.session
+    figures["idle_stall_ms"] = await stall_ms(world, asyncio.sleep(IDLE_S), pause_s)
+    figures["point_stall_ms"] = await stall_ms(world, restore_point(), pause_s)
+    assert world.session == session, "the guest has left sync"
+
+    async with world.staying_in_sync():
+        log = await world.operate("POST", "migrate", target="n2", online=1, **{"with-local-disks": 1})
+    figures["migration_pause_ms"] = int(re.findall(r"downtime (\d+) ms", log)[-1])
+
+    await cluster["n2"].kill()
+    await at_rest(cluster)
+    [replica] = await copies(cluster, ("replica", "n1"), kind="replica")
+    started = time.monotonic()
+    await recover(cluster, replica, **OFF)
+    if not cluster.runs_on(100):
+        await world.operate("POST", "status/start")
+    show("large_disk_stalls", gib=gib, **figures, failover_s=round(time.monotonic() - started, 2))
+
+
+async def main() -> None:
+    """Measure each size in a cluster of its own."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--gib", type=float, nargs="+", default=[1, 500], help="the sizes of the disks")
+    parser.add_argument("--pause-ms", type=float, default=5, help="the pause between two writes")
+    options = parser.parse_args()
+    for gib in options.gib:
+        with tempfile.TemporaryDirectory() as root, pytest.MonkeyPatch.context() as patch:
+            patch.setattr(three_nodes, "DEADLINE_S", 600.0)
+            async with running_world(Path(root), patch) as world:
+                await measure(world, gib, options.pause_ms / 1000)
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

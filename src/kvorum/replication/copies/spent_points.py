@@ -1,0 +1,101 @@
+"""Deletes the snapshots that former restore points have left in a guest's large qcow2 images.
+
+Their deletion would pause a running guest for seconds, so a promotion leaves them. They go when the guest has
+been stopped for a while, or when its storage runs short. A disk that becomes a replica loses them too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.core.recovery import DaemonLog
+from kvorum.guests import GuestManager
+from kvorum.guests.config import Disk
+from kvorum.guests.config.references import volume_references
+from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import present_disks
+from kvorum.replication.copies import primary
+from kvorum.replication.copies.point_snapshots import removal
+from kvorum.replication.transfer.contents import read_shared_storages
+from kvorum.replication.transfer.replica import PREFIX
+from kvorum.replication.transfer.replicas import Replicas
+from kvorum.storage import Storages
+from kvorum.storage.images import qcow2_snapshots
+from kvorum.storage.space import reserve_bytes
+
+log = logging.getLogger(__name__)
+
+SWEEP_S = 60.0
+_POINT = re.compile(rf"{PREFIX}[0-9a-f]{{16}}")
+
+
+class SpentPoints:
+    """Finds the spent restore points in the disks of this node's guests."""
+
+    def __init__(self, manager: GuestManager, storages: Storages, replicas: Replicas) -> None:
+        self._manager, self._storages, self._replicas = manager, storages, replicas
+        self._clean: dict[int, int] = {}
+        """The version of each guest's configuration with which its disks had no spent point."""
+        self._stopped: dict[int, int] = {}
+        """The gate's count of uses, for each guest that the last sweep has found stopped."""
+
+    async def run(self) -> None:
+        """Sweep every ``SWEEP_S``. Runs until it is cancelled."""
+        while True:
+            await asyncio.sleep(SWEEP_S)
+            await self.sweep()
+
+    async def sweep(self) -> None:
+        """Delete the spent points that are due."""
+        manager, vmids = self._manager, self._manager.registry.vmids()
+        self._clean = {vmid: self._clean[vmid] for vmid in vmids if vmid in self._clean}
+        for vmid in vmids:
+            try:
+                await self._sweep(vmid)
+            except (KvorumError, TimeoutError) as error:
+                log.debug("guest %d: its spent restore points are deleted later: %s", vmid, error)
+        self._stopped = {vmid: manager.gate.use_count(vmid) for vmid in vmids if not manager.running(vmid)}
+
+    async def _sweep(self, vmid: int) -> None:
+        manager, version = self._manager, self._manager.registry.file(vmid).version
+        if self._clean.get(vmid) == version:
+            return
+        if not (spent := await self._find(vmid)):
+            self._clean[vmid] = version
+        for volume, name in spent:
+            is_short = await self._is_short(volume.storage)
+            is_resting = not manager.running(vmid) and self._stopped.get(vmid) == manager.gate.use_count(vmid)
+            if not (is_resting or is_short) or manager.gate.busy(vmid) or manager.registry.lock(vmid):
+                continue
+            async with manager.gate.hold(removal(vmid, stays_in_sync=is_resting)):
+                if manager.registry.file(vmid).version == version and await self._is_own(vmid, volume):
+                    disks = await present_disks(manager, self._storages, vmid)
+                    await disks.delete({str(volume): Disk(str(volume), {})}, name, DaemonLog())
+                    log.info("deleted the former restore point '%s' from '%s'", name, volume)
+
+    async def _find(self, vmid: int) -> list[tuple[VolumeId, str]]:
+        config, shared = self._manager.registry.config(vmid), read_shared_storages(self._manager.store)
+        spent = []
+        for volume in {ref.volume for ref in volume_references(config) if ref.is_owned}:
+            if volume.storage in shared or config.template or not volume.name.endswith(".qcow2"):
+                continue
+            kind = self._storages.of(volume)
+            table = await kind.access(qcow2_snapshots.table, kind.file(volume))
+            names = {name.decode(errors="replace") for name, _ in table or ()} - tree.snapshots(config).keys()
+            spent += [(volume, name) for name in sorted(names) if _POINT.fullmatch(name)]
+        return spent
+
+    async def _is_own(self, vmid: int, volume: VolumeId) -> bool:
+        """Returns whether a volume is the guest's disk, and not another copy that has the disk's name."""
+        store, replicas = self._manager.store, await asyncio.to_thread(self._replicas.of, vmid)
+        is_primary = primary.node_of(store, vmid) in ("", store.node)
+        return is_primary and all(str(volume) not in replica.all_volumes for replica in replicas)
+
+    async def _is_short(self, storage: str) -> bool:
+        """Returns whether a storage is down to twice its reserve."""
+        status = (await self._storages.space.look([storage])).get(storage)
+        return status is not None and status.avail < 2 * reserve_bytes(status)
