@@ -76,9 +76,11 @@ async def measure(world: World, gib: float, pause_s: float) -> None:
         figures["point_s"] = round(time.monotonic() - started, 1)
 
     await cluster.call("PUT", "/storage/local", {"preallocation": "metadata"})
-    disk = f"local:{gib},format=qcow2,werror=stop"
-    await cluster.create(100, scsi0=disk, args="-global scsi-hd.share-rw=on", start=1)
+    disk = f"local:{gib},format=qcow2"
+    await cluster.create(100, scsi0=disk, args="-global scsi-hd.share-rw=on")
     await world.add_job()
+    await world.cluster.run_replication(100)
+    await world.operate("POST", "status/start")
     await until(lambda: world.state.session)
     session = world.session
     figures["idle_stall_ms"] = await stall_ms(world, asyncio.sleep(IDLE_S), pause_s)

@@ -18,8 +18,9 @@ from kvorum.storage.images import operations, qcow2_snapshots
 async def large_guest(world: World) -> None:
     """Start the VM on n1, and wait until it is in sync. Only ``ThreeNodes.write`` writes to its disk."""
     await world.cluster.call("PUT", "/storage/local", {"preallocation": "metadata"})
-    await world.cluster.create(100, scsi0="local:5,format=qcow2,werror=stop", start=1)
+    await world.cluster.create(100, scsi0="local:5,format=qcow2")
     await world.add_job()
+    await world.operate("POST", "status/start")
     await until(lambda: world.state.session and world.replica().session)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from unittest.mock import AsyncMock
 
 import pytest
 from guest_copies import OFF, copies, power, recover
@@ -56,8 +57,12 @@ async def test_a_failover_leaves_the_restore_point_until_the_guest_rests(three_n
     await cluster.create(100, scsi0="local:5,format=qcow2", start=1)
     await cluster.write(100, 7)
     await cluster.replicate(100, "n2")
+    await at_rest(cluster)
+    cluster.patch.setattr(Receiver, "complete", AsyncMock(side_effect=NoSpace("the run is interrupted")))
+    await cluster.write(100, 8)
+    with pytest.raises(TaskFailed, match="interrupted"):
+        await cluster.run_replication(100)
     await cluster["n1"].kill()
-    await cluster["n2"].service(Receiver).end(JOB)
     [replica] = await copies(cluster, ("replica", "n2"), kind="replica")
     await cluster["n2"].service(Receiver)._check_volumes()
     work, spent = SnapshotWork(cluster), cluster["n2"].service(SpentPoints)

@@ -15,11 +15,13 @@ from updating_nodes import PATH, ended, machines_of
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestConfig, read_records
 from kvorum.guests.configs import parse_config
+from kvorum.guests.qemu.qmp import Monitor
 from kvorum.ha.changes import read_status
 from kvorum.ha.prospects import Prospects
 from kvorum.interface import Identity
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.rollback import Rollback
+from kvorum.storage.images import operations
 
 # ruff: noqa: F811
 pytestmark = needs_mounts
@@ -92,6 +94,27 @@ async def test_a_running_container_fails_over_to_its_replica_and_replicates_back
     assert "last-state" in {row["kind"] for row in await copies(cluster)}
     await power(cluster, "shutdown")
     check_file_system(cluster)
+
+
+async def test_a_migrating_container_waits_for_no_snapshot_of_a_large_image(cluster: ThreeNodes) -> None:
+    async def noted(monitor: Monitor, *command: Any, **options: Any) -> Any:
+        is_running.extend([cluster.runs_on(200)] if "internal-sync" in str(command) else [])
+        return await execute(monitor, *command, **options)
+
+    async def by_program(*arguments: Any) -> None:
+        is_running.append(cluster.runs_on(200))
+        await snapshot(*arguments)
+
+    is_running, execute, snapshot = list[str](), Monitor.execute, operations._snapshot
+    await create(cluster, start=1)
+    await cluster.replicate(200, "n2")
+    cluster.patch.setattr("kvorum.replication.transfer.storages.QUICK_TABLE_BYTES", 0)
+    cluster.patch.setattr(Monitor, "execute", noted)
+    cluster.patch.setattr(operations, "_snapshot", by_program)
+    for source, target in (("n1", "n2"), ("n2", "n1")):
+        write(cluster, source, sync=False)
+        await cluster.run("POST", f"/nodes/{source}/lxc/200/migrate", {"target": target, "restart": 1})
+    assert files(cluster) == {"n1", "n2"} and is_running and all(is_running)
 
 
 async def test_a_container_on_shared_storage_fails_over_with_all_that_it_has_synced(

@@ -250,6 +250,10 @@ class Replicas:
             replica = self._cache[job]
         return replica
 
+    def is_receiving(self, job: str) -> bool:
+        """Returns whether a run has begun, and has not ended."""
+        return job in self._receiving
+
     async def give_up(self, job: str) -> None:
         """End a run, and free the space of what runs have written since the newest restore point.
 
@@ -479,13 +483,15 @@ class Replicas:
         return any(job_id == job for job_id, _ in self._readers)
 
     async def complete(
-        self, job: str, point: Point, keep: int = 1, open_volumes: OpenVolumes | None = None
-    ) -> Replica:
+        self, job: str, point: Point, keep: int = 1, open_volumes: OpenVolumes | None = None, *,
+        defers: bool = False,
+    ) -> Replica:  # fmt: skip
         """Make a restore point from the current content of a job's replica.
 
         The newest ``keep`` restore points are kept, and so are those that are being read. If another process
         has some of the replica's volumes open for writing, their snapshots are taken through
-        ``open_volumes``. Raises ``KvorumError``.
+        ``open_volumes``. With ``defers``, the volumes are flushed and closed: the point is then owed, and the
+        next run cleans up. Raises ``KvorumError``.
         """
         replica = await self.current(job)
         if replica is None or job not in self._receiving:
@@ -501,6 +507,10 @@ class Replicas:
         volumes = after.newest.disks
         opened = frozenset[str]() if open_volumes is None else open_volumes.keys & volumes.keys()
         self._tidied.discard(job)
+        if defers:
+            await self._write(after := msgspec.structs.replace(after, deferred=point.id))
+            self._receiving.pop(job, None)
+            return after
         if open_volumes is not None and opened:
             await open_volumes.snapshot(opened, name)
         await _await_all(self._volumes.snapshot(volumes[key], name) for key in volumes.keys() - opened)

@@ -17,6 +17,7 @@ import msgspec
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.features import DISK_STATES
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
@@ -25,6 +26,7 @@ from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.config.references import foreign_message, volume_references
 from kvorum.guests.errors import DiskDamaged, GuestError, GuestLocked
+from kvorum.guests.gate import Kind
 from kvorum.guests.point_in_time import (
     Extent,
     PointDisk,
@@ -413,10 +415,16 @@ class Sender:
             base=base,
             state=await self._numbering.next(job.vmid, timeline),
             session=in_sync.session if in_sync is not None else "",
+            is_awaited=self._is_awaited(job.vmid),
             is_last=in_sync is not None and in_sync.capture is None,
         )
         answer = await self.call(job, "begin", request=msgspec.json.encode(request).decode())
         return msgspec.convert(answer, Ready, strict=False)  # the API returns booleans as 0 and 1
+
+    def _is_awaited(self, vmid: int) -> bool:
+        manager = self._manager
+        is_off = manager.type_of(vmid) is GuestType.CONTAINER and manager.running(vmid) is None
+        return is_off and manager.gate.runs(vmid, Kind.MIGRATE)
 
     async def extents(
         self, job: Job, disk: PointDisk, size: int, volume: VolumeId, changes: Sequence[Extent] | None

@@ -53,6 +53,7 @@ from kvorum.replication.transfer.replicas import (
     ReplicationError,
     Snapshots,
 )
+from kvorum.replication.transfer.storages import has_slow_snapshots
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.renames import Renames
@@ -69,6 +70,8 @@ If the next run begins within this time, it reuses the processes that serve the 
 """
 BUSY_CHECKS = 600
 """Limits how long a run waits for another operation to release the guest. Checks are 0.1 s apart."""
+AWAITED_S = 60.0
+"""How long a container's migration may take to use a restore point, before that gets its snapshots."""
 WATCH_S = 10.0
 """How often the target checks that the volumes of its replicas still exist."""
 CHECK_S = 3600.0
@@ -94,6 +97,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The session in which the replica is in sync. The run then sends only the EFI disk and the TPM."""
     is_last: bool = False
     """Whether the guest has stopped, so that the restore point ends the session."""
+    is_awaited: bool = False
+    """Whether a container was shut down for a migration, which uses the volumes as they are."""
     base: str = ""
     """The id of the point in time at which the source's dirty bitmaps began."""
     state: State | None = None
@@ -466,7 +471,10 @@ class Receiver:
         async with self.exclusive(job, while_served=True):
             self._running(job)
             self._opened.add(job)
-            return (await self._open(job)).endpoint
+            endpoint = (await self._open(job)).endpoint
+            if self._runs[job].is_awaited:  # no snapshot may follow, so the source must flush
+                return msgspec.structs.replace(endpoint, synced=())
+            return endpoint
 
     async def _open(self, job: str) -> Served:
         replica, address, tls = await self._replica(job), self._address(), self._tls(job)
@@ -551,9 +559,11 @@ class Receiver:
                     )
                 await self.stop_serving(job)
                 is_frequent = time.monotonic() - self._completed_at.get(job, -KEEP_OPEN_S) < KEEP_OPEN_S
-                if is_frequent and not request.session:
+                if is_frequent and not (request.session or request.is_awaited):
                     # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
                     await self._open(job)
+            if defers := request.is_awaited and await self._is_large(await self._replica(job)):
+                await self.stop_serving(job)
             configured = jobs(self._store).get(job)
             ended = request.session if request.is_last else ""
             new = Point(
@@ -568,7 +578,7 @@ class Receiver:
             )
             keep = configured.points if configured is not None else 1
             with self.replicas.holding(job, keep_point) if keep_point else contextlib.nullcontext():
-                replica = await self.replicas.complete(job, new, keep, await self._in_use(job))
+                replica = await self.replicas.complete(job, new, keep, await self._in_use(job), defers=defers)
         except BaseException:
             try:
                 await asyncio.shield(self.stop_serving(job))
@@ -578,6 +588,14 @@ class Receiver:
         self._completed_at[job] = time.monotonic()
         self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
         return replica
+
+    async def _is_large(self, replica: Replica) -> bool:
+        return any([await has_slow_snapshots(self._storages, name) for name, _ in replica.volumes.values()])
+
+    def _is_awaited(self, job: str) -> bool:
+        """Returns whether a container's migration is about to use a job's newest restore point."""
+        is_recent = time.monotonic() < self._completed_at.get(job, -AWAITED_S) + AWAITED_S
+        return is_recent and job in self._runs and self._runs[job].is_awaited
 
     async def _in_use(self, job: str) -> OpenVolumes | None:
         """Returns the volumes that storage daemons have open for writing."""
@@ -659,12 +677,30 @@ class Receiver:
                     await self.replicas.watch(replica.job, WATCH_S)
                 if (replica.session or replica.owed) and self._store.membership.quorate:
                     await self._end_session_if_over(replica.job)
+                elif self._is_cut_off(replica) and await self._is_large(replica):
+                    async with self.exclusive(replica.job, while_served=True):
+                        if self._is_cut_off(await self._replica(replica.job)):
+                            await self.stop_serving(replica.job)
+                            await self.replicas.give_up(replica.job)  # so that a failover needs no rollback
+
+    def _is_cut_off(self, replica: Replica) -> bool:
+        """Returns whether a run's source has died, and the next run would repeat all its writes."""
+        membership, job = self._store.membership, replica.job
+        if (
+            not self.replicas.is_receiving(job)
+            or not membership.quorate
+            or membership.is_online(replica.source)
+        ):
+            return False
+        has_progress = replica.draft or replica.unfinished or replica.detoured or replica.recent
+        return not (has_progress or replica.session or self.sessions.keys(job))
 
     async def _end_session_if_over(self, job: str) -> None:
         if self._locks[job].locked():
             return
         async with self._locks[job]:
-            if (replica := await self._replica(job)).owed and self._is_busy(replica.vmid):
+            replica = await self._replica(job)
+            if replica.owed and (self._is_busy(replica.vmid) or self._is_awaited(job)):
                 return  # the guest is waiting
             if self.sessions.is_over(replica):
                 await self.stop_serving(job)
@@ -706,7 +742,7 @@ class Receiver:
     @contextlib.asynccontextmanager
     async def closed(self, job: str, *, serving: bool) -> AsyncIterator[None]:
         """Like ``exclusive``. With ``serving``, a session goes on, and only its volumes stay open."""
-        async with self.exclusive(job, while_served=serving):
+        async with self.exclusive(job, while_served=serving, promoting=self._is_awaited(job)):
             await self.stop_serving(job)
             await self.sessions.settle(job)
             yield
@@ -724,7 +760,7 @@ class Receiver:
         """
         try:
             await self.replicas.clean_up(job, await self._in_use(job))
-            if not (request := self._runs[job]).session:
+            if not (request := self._runs[job]).session and (await self._replica(job)).owed is None:
                 await self._after_run(request)
             await self.sessions.settle(job)
         except KvorumError as error:
