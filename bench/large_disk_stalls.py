@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
+import json
 import random
 import re
+import socket
 import sys
 import tempfile
 import threading
@@ -24,45 +25,50 @@ from pathlib import Path
 
 import pytest
 from figures import show
-from replication_sync import exported
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 
+import node_qemu
 import three_nodes
 from guest_copies import OFF, copies, recover
+from guests_world import qemu_facts
 from large_disks import at_rest
-from sync_world import World, running_world
+from sync_world import World
 from three_nodes import until
-
-from kvorum.guests import GuestManager
-from kvorum.guests.nbd import NbdClient
 
 BLOCK, WRITTEN_BYTES, IDLE_S = 4096, 64 << 20, 3.0
 
 
 def slowest_write_ms(path: Path, done: threading.Event, pause_s: float) -> float:
-    """Write to random blocks until ``done`` is set."""
-    data, slowest_s = os.urandom(BLOCK), 0.0
-    with NbdClient(path, "bench") as disk:
+    """Write to random blocks of the guest's device, through its spare monitor, until ``done`` is set."""
+    slowest_s = 0.0
+    with socket.socket(socket.AF_UNIX) as connection, connection.makefile() as lines:
+
+        def execute(command: str, arguments: dict[str, str]) -> None:
+            connection.sendall(json.dumps({"execute": command, "arguments": arguments}).encode())
+            answer = next(each for each in map(json.loads, lines) if each.keys() & {"return", "error"})
+            assert not answer["return"], answer
+
+        connection.connect(str(path))
+        execute("qmp_capabilities", {})
         while not done.wait(pause_s):
             started = time.perf_counter()
-            disk.write(random.randrange(0, WRITTEN_BYTES, BLOCK), data)
-            disk.flush()
+            for request in (f"write -q {random.randrange(0, WRITTEN_BYTES, BLOCK)} {BLOCK}", "flush"):
+                execute("human-monitor-command", {"command-line": f'qemu-io -d scsi0 "{request}"'})
             slowest_s = max(slowest_s, time.perf_counter() - started)
     return round(slowest_s * 1000, 1)
 
 
 async def stall_ms(world: World, work: Awaitable[object], pause_s: float) -> float:
     """Returns the slowest write of the guest during some work, and in the second after it."""
-    manager, done = world.cluster["n1"].service(GuestManager), threading.Event()
-    async with exported(manager, "sync-drive-scsi0", "bench", writable=True) as path:
-        writing = asyncio.create_task(asyncio.to_thread(slowest_write_ms, path, done, pause_s))
-        try:
-            await work
-            await asyncio.sleep(1.0)
-        finally:
-            done.set()
-        return await writing
+    path, done = world.cluster["n1"].paths.guests_run / "100.mon", threading.Event()
+    writing = asyncio.create_task(asyncio.to_thread(slowest_write_ms, path, done, pause_s))
+    try:
+        await work
+        await asyncio.sleep(1.0)
+    finally:
+        done.set()
+    return await writing
 
 
 async def measure(world: World, gib: float, pause_s: float) -> None:
@@ -77,7 +83,7 @@ async def measure(world: World, gib: float, pause_s: float) -> None:
 
     await cluster.call("PUT", "/storage/local", {"preallocation": "metadata"})
     disk = f"local:{gib},format=qcow2"
-    await cluster.create(100, scsi0=disk, args="-global scsi-hd.share-rw=on")
+    await cluster.create(100, scsi0=disk)
     await world.add_job()
     await world.cluster.run_replication(100)
     await world.operate("POST", "status/start")
@@ -110,8 +116,9 @@ async def main() -> None:
     for gib in options.gib:
         with tempfile.TemporaryDirectory() as root, pytest.MonkeyPatch.context() as patch:
             patch.setattr(three_nodes, "DEADLINE_S", 600.0)
-            async with running_world(Path(root), patch) as world:
-                await measure(world, gib, options.pause_ms / 1000)
+            node_qemu.use(patch, Path(root))
+            async with three_nodes.running_cluster(Path(root), await qemu_facts()) as cluster:
+                await measure(World(cluster), gib, options.pause_ms / 1000)
 
 
 if __name__ == "__main__":
