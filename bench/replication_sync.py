@@ -122,6 +122,11 @@ async def exported(manager: GuestManager, node: str, name: str, *, writable: boo
         await nbd_server.end_exports(guest.monitor, [name])
 
 
+async def top_node(manager: GuestManager) -> str:
+    """Returns the block node that the disk of VM 100 uses."""
+    return next(name for name in await manager.require_qemu(100).used_nodes() if name.endswith("scsi0"))
+
+
 async def measure_node(manager: GuestManager, node: str, requests: int) -> dict[str, float]:
     """Returns the figures of a block node in the QEMU of VM 100."""
     async with exported(manager, node, "bench", writable=True) as path:
@@ -184,9 +189,10 @@ async def speed(cluster: ThreeNodes, size_mib: int, requests: int) -> None:
     await bring_into_sync(cluster, 100)
     await cluster.run_replication(100)  # no further run may come between
     before = sessions(cluster, [100])
-    ours = await measure_node(manager, "sync-drive-scsi0", requests)
+    top = await top_node(manager)
+    ours = await measure_node(manager, top, requests)
     async with (
-        exported(manager, "sync-drive-scsi0", "above", writable=False) as path,
+        exported(manager, top, "above", writable=False) as path,
         exported(manager, "drive-scsi0", "below", writable=False),
     ):
         above, below = await asyncio.to_thread(read_ms, path, 4 * requests, "above", "below")

@@ -249,6 +249,10 @@ class Node(Peers):
         copy = ["cp", "--archive", "--one-file-system", self.root, kept]  # not into containers' volumes
         subprocess.run(copy, check=False)  # a temporary file may vanish
         await self.close()
+        for image in kept.rglob("vm-*"):  # a disk keeps its inode, which its stamp names
+            original = self.root / image.relative_to(kept)
+            if original.is_file() and original.stat().st_mtime_ns == image.stat().st_mtime_ns:
+                original.replace(image)
         shutil.rmtree(self.root)
         kept.rename(self.root)
         shutil.rmtree(self.paths.run)

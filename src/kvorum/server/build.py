@@ -63,6 +63,7 @@ from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import Journal
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.core import durable
+from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
@@ -238,6 +239,7 @@ from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import FileChecks
+from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 from kvorum.tasks import service as tasks_service
 from kvorum.tasks.archive import Archive
@@ -503,7 +505,7 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
         host_devices=add(HostDevices, host_devices),
         is_synchronous=lambda vmid: sync_job(base.store, vmid) is not None,
         card_filter=_firewall(base, machine, lambda: manager),
-        tracker=Tracker(storages, state / "changes"),
+        tracker=Tracker(storages, state / "changes", lambda: node_versions(base.store).all_have(DISK_STATES)),
     )
     manager: GuestManager = GuestManager(
         base.store,

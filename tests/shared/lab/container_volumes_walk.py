@@ -60,7 +60,7 @@ async def daemon() -> AsyncIterator[ContainerVolumes]:
         FOLDER,
         lambda: "qemu-system-x86_64",
         lambda vmid: False,
-        Tracker(STORAGES, FOLDER.with_name("changes")),
+        Tracker(STORAGES, FOLDER.with_name("changes"), lambda: True),
     )
     async with volumes.running():
         yield volumes

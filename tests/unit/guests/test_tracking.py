@@ -86,7 +86,7 @@ def test_samples_tell_older_content_from_newer(found, rewritten, has_gone_back):
 async def test_a_damaged_record_knows_nothing(tmp_path, text):
     (tmp_path / "100").mkdir()
     (tmp_path / "100/record.json").write_text(text)
-    assert await Tracker(None, tmp_path).record(100) == Record()
+    assert await Tracker(None, tmp_path, bool).record(100) == Record()
 
 
 @needs_qemu

@@ -48,5 +48,5 @@ class DiskHost(Protocol):
     def inserting_filter(self, key: str) -> AbstractAsyncContextManager[None]:
         """Get a disk ready for a filter, which the block puts above it."""
 
-    async def keep_bitmaps(self) -> None:
-        """Have the ``PERIOD`` bitmaps read at QEMU's orderly end."""
+    async def keep_bitmaps(self, *, may_wait: bool) -> None:
+        """Have the ``PERIOD`` bitmaps read at QEMU's orderly end, for which QEMU ``may_wait``."""

@@ -187,13 +187,13 @@ class RunningGuest:
                 await block_nodes.add_switches(self.monitor, [key])
         yield
 
-    async def keep_bitmaps(self) -> None:
+    async def keep_bitmaps(self, *, may_wait: bool) -> None:
         """Let QEMU outlive its guest."""
         if not self._has_run:
             raise QmpLost(f"VM {self.vmid}: QEMU is ending")
-        if not self._keeps_bitmaps:
+        if may_wait:
             await self.monitor.execute("set-action", {"shutdown": "pause"})
-            self._keeps_bitmaps = True
+        self._keeps_bitmaps = True
 
     @property
     def last_bitmaps(self) -> Mapping[str, BlockSet]:

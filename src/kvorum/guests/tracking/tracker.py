@@ -47,8 +47,9 @@ Volumes = Mapping[str, str]
 class Tracker:
     """Each guest has a folder with its record and its write-intent logs."""
 
-    def __init__(self, storages: Storages, folder: Path) -> None:
-        self._storages, self._folder = storages, folder
+    def __init__(self, storages: Storages, folder: Path, is_upgraded: Callable[[], bool]) -> None:
+        """``is_upgraded`` says that no node can return to Kvorum 0.4, which can't handle our QEMUs."""
+        self._storages, self._folder, self._is_upgraded = storages, folder, is_upgraded
         self._records: dict[int, Record] = {}
         self._locks = KeyedLocks[int]()
         self._relievers: dict[Path, asyncio.Task[None]] = {}
@@ -94,7 +95,9 @@ class Tracker:
             for key, track in record.disks.items():
                 if host is not None and track.stamp and track.volume == drives.get(key):
                     with _logging_failure(vmid, key):
-                        disks[key] = await self._begin_period(host, key, track, logs and track.is_replicated)
+                        disks[key] = await self._begin_period(
+                            host, key, track, logs and track.is_replicated and self._is_upgraded()
+                        )
             await self._save(vmid, replace(record, disks=disks), host)
 
     async def attached(self, host: DiskHost) -> None:
@@ -102,7 +105,7 @@ class Tracker:
         record = await self.record(host.vmid)
         if any(track.period for track in record.disks.values()):
             with contextlib.suppress(GuestError):
-                await host.keep_bitmaps()
+                await host.keep_bitmaps(may_wait=self._is_upgraded())
             self._relieve(host, record)
 
     async def closed(self, vmid: int, last: Mapping[str, BlockSet]) -> None:
@@ -125,7 +128,7 @@ class Tracker:
         """Returns the track with a new dirty bitmap and log. The caller adds what the old ones have."""
         nodes = await block_nodes.query_nodes(host.monitor)
         node, period = nodes[block_nodes.disk_node(nodes, key)], PERIOD + secrets.token_hex(8)
-        await host.keep_bitmaps()
+        await host.keep_bitmaps(may_wait=self._is_upgraded())
         await host.monitor.execute(
             "transaction", {"actions": [dirty_bitmaps.adding(node["node-name"], period)]}
         )
@@ -146,7 +149,7 @@ class Tracker:
 
     async def _next_period(self, host: DiskHost, key: str, track: Track, adopt: str = "") -> Track:
         """Returns a track that has all writes up to now. ``adopt`` is a bitmap that may only be in QEMU."""
-        wants_log = track.is_replicated or adopt.startswith(REPLICATION)
+        wants_log = (track.is_replicated or adopt.startswith(REPLICATION)) and self._is_upgraded()
         bitmaps = dirty_bitmaps.recording(await _node(host, key))
         if track.period not in bitmaps:
             track = Track(volume=track.volume)
@@ -294,7 +297,8 @@ class Tracker:
                     disks[key] = (
                         track if host or track.stamp else await at_rest.stamped(self._storages, track)
                     )
-            await self._save(vmid, replace(record.read(reading), disks=disks), host)
+            record = record.read(reading) if self._is_upgraded() else record
+            await self._save(vmid, replace(record, disks=disks), host)
             return changes
 
     async def _with_bitmap(self, host: DiskHost, key: str, track: Track, base: str) -> Track:

@@ -118,7 +118,7 @@ class Server:
         """A volume is always ready."""
         return contextlib.nullcontext()
 
-    async def keep_bitmaps(self) -> None:
+    async def keep_bitmaps(self, *, may_wait: bool) -> None:
         """This QEMU always outlives its container."""
 
     async def last_bitmaps(self) -> dict[str, BlockSet]:
