@@ -13,7 +13,7 @@ from three_nodes import ThreeNodes, until
 from updating_nodes import PATH, ended, machines_of
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, read_records
+from kvorum.guests import GuestConfig, GuestManager, read_records
 from kvorum.guests.configs import parse_config
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.ha.changes import read_status
@@ -67,6 +67,25 @@ async def copies(cluster: ThreeNodes) -> list[dict[str, Any]]:
 
 async def until_usable(cluster: ThreeNodes, node: str) -> None:
     await until(lambda: cluster["n3"].service(Prospects).replica_on(200, node))
+
+
+async def test_changes_outlast_a_stop_and_a_power_cut(cluster: ThreeNodes) -> None:
+    await create(cluster)
+    await cluster.replicate(200, "n2")
+    await cluster.call("PUT", "/cluster/replication/200-0", {"disable": 1})
+    await power(cluster, "start")
+    write(cluster, "stopped", sync=False)
+    await power(cluster, "shutdown")
+    await power(cluster, "start")
+    write(cluster, "cut")
+    await cluster["n1"].kill()
+    await cluster["n1"].boot()
+    record = await cluster["n1"].service(GuestManager).starter.tracker.settled(200)
+    assert all(changes.is_estimate for changes in record.disks["rootfs"].since.values())
+    await cluster.call("PUT", "/cluster/replication/200-0", {"disable": 0})
+    await cluster.run("POST", "/nodes/n1/lxc/200/migrate", {"target": "n2"})
+    await power(cluster, "start")
+    assert files(cluster) == {"stopped", "cut"}
 
 
 async def test_a_running_container_fails_over_to_its_replica_and_replicates_back(cluster: ThreeNodes) -> None:

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import os
+import re
+import shutil
 import subprocess
 from collections.abc import AsyncIterator
 
 import pytest
-from guest_copies import copies, power
+from guest_copies import OFF, cloned, copies, power, recover
 from replica_bytes import MIB
 from sync_world import World, running_world
-from three_nodes import ThreeNodes, until
+from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager, nbd
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.sync import starts
 from kvorum.replication.transfer.target import Receiver
 
 DATA_MIB = 64
@@ -32,7 +36,7 @@ class Disk:
         cluster.patch.setattr(nbd._Connection, "send", counting)
 
     async def create(self, format="qcow2", **job):
-        await self.cluster.create(100, scsi0=f"local:{DATA_MIB / 1024},format={format}")
+        await self.cluster.create(100, scsi0=f"local:{DATA_MIB / 1024},format={format},werror=stop")
         self.write_by_hand(1, 0, DATA_MIB)
         job = {"id": "100-0", "target": "n2", "schedule": "2099-1-1", **job}
         await self.cluster.call("POST", "/cluster/replication", job)
@@ -70,6 +74,7 @@ class Disk:
         target = cluster["n3"].service(FreshnessReader).of(100)[0].node
         receiver = cluster[target].service(Receiver)
         async with receiver.exclusive("100-0", while_served=True):
+            await receiver.sessions.settle("100-0")
             copy = cluster.image(target, VolumeId.parse(receiver.replicas.read("100-0").volumes["scsi0"][0]))
             subprocess.run(["qemu-img", "compare", "-q", "-U", self.image, copy], check=True)
         assert self.read_bytes <= most_mib * MIB
@@ -151,3 +156,62 @@ async def test_snapshots_hibernation_and_rollbacks_cost_what_has_changed(world: 
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", {"point": point["copy"]})
     await disk.replicates_reading(24)
     subprocess.run(["qemu-io", "-rU", "-c", "read -q -P 4 30M 1M", disk.image], check=True)
+
+
+async def test_a_failover_and_an_offline_migration_cost_what_has_changed(disk: Disk) -> None:
+    cluster = disk.cluster
+    await disk.create()
+    await disk.write(2, 3)
+    await cluster["n1"].kill()
+    await recover(cluster, (await copies(cluster, ("replica", "n2")))[0], **OFF)
+    await disk.write(3, 20)
+    await cluster["n1"].boot()
+    await disk.replicates_reading(24)
+    await power(cluster, "stop")
+    await disk.operate("POST", "migrate", target="n1")
+    await power(cluster, "start")
+    await disk.write(4, 40)
+    await disk.replicates_reading(2)
+
+
+@pytest.mark.parametrize("what", ["file", "content", "node"])
+async def test_a_primary_that_has_gone_back_leaves_the_replicas_last_point(disk: Disk, what: str) -> None:
+    cluster, saved = disk.cluster, disk.cluster.root / "saved"
+    await disk.create()
+    image, changes = disk.image, cluster["n1"].paths.state / "changes"
+    shutil.copytree(changes, saved)
+    shutil.copy2(image, saved / "image")
+    await cluster.write(100, 7)
+    await cluster.run_replication(100)
+    await cluster["n1"].kill()
+    (shutil.copyfile if what == "content" else os.replace)(saved / "image", image)
+    if what == "node":
+        shutil.rmtree(changes)
+        saved.rename(changes)
+    await cluster["n1"].boot()
+    await disk.replicates_reading(5 * DATA_MIB)
+    [kept] = await copies(cluster, ("last-state", "n2"), kind="last-state")
+    assert (cluster.read(100), await cloned(cluster, kept, 101)) == (1, 7)
+
+
+async def test_a_vm_that_stopped_in_sync_starts_in_sync_and_a_crash_hides_no_write(world: World) -> None:
+    disk, cluster = Disk(world.cluster), world.cluster
+    cluster.patch.setattr(starts, "JOIN_S", DEADLINE_S)
+    await disk.create()
+    await cluster.call("PUT", "/cluster/replication/100-0", {"mode": "sync"})
+    for waits in (False, True):
+        await until(lambda: world.state.session)
+        await disk.write(2 + waits, 3)
+        await power(cluster, "stop")
+        await until(lambda waits=waits: not waits or world.state.is_marked)
+        log = (await power(cluster, "start")).log
+        assert world.session and re.search(r"(?s)is in sync with node n2.*VM 100 started", log)
+    await disk.write(4, 3)
+    await disk.replicates_reading(2)
+    await disk.write(5, 20)
+    await cluster["n1"].kill()
+    disk.write_by_hand(6, 21)  # a write that was on its way has reached only this side
+    await cluster["n1"].boot()
+    await until(lambda: world.state.is_marked)
+    await power(cluster, "start")
+    await disk.replicates_reading(20)

@@ -49,7 +49,7 @@ class Participant:
         """Get a guest ready for an operation that has passed all checks and holds the mutex."""
 
     async def before_boot(self, operation: Operation) -> None:
-        """Get ready for the first write of a VM whose QEMU has opened its disks (``Operation.boots``)."""
+        """Get ready for the first write of a guest that starts. A VM that boots has its QEMU by now."""
 
     async def finish(self, operation: Operation) -> None:
         """Follow an operation that has ended or failed, and still holds the mutex."""

@@ -29,7 +29,7 @@ from kvorum.guests.lifecycle.publisher import Publisher
 from kvorum.guests.lifecycle.stale_locks import StaleLocks
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.registry import Registry, wrong_type
+from kvorum.guests.registry import SUSPENDED, Registry, wrong_type
 from kvorum.guests.running import LogLine, Runner, Running
 from kvorum.guests.status.crashes import Crashes
 from kvorum.guests.status.records import Records
@@ -173,11 +173,14 @@ class GuestManager:
 
         With ``paused``, a VM executes no instruction until ``resume`` is called.
         """
-        async with self.gate.hold(Operation(Kind.START, vmid, origin, skiplock=skiplock)):
+        async with self.gate.hold(operation := Operation(Kind.START, vmid, origin, skiplock=skiplock)):
             self.check_off(vmid)
             await self.stale_locks.pass_if_fenced(vmid, log_line)
             config = self.registry.config(vmid)
             runner = self.runner(config.type)
+            # A container's mounts write to its volumes, and a hibernated VM runs as soon as it is loaded.
+            if writes_at_once := config.type is not GuestType.VM or config.lock == SUSPENDED:
+                await self.gate.before_boot(operation)
             if await runner.wake(config, log_line):
                 return
             config = await runner.prepare(config, log_line)
@@ -185,6 +188,8 @@ class GuestManager:
             guest = await runner.launch(config, log_line)
             self.adopt(guest)
             try:
+                if not writes_at_once:
+                    await self.gate.before_boot(operation)
                 await self._check_still_here(vmid)
                 await runner.boot(guest, paused, log_line)
             except KvorumError:

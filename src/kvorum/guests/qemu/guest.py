@@ -198,7 +198,8 @@ class RunningGuest:
     @property
     def last_bitmaps(self) -> Mapping[str, BlockSet]:
         """After QEMU's end: its ``PERIOD`` bitmaps, if they are whole, and if each write has succeeded."""
-        return {} if self._has_run or self.io_error_message or self.waits_for_replica else self._last_bitmaps
+        has_failed = self.io_error_message or self.passed_error or self.waits_for_replica
+        return {} if self._has_run or has_failed else self._last_bitmaps
 
     async def _read_last_bitmaps(self) -> None:
         async with self._stopping:

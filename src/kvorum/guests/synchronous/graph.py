@@ -22,8 +22,8 @@ from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.waiting import until_done, until_first
 from kvorum.guests.errors import GuestError, QmpLate, QmpLost, QmpRefused
-from kvorum.guests.nbd import GRANULARITY
 from kvorum.guests.qemu import block_nodes, nbd_server, secret
+from kvorum.guests.qemu.dirty_bitmaps import adding, merging, size_of
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.inquiry import ask
 from kvorum.guests.qemu.yank import YANK_DEADLINE_S, yank_connections
@@ -143,6 +143,7 @@ class Graph:
         """Put the disks ``endpoint.disks`` in sync, without a pause.
 
         The replica may differ from a disk only within the dirty bitmap ``bitmap``, which goes on recording.
+        Without a bitmap, both must be equal.
         When this returns, the replica has made all earlier writes durable.
 
         The guest must be alone, and no point in time may be open. After an error or a cancellation, the guest
@@ -173,7 +174,7 @@ class Graph:
         disks = await self._connect(endpoint)
         present = await self._nodes()
         for key, disk in disks.items():
-            await self._execute("blockdev-add", nodes.seed(endpoint, key, _size(present[disk])))
+            await self._execute("blockdev-add", nodes.seed(endpoint, key, size_of(present[disk])))
         # A quorum refuses a child to which the device still writes.
         await self._reopen(nodes.raw(Part.LEG + key, Part.STUB + key) for key in disks)
         for key in disks:
@@ -184,17 +185,20 @@ class Graph:
     async def _connect(self, endpoint: Endpoint) -> dict[str, str]:
         """Add the switches and the children of the quorums. Returns each disk's block node."""
         guest, starter = self._guest, self._starter
+        if not guest.record.synchronous:  # QEMU can't put a switch below a log's filter
+            await starter.tracker.end_logs(guest)
         async with guest.rewiring:
             disks = await block_nodes.add_switches(guest.monitor, endpoint.disks)
         if not guest.record.synchronous:
             starter.update_record(guest, msgspec.structs.replace(guest.record, synchronous=True))
+            await starter.tracker.resume_logs(guest)
         if endpoint.key:
             folder = self._keys_folder
             await durable.in_thread(secret.write, folder, starter.resources, guest.vmid, endpoint.key)
             await secret.add(guest.monitor, folder, "client", nodes.TLS_OBJECT)
         present = await self._nodes()
         for key, disk in disks.items():
-            for node in nodes.additions(endpoint, key, disk, _size(present[disk])):
+            for node in nodes.additions(endpoint, key, disk, size_of(present[disk])):
                 await self._execute("blockdev-add", node)
         return disks
 
@@ -269,7 +273,7 @@ class Graph:
         """
         async with self._guest.rewiring:
             disks = await block_nodes.add_switches(self._guest.monitor, keys)
-        await self._execute("transaction", {"actions": [_add_bitmap(disk, name) for disk in disks.values()]})
+        await self._execute("transaction", {"actions": [adding(disk, name) for disk in disks.values()]})
 
     async def watch(self) -> str:
         """Wait until the replica of a joined guest fails, and return a clause that says how.
@@ -430,7 +434,7 @@ class Graph:
             await self._execute("stop")
         for key, disk in disks.items():
             if Part.VOTE + key not in present:
-                await self._execute("blockdev-add", nodes.vote(key, _size(present[disk])))
+                await self._execute("blockdev-add", nodes.vote(key, size_of(present[disk])))
             with contextlib.suppress(QmpRefused):  # an earlier attempt has added the vote
                 change = {"parent": Part.QUORUM + key, "node": Part.VOTE + key}
                 await self._execute("x-blockdev-change", change)
@@ -458,26 +462,17 @@ def _keys(names: Iterable[str], part: Part) -> list[str]:
     return sorted(name.removeprefix(part) for name in names if name.startswith(part))
 
 
-def _size(node: Mapping[str, Any]) -> int:
-    return int(node["image"]["virtual-size"])
-
-
-def _add_bitmap(node: str, name: str) -> dict[str, object]:
-    data = {"node": node, "name": name, "granularity": GRANULARITY}
-    return {"type": "block-dirty-bitmap-add", "data": data}
-
-
 def _copy_actions(key: str, disk: str, bitmap: str) -> list[dict[str, object]]:
     """Returns the transaction that starts the copy of the blocks in a disk's dirty bitmap."""
     quorum = Part.QUORUM + key
-    merge = {"node": quorum, "target": nodes.BITMAP, "bitmaps": [{"node": disk, "name": bitmap}]}
+    merge = [merging(quorum, nodes.BITMAP, {disk: bitmap})] if bitmap else []
     job = {
         "job-id": Part.SEED + key, "device": quorum, "target": Part.SEED + key, "auto-dismiss": False,
         "sync": "bitmap", "bitmap": nodes.BITMAP, "bitmap-mode": "never",
         "x-perf": {"max-workers": _COPY_WORKERS},
     }  # fmt: skip
     return [
-        _add_bitmap(quorum, nodes.BITMAP),
-        {"type": "block-dirty-bitmap-merge", "data": merge},
+        adding(quorum, nodes.BITMAP),
+        *merge,
         {"type": "blockdev-backup", "data": job},
     ]

@@ -40,7 +40,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import present_disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import failover, legacy, primary
+from kvorum.replication.copies import differences, failover, legacy, primary
 from kvorum.replication.copies.record import LAST_STATE_NAME, Failover, Role, last_state_name
 from kvorum.replication.copies.states import Relation, State, relation
 from kvorum.replication.copies.survey import Reason
@@ -460,6 +460,8 @@ class LastStates(Keeper):
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
         sizes = {disk.key: disk.size for disk in request.disks}
+        tracker = self._manager.starter.tracker
+        draft = await differences.of_old_disks(tracker, record.vmid, record.volumes, request.base)
         aside = await self._moved_aside(record)
         reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
         to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
@@ -490,7 +492,7 @@ class LastStates(Keeper):
                     snapshots[str(new)] = {name: label for name, label in labels.items() if name in found}
             replica = msgspec.structs.replace(
                 replica, volumes=sized_volumes, all_volumes=(*volumes.values(), *kept), kept=kept,
-                snapshots=snapshots,
+                snapshots=snapshots, draft=draft,
             )  # fmt: skip
             await asyncio.to_thread(replicas.register, replica)
 

@@ -37,7 +37,7 @@ from kvorum.guests.snapshots.disks import present_disks
 from kvorum.guests.volumes.copying import fill
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import primary
+from kvorum.replication.copies import differences, primary
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
     delete_point_snapshots,
@@ -151,6 +151,7 @@ class Promoter:
             left = _state_left(store, record, copy, branch)
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
             move = Move(store.node, after, {}, epoch, branch or Branch(), record)
+            await differences.begin_tracking(self._manager.starter.tracker, vmid, replica)
             async with self._committing:
                 await commit(store, file, move, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))

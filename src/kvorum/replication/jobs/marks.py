@@ -39,8 +39,14 @@ class Marks(Participant):
 
     async def prepare(self, operation: Operation) -> None:
         """Withdraw the guest's mark before an operation may change the disks. Raises ``KvorumError``."""
-        if not operation.may_write:
-            return
+        if operation.may_write and operation.kind is not Kind.START:
+            await self._before_writes(operation)
+
+    async def before_boot(self, operation: Operation) -> None:
+        """A start withdraws the mark last, so that HA can use the replica if the disks don't open."""
+        await self._before_writes(operation)
+
+    async def _before_writes(self, operation: Operation) -> None:
         vmid = operation.vmid
         self.writes[vmid] += 1
         if operation.kind in _REWIND:

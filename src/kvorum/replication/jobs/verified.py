@@ -5,6 +5,7 @@ The file is in the store, so a verification goes on after a restart, and on the 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 
 import msgspec
@@ -16,6 +17,8 @@ from kvorum.store import Edit, Store, edit_files
 from kvorum.tasks.schedule import next_run
 
 FOLDER = "verified"
+ASKED_S = 12 * 3600
+"""A crash may have left a wrong write-intent log. But at first, the guests need the disks for themselves."""
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -25,7 +28,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """When the job was first seen."""
     at: float = 0.0
     """When the last verification ended."""
-    is_asked: bool = False
+    asked_for: float = 0.0
+    """When a verification outside the schedule is due, or 0."""
     positions: Mapping[str, int] | None = None
     """The offset up to which each disk is verified, while a verification is under way."""
     damage: Mapping[str, str] = {}
@@ -40,7 +44,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.damage or job.verify is None:
             return bool(self.damage)
         due_at = next_run(job.verify, self.at or self.since or now)
-        return self.is_asked or self.positions is not None or (due_at is not None and due_at <= now)
+        is_asked = 0 < self.asked_for <= now
+        return is_asked or self.positions is not None or (due_at is not None and due_at <= now)
 
 
 def read(store: Store, job: Job) -> Entry:
@@ -61,8 +66,8 @@ async def update(store: Store, job: Job, **fields: object) -> None:
 
 
 async def ask(store: Store, job: Job) -> None:
-    """Have a job's replica verified soon, unless the job says ``verify never``. Raises ``KvorumError``."""
-    await update(store, job, is_asked=True)
+    """Have a job's replica verified after ``ASKED_S``, unless it never is. Raises ``KvorumError``."""
+    await update(store, job, asked_for=read(store, job).asked_for or time.time() + ASKED_S)
 
 
 async def forget_removed(store: Store) -> None:

@@ -113,7 +113,7 @@ class Verifier:
     async def _run_scheduled(self, job: Job, entry: verified.Entry) -> None:
         log.info("replication job %s: verifying the replica", job.id)
         if entry.positions is None:
-            await verified.update(self._store, job, is_asked=False, positions={})
+            await verified.update(self._store, job, asked_for=0.0, positions={})
         positions, damage = dict(entry.positions or {}), self._damage(job)
         verification = Verification(self._sender, job, DaemonLog(), not damage, positions, damage)
         try:

@@ -71,6 +71,12 @@ class PointParameters(ReplicaPath):
     point: str = Field(max_length=16, description="The id of the restore point.")
 
 
+class ResumeParameters(PointParameters):
+    last: str = Field("", max_length=16, description="The session in which the VM has stopped, if any.")
+    source: NodeName
+    epoch: int = Field(ge=0, description="The epoch of the VM's record of copies.")
+
+
 class SessionParameters(ReplicaPath):
     session: str = Field(pattern=r"^[0-9a-f]{16}$", description="The id of the synchronous session.")
 
@@ -110,6 +116,14 @@ async def open_session(ctx: Context, p: PointParameters) -> dict[str, object]:
     """Serve a replica's volumes to the running guest, for synchronous replication."""
     answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).open_session(p.id, p.point))
     return answer
+
+
+@method("POST", f"{_PATH}/resume-session", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def resume_session(ctx: Context, p: ResumeParameters) -> dict[str, object]:
+    """Serve a replica that lacks nothing to a starting VM, without a run."""
+    vmid = int(p.id.partition("-")[0])
+    request = Request(job=p.id, vmid=vmid, guest="", source=p.source, disks=(), epoch=p.epoch, base=p.point)
+    return dict(msgspec.to_builtins(await ctx.service(Receiver).resume_session(request, p.last)))
 
 
 @method("POST", f"{_PATH}/confirm-session", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -48,6 +48,8 @@ class Base(NamedTuple):
     point: str
     ids: Mapping[str, str]
     epoch: int
+    equal_in: str | None = None
+    """For a starting VM whose replica lacks nothing: its last session, or "" if the point has everything."""
 
 
 class Session:
@@ -203,10 +205,16 @@ class Session:
 
     async def _build(self, graph: Graph, base: Base) -> None:
         job = base.job
-        answer = await self._sender.call(job, "open-session", point=base.point)
+        if base.equal_in is None:
+            answer = await self._sender.call(job, "open-session", point=base.point)
+        else:
+            run = {"source": self._store.node, "epoch": base.epoch}
+            answer = await self._sender.call(
+                job, "resume-session", point=base.point, last=base.equal_in, **run
+            )
         endpoint = msgspec.convert(answer, Endpoint, strict=False)
         self.id = endpoint.session
-        await graph.join(endpoint, f"{bitmap_prefix(job.id)}.{base.point}")
+        await graph.join(endpoint, f"{bitmap_prefix(job.id)}.{base.point}" if base.equal_in is None else "")
         self._watch()
 
     def _set(self, edit: Edit, base: Base) -> None:

@@ -36,8 +36,9 @@ from kvorum.guests.synchronous.graph import Graph
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import primary
 from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.publication import Publication
-from kvorum.replication.sync import obstacles, reports
+from kvorum.replication.sync import obstacles, reports, starts
 from kvorum.replication.sync.protocol import Entry
 from kvorum.replication.sync.reports import Report, SyncState
 from kvorum.replication.sync.session import Base, Session
@@ -82,7 +83,18 @@ class _Followed:
     tpm: int = 0
     """The checksum of the TPM's state before the last run."""
     has_new_state: bool = False
+    needs_point: bool = False
+    """Whether the guest has joined without a run, which begins the watch over its EFI disk and TPM."""
     checked_at: float = 0.0
+
+
+@dataclass(slots=True)
+class _Start:
+    """A start that holds its guest."""
+
+    equal_in: str | None
+    """As in ``Base``."""
+    ended: asyncio.Event
 
 
 class Sessions(Participant):
@@ -104,6 +116,8 @@ class Sessions(Participant):
         self._followed: dict[int, _Followed] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._woken = asyncio.Event()
+        self._starts: dict[int, _Start] = {}
+        self._reader = FreshnessReader(self._store)
         self._trims = Trims(manager)
         self._reports = Publication(self._store, reports.KEY, reports.encode)
 
@@ -118,8 +132,42 @@ class Sessions(Participant):
 
     async def prepare(self, operation: Operation) -> None:
         """Take a guest out of sync, unless the operation may run in sync. Raises ``KvorumError``."""
-        if self._leaves_sync(operation):
+        if operation.kind is Kind.START:
+            self._starts[operation.vmid] = _Start(self._equal_in(operation.vmid), asyncio.Event())
+        elif self._leaves_sync(operation):
             await self.leave(operation.vmid, _busy(operation))
+
+    def _equal_in(self, vmid: int) -> str | None:
+        job, followed = sync_job(self._store, vmid), self._of(vmid)
+        if job is None or followed is None or (state := self._reader.of_job(job)) is None:
+            return None
+        if state.is_marked:
+            return ""
+        return state.session if state.session and not self._has_diverged(followed.ended) else None
+
+    async def before_boot(self, operation: Operation) -> None:
+        """End a starting VM's last session. If its replica lacks nothing, begin the next one at once."""
+        vmid, equal_in = operation.vmid, self._starts[operation.vmid].equal_in
+        await self.leave(vmid, _busy(operation))
+        job, followed = sync_job(self._store, vmid), self._of(vmid)
+        if equal_in is None or job is None or followed is None or followed.session.guest is None:
+            return
+        if self._why_not(job) or (state := self._reader.of_job(job)) is None or not state.usable:
+            return  # a pending change may have given the VM other disks
+        try:
+            async with asyncio.timeout(starts.JOIN_S):
+                if base := await starts.base_of(self._manager, self._sender, job, equal_in):
+                    await followed.session.join(base)
+        except (KvorumError, TimeoutError) as error:
+            log.warning("VM %d starts without its replica: %s", vmid, str(error) or "no answer in time")
+            await self.leave(vmid, _busy(operation))
+        followed.needs_point = followed.session.is_in_sync
+        if followed.session.is_in_sync and (task_log := current_log()) is not None:
+            task_log.line(f"VM {vmid} is in sync with node {job.target}")
+
+    async def finish(self, operation: Operation) -> None:
+        if (start := self._starts.pop(operation.vmid, None)) is not None:
+            start.ended.set()
 
     def _leaves_sync(self, operation: Operation) -> bool:
         is_change = operation.kind is Kind.CONFIGURE and self._manager.registry.exists(operation.vmid)
@@ -164,7 +212,8 @@ class Sessions(Participant):
             return False
         session = followed.session
         if session.is_in_sync:
-            is_due, followed.has_new_state = followed.has_new_state, False
+            is_due = followed.has_new_state or followed.needs_point
+            followed.has_new_state = followed.needs_point = False
             return is_due or self._trims.is_due(job)
         is_ready = followed.may_ask and session.is_alone and session.may_rejoin and job.target in reachable
         if not is_ready or self._why_alone(job, followed):
@@ -175,12 +224,15 @@ class Sessions(Participant):
     async def run(self, job: Job, log: TaskLog, *, extra: bool) -> Sent:
         """Like ``Sender.run``. A synchronous job's guest stays in sync meanwhile, or joins afterwards."""
         send = partial(self._sender.run, job, log, extra=extra)
+        if job.is_sync and (start := self._starts.get(job.vmid)) is not None:
+            await start.ended.wait()
         await self.spare_replica(job)
         followed = self._of(job.vmid)
         if followed is None or not (self._is_sync(job) or self._is_recorded(job)):
             return await send()
         self._check_not_turning(job.vmid)
         session, followed.is_running, followed.may_ask = followed.session, True, False
+        followed.needs_point = False
         try:
             await session.inspect()
             await self._trims.run_if_due(job, log)

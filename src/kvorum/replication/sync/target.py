@@ -138,7 +138,8 @@ class SessionHost:
         ).items():
             if reason := shortage(status, 0, storage=name, node=self._store.node):
                 raise NoSpace(f"the replica has no room for writes: {reason}; free some space there")
-        await self.end(job, must_seal=True)
+        if not replica.session:  # a restarted VM goes on from its last session's content
+            await self.end(job, must_seal=True)
         return await self.serve(job, disks, address, secure)
 
     async def serve(

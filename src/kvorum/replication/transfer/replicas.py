@@ -254,6 +254,14 @@ class Replicas:
         """Returns whether a run has begun, and has not ended."""
         return job in self._receiving
 
+    async def reset_unknown(self, job: str) -> None:
+        """Like ``reset`` of the ``unknown`` disks, without a run. Raises ``KvorumError``."""
+        if (replica := await self.current(job)) is None or replica.session:
+            return
+        self._cache[job] = replica
+        await self.take_owed(job)
+        await self.reset(job, [key for key, (name, _) in replica.volumes.items() if name not in self._known])
+
     async def give_up(self, job: str) -> None:
         """End a run, and free the space of what runs have written since the newest restore point.
 

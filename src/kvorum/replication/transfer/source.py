@@ -29,6 +29,7 @@ from kvorum.guests.errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.guests.gate import Kind
 from kvorum.guests.point_in_time import (
     Extent,
+    Interrupted,
     PointDisk,
     PointInTime,
     PointsInTime,
@@ -42,6 +43,7 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import LOCK
 from kvorum.replication.copies.numbering import Numbering
 from kvorum.replication.copies.states import State
+from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.comparison import (
@@ -181,6 +183,7 @@ class Sender:
         """
         self.progress[job.id] = Progress()
         check_peers(self._manager.store, "Replication")
+        await self._check_descent(job.vmid)
         epoch, disks = primary.epoch_of(self._manager.store, job.vmid), self._disks(job, log)
         # The ids are read before the disks. A disk that is replaced in between is then sent under an id that
         # has ended, which does no harm.
@@ -188,8 +191,7 @@ class Sender:
         ids = await disk_ids.assign(self._manager.store, file, [disk.file for disk in disks.values()])
         last_epoch, base = self._last_points.pop((job.id, job.target), (None, ""))
         if last_epoch != epoch:  # the guest may have been on another node since
-            origin = (await self._points.tracker.record(job.vmid)).origin
-            base = await self._base(job) or origin.partition(f"{bitmap_prefix(job.id)}.")[2]
+            base = await self._base(job) or await self._origin(job)
         if not keep_point and self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
                 f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
@@ -204,6 +206,9 @@ class Sender:
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
                 history=job.points + 2, sends_nothing=in_sync is not None and in_sync.capture is None,
             ) as point:  # fmt: skip
+                await self._check_descent(job.vmid)
+                if any(disk.is_estimate for disk in point.disks.values()):
+                    await verified.ask(self._manager.store, job)
                 begin = partial(self._begin, job, point, ids, epoch, base, timeline, in_sync)
                 if in_sync is None:
                     total = await self._transfer(job, point, begin, base, log)
@@ -223,6 +228,17 @@ class Sender:
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
         known = {key: disk_ids.of(ids, disk.file).id for key, disk in disks.items()}
         return Sent(point.at, total, point.id, extra, known)
+
+    async def _check_descent(self, vmid: int) -> None:
+        """If the disks may have gone back, have all replicas keep their state, and raise ``Interrupted``."""
+        if doubt := (await self._points.tracker.record(vmid)).doubt:
+            await primary.doubt(self._manager.store, vmid)
+            await self._points.tracker.begin_anew(vmid)
+            raise Interrupted(f"{self._manager.label(vmid)} may have lost data: {doubt}")
+
+    async def _origin(self, job: Job) -> str:
+        """Returns the id of the state in which the job's replica has become the guest's disks, or ""."""
+        return (await self._points.tracker.record(job.vmid)).origin.partition(f"{bitmap_prefix(job.id)}.")[2]
 
     def _disks(self, job: Job, log: TaskLog) -> dict[str, GuestDisk]:
         """Returns the disks that a run sends, and warns about those of other guests."""

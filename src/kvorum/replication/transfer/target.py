@@ -39,6 +39,7 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.copies.states import State
 from kvorum.replication.jobs.config import jobs
+from kvorum.replication.sync.obstacles import session_keys
 from kvorum.replication.sync.reserve import watch_reserve
 from kvorum.replication.sync.target import SessionHost
 from kvorum.replication.transfer.comparison import LocalSide, old_digests, parse_query
@@ -229,6 +230,28 @@ class Receiver:
             self._running(job)
             secure = self._tls(job) is not None
             return await self.sessions.open(await self._replica(job), point, self._address(), secure=secure)
+
+    async def resume_session(self, request: Request, last: str) -> session_nodes.Endpoint:
+        """Like ``open_session``, for disks that equal the session ``last``, or else the request's base."""
+        job, replicas = request.job, self.replicas
+        async with self.closed(job, serving=True):
+            await self._check_new_run(request)
+            await self.sessions.stop(job)
+            await replicas.check(job)
+            replica, config = await self._replica(job), Registry(self._store).find_file(request.vmid)
+            point, is_same = replica.newest, replica.base == request.base and not replica.session
+            if point is None or config is None or not (replica.last_session == last if last else is_same):
+                raise ReplicationError(f"the replica of job {job} has changed since the VM has stopped")
+            then, now = (parse_config(request.vmid, text) for text in (point.config, config.text))
+            if session_keys(then, point.disks) != session_keys(now, point.disks):
+                raise ReplicationError(
+                    f"the replica of job {job} needs a run, because the disks have changed"
+                )
+            await replicas.reset_unknown(job)
+            self._runs[job], secure = request, self._tls(job) is not None
+            return await self.sessions.open(
+                await self._replica(job), point.id, self._address(), secure=secure
+            )
 
     async def open_turned_session(
         self, job: str, volumes: Mapping[str, VolumeId], active: Collection[str], key: str
