@@ -69,8 +69,8 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
     await three_nodes.replicate(100, "n2")
     await three_nodes["n1"].kill()
     assert "VM 100 has a replica on node 'n2'" in refusal(three_nodes, "n1", "n3")
-    with pytest.raises(KvorumError, match="'100-0' is not the ID of a copy; 'pvesr copies"):
-        await three_nodes.run("POST", "/kvorum/nodes/n2/copies/100/recover", {"copy": "100-0"})
+    with pytest.raises(KvorumError, match="'newest' is not the ID of a copy; 'pvesr copies"):
+        await three_nodes.run("POST", "/kvorum/nodes/n2/copies/100/recover", {"copy": "newest"})
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
     await three_nodes["n2"].kill()
     await three_nodes["n1"].boot()

@@ -79,6 +79,7 @@ async def test_a_guest_in_sync_loses_nothing_when_its_device_dies(world: World, 
 async def test_the_command_works_without_ha_on_a_dead_device(world: World) -> None:
     with own_disk(world.cluster) as (_, die):
         await start_asynchronous(world)
+        await world.cluster["n3"].kill()  # it needs no confirmation, because the guest has run on n1
         die()
         await problem(world.cluster)
         await world.cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})

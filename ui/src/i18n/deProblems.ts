@@ -39,7 +39,7 @@ export const deProblems: Shape<typeof enProblems> = {
       `Auf ${node} neu starten, ${loss ? `bis zu ${loss} verlieren` : "Gespeichertes bleibt"}`,
     failOverAsk: (vmid, node) => `Gast ${vmid} aus dem Replikat auf ${node} neu starten?`,
     failOverText:
-      "Der Gast wird sofort ausgeschaltet und startet aus dem Replikat. Seine alten Festplatten bleiben als letzter Stand.",
+      "Der Gast wird sofort ausgeschaltet und startet aus dem Replikat. Alte Festplatten mit neueren Daten bleiben erhalten.",
     haError: (name) => `HA hat ${name} nach einem Fehler aufgegeben.`,
     haErrorRemedy:
       "Suchen Sie die Ursache in den Tasks der VM. Fordern Sie dann „deaktiviert“ an, danach „gestartet“.",

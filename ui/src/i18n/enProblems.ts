@@ -37,7 +37,7 @@ export const enProblems = {
       `Restart on ${node}, ${loss ? `lose up to ${loss}` : "lose no saved data"}`,
     failOverAsk: (vmid: number, node: string) => `Restart guest ${vmid} from its replica on ${node}?`,
     failOverText:
-      "The guest is switched off at once, and boots from the replica. Its old disks stay as a last state.",
+      "The guest is switched off at once, and boots from the replica. Old disks with newer data are kept.",
     haError: (name: string) => `HA gave up on ${name} after an error.`,
     haErrorRemedy: "Find the cause in the VM's tasks. Then request “disabled”, and after that “started”.",
     replicate: "Check the VM's replication jobs, or add one.",

@@ -281,7 +281,8 @@ class Survey:
             return f"{label} is on node '{owner}', which is online but does not answer; check pvedaemon there"
         if owner != copy.node and owner in self.holdings and self.holdings[owner].is_busy:
             return f"{label} is busy on node '{owner}'; wait until that task has ended, then try again"
-        if self._suspects() and not confirmed and not self.owner_has_disks:
+        is_at_home = self.owner_has_disks or self.holdings.get(owner, Holding()).failure
+        if self._suspects() and not confirmed and not is_at_home:
             return (
                 f"{label} may still be running on {_nodes(self._suspects())} and would then run twice; "
                 "switch that node off, then confirm this with --source-is-off 1"

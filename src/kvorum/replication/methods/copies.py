@@ -15,7 +15,7 @@ from pydantic import Field, field_validator
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, ParameterError, unknown_node
-from kvorum.core.features import CONTAINERS
+from kvorum.core.features import CONTAINERS, DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import GuestManager, owners
 from kvorum.guests.gate import Kind
@@ -52,7 +52,7 @@ from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.storage.rights import covers_earlier_vms
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import need_feature, node_versions
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 _COPY_OR_JOB = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
@@ -287,6 +287,11 @@ async def recover(ctx: Context, p: RecoverParameters) -> Work:
     """
     check_rights(ctx, Request(Kind.TAKE_OVER, p.vmid, start=p.start))
     if (node := await _node_of(ctx, p, "VM.Replicate")) != ctx.store.node:
+        if not re.fullmatch(COPY_ID, p.copy_id) and not node_versions(ctx.store).has(node, DISK_STATES):
+            raise ReplicationError(
+                f"node '{node}' needs Kvorum {DISK_STATES.since} for this; stop the guest, and name the "
+                f"copy as 'pvesr copies {p.vmid}' lists it"
+            )
         raise HandledBy(node, f"/kvorum/nodes/{node}/copies/{p.vmid}/recover")
     return await _recover(ctx, p)
 
