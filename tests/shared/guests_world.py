@@ -136,8 +136,8 @@ class NodeView(Store):
     async def revision(self, path: str, number: int) -> Revision:
         return await self._shared.revision(path, number)
 
-    async def adopt(self) -> None:
-        await self._shared.adopt()
+    async def adopt(self, *, without_quorum: bool = False) -> None:
+        await self._shared.adopt(without_quorum=without_quorum)
 
 
 class Node(Peers):

@@ -10,7 +10,7 @@ import store_adoptions
 from depth import SOAK
 from store_adoptions import Adoptions
 
-from kvorum.store.protocol import Outcome, epochs
+from kvorum.store.protocol import Adopt, Outcome, epochs
 from kvorum.store.protocol.outbox import Outbox
 
 SEEDS = 10_000 if SOAK else 90
@@ -76,6 +76,24 @@ def test_an_adoption_outranks_more_restarts_and_more_writes(
     world.run_only(1, 2)
     assert files(world, 1) == files(world, 2) == {common, new}
     assert kept(world) == {missing: lost}
+
+
+@pytest.mark.parametrize("without_quorum", [True, False])
+def test_an_adoption_waits_for_quorum_only_on_request(without_quorum: bool) -> None:
+    world = cluster(2)
+    continue_alone(world, 2)
+    lost, node = write(world, 2), world.nodes[1]
+    world.run_only(1)
+    world.qdevice.set_vote(node, 0)
+    world.run_without_faults(1)
+    world.drivers.feed(node, Adopt(without_quorum))
+    world.run_without_faults(1)
+    assert not node.replica.status.writable
+    world.qdevice.set_vote(node, 1)
+    world.run_without_faults(5)
+    assert node.replica.status.writable is without_quorum
+    world.run_only(1, 2)
+    assert kept(world) == ({2: {lost}} if without_quorum else {})
 
 
 def test_an_adoption_holds_although_the_missing_node_writes_again_before_they_meet() -> None:

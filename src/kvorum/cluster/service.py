@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 
+from kvorum.cluster.borrowed_votes import BorrowedVotes
 from kvorum.cluster.config_sync import CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, recover
 from kvorum.cluster.leave.returned import watch_for_removal
@@ -37,7 +38,11 @@ _logger = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(
-    cluster: Cluster, follower: CorosyncConfiguration, qdevice: DeviceFollower, watcher: Watcher
+    cluster: Cluster,
+    follower: CorosyncConfiguration,
+    qdevice: DeviceFollower,
+    watcher: Watcher,
+    votes: BorrowedVotes,
 ) -> AsyncIterator[None]:
     """Run the background work of ``kvorum.cluster`` while the context is open."""
     work = [
@@ -46,6 +51,7 @@ async def running(
         keep_running("renew this node's certificate", lambda: renew(cluster.store, cluster.paths)),
         keep_running("apply the QDevice's settings", qdevice.follow),
         keep_running("watch links and clocks", watcher.watch),
+        keep_running("give borrowed votes back", votes.follow),
     ]
     async with cancelled_on_exit(*work):
         yield

@@ -168,6 +168,7 @@ def read_cluster_view() -> ClusterView:
         voters = tuple(Voter(names[n], weights[n], n in nodeids) for n in sorted(names))
         device = _device(options, votes, local)
         links = _links(keys)
+        borrowed = sum(max(0, each.votes - weights.get(each.nodeid, each.votes)) for each in members)
         return ClusterView(
             cluster_name=cmap.text("totem.cluster_name"),
             config_version=cmap.text("totem.config_version", "0"),
@@ -176,7 +177,14 @@ def read_cluster_view() -> ClusterView:
             ring=ring,
             local=local,
             members=tuple(members),
-            shape=Shape(voters, device, _rules(options), _expected(local, voters, device), len(links)),
+            shape=Shape(
+                voters,
+                device,
+                _rules(options),
+                _expected(local, voters, device),
+                len(links),
+                borrowed=borrowed,
+            ),
             other_nodes=tuple((n, names[n]) for n in sorted(names) if n != local.nodeid),
             links=links,
         )

@@ -127,7 +127,7 @@ class Votequorum(Handle):
         self._call("votequorum_setexpected", votes)
 
     def set_votes(self, nodeid: int, votes: int) -> None:
-        """Set the votes of a node until the configuration is reloaded. The id 0 means the local node."""
+        """Set the votes of a node until the configuration is reloaded."""
         self._call("votequorum_setvotes", nodeid, votes)
 
     def track(self) -> None:

@@ -24,6 +24,7 @@ from kvorum.problems.checks import (
     host_name,
     packages,
     ports,
+    qdevice,
     root_password,
     sandbox,
     storages,
@@ -64,6 +65,7 @@ def add_checks(
         checks.add("clock", partial(clock.check, store.node), every_s=30)
         find = partial(file_systems.check, store.node, file_systems.folders(Paths.system()))
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)
+        checks.add("qdevice", qdevice.DeviceCheck(store, device).find, every_s=30)
         checks.add("ports", partial(ports.check, store), every_s=20)
         checks.add("migration-network", partial(ports.check_networks, store), every_s=30)
 

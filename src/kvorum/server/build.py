@@ -48,6 +48,7 @@ from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.cluster import service as cluster_service
 from kvorum.cluster import set_aside_files
+from kvorum.cluster.borrowed_votes import BorrowedVotes
 from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.config_sync import CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on
@@ -783,6 +784,7 @@ def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -
         add(CorosyncConfiguration, follower),
         add(DeviceFollower, DeviceFollower(store, device, running_version)),
         Watcher(store, base.warn),
+        add(BorrowedVotes, BorrowedVotes(store.node, paths)),
     )
     finishers = cluster_service.finishers(
         add(Renaming, Renaming(cluster, LocalName(paths, cluster.host), peers)),

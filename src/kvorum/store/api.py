@@ -280,12 +280,14 @@ class Store(ABC):
         """
 
     @abstractmethod
-    async def adopt(self) -> None:
+    async def adopt(self, *, without_quorum: bool = False) -> None:
         """Declare the missing members lost and continue with this partition's history (``pvecm adopt``).
 
         Does nothing unless ``Membership.adoptable`` is true. Returns before the store is writable; watch
         ``Membership.quorate`` for that. The adoption holds once a transaction has succeeded after it. Raises
         ``NoQuorum`` if pve-cluster is not running.
+
+        With ``without_quorum``, a partition that lacks quorum adopts as soon as the same members get it.
         """
 
     @abstractmethod

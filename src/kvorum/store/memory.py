@@ -116,7 +116,7 @@ class MemoryStore(Store):
                 return revision
         raise KvorumError(f"the history of '{path}' has no revision {number} on this node: it does not exist")
 
-    async def adopt(self) -> None:
+    async def adopt(self, *, without_quorum: bool = False) -> None:
         if self._membership.adoptable:
             self.set_membership(replace(self._membership, quorate=True, reason="", adoptable=False))
 

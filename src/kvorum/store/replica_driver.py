@@ -163,7 +163,7 @@ class ReplicaDriver:
         """Set the votes that this node knows of."""
         self.feed(BallotChanged(ballot))
 
-    def adopt(self) -> None:
+    def adopt(self, *, without_quorum: bool) -> None:
         """Let this partition continue with its own data, without the missing nodes.
 
         An administrator requests this with ``pvecm adopt``, which declares the missing nodes lost.
@@ -171,7 +171,7 @@ class ReplicaDriver:
         log.warning(
             "an administrator allowed this partition to continue without the missing nodes (pvecm adopt)"
         )
-        self.feed(Adopt())
+        self.feed(Adopt(without_quorum))
 
     def listen_at(self, address: str) -> None:
         """Receive datagrams at ``address``, the address of this node's first link in corosync.conf.

@@ -68,7 +68,7 @@ async def test_a_node_that_stays_read_only_fails_the_task(monkeypatch: pytest.Mo
     ctx = context(WAITING)
     monkeypatch.setattr(adoption, "_WAIT_S", 0.05)
 
-    async def nothing() -> None: ...
+    async def nothing(**_: bool) -> None: ...
 
     monkeypatch.setattr(ctx.store, "adopt", nothing)
     work = await adoption.adopt(ctx, Adopt(yes=True))
@@ -105,7 +105,7 @@ async def test_adopt_says_what_a_returning_node_will_not_do(missing: Advertised 
 async def test_adopt_fails_if_the_missing_node_returns_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     ctx = context(WAITING)
 
-    async def too_late() -> None:
+    async def too_late(**_: bool) -> None:
         ctx.store.set_membership(Membership("home", (replace(N1, online=True), N2), True, 2))
 
     monkeypatch.setattr(ctx.store, "adopt", too_late)

@@ -51,7 +51,7 @@ async def test_the_absent_nodes_marks_and_sessions_are_forgotten(
             loop.call_soon_threadsafe(store.set_membership, WRITABLE)
 
     monkeypatch.setattr(votes, "expect_votes", force)
-    monkeypatch.setattr(store, "adopt", lambda: asyncio.to_thread(force))
+    monkeypatch.setattr(store, "adopt", lambda **_: asyncio.to_thread(force))
     if is_late:
         monkeypatch.setattr(votes, "_QUORUM_S", 0.01)
         monkeypatch.setattr(adoption, "_WAIT_S", 0.01)

@@ -267,6 +267,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die Mails von Backups an „mailto“ kommen nicht an: {reason}.|„pvecm notifications status“ nennt den Knoten. Reparieren Sie dessen Mailserver.",
     "mail-package-missing":
       "Benachrichtigungen per Mail scheitern, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
+    "qdevice-lost":
+      "Das QDevice {host} ist nicht verbunden. Fällt ein Knoten aus, fehlt dem Cluster diese Stimme.|Prüfen Sie, ob auf {host} corosync-qnetd läuft und TCP-Port 5403 erreichbar ist. Auf den betroffenen Knoten hilft „systemctl status corosync-qdevice“ weiter.",
     "qdevice-package-missing":
       "Knoten {node} fehlt die Stimme des QDevice.|Führen Sie dort „apt install {packages}“ aus.",
     "bridge-without-vlans":

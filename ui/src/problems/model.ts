@@ -187,7 +187,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^ha-error$/, { guest: "tasks" }],
   [/^(ha-waiting|guest-crashed|guest-io-error|container-writes-lost)$/, { guest: "summary" }],
   [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
-  [/^(read-only|node-offline)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
+  [/^(read-only|node-offline|qdevice-lost)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
   [/^cluster-update-/, { datacenter: "updates" }],
   [/^versions-differ$/, { datacenter: "nodes" }],
   [/^(store-down|node-silent)$|^check-/, { node: "journal" }],

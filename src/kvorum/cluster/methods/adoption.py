@@ -2,7 +2,8 @@
 
 Even with a majority, the store stays read-only as long as a missing node may have changes that the online
 nodes lack. The command accepts the loss of those changes, and continues with this node's configuration.
-A node that comes back after all sets its own files aside (``store.set_aside``).
+A node that comes back after all sets its own files aside (``store.set_aside``). If the QDevice is gone too,
+the command also restores quorum (``borrowed_votes``).
 """
 
 from __future__ import annotations
@@ -12,8 +13,10 @@ import logging
 
 from pydantic import Field
 
+from kvorum.cluster.borrowed_votes import BorrowedVotes, stranded
 from kvorum.cluster.create_join import CONFIGURATION
 from kvorum.cluster.forced_quorum import without_absent_nodes
+from kvorum.cluster.quorum import Shape
 from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.features import SET_ASIDE_FILES
 from kvorum.interface import (
@@ -63,9 +66,11 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
     If the online nodes have never met the offline nodes, the sentence has no names and no time. A line
     follows for each guest with a copy on these nodes. It says which copy is the newest, and what is unknown.
 
-    The call works only while this node is read-only because offline nodes may have newer changes.
+    The call works only while this node is read-only because offline nodes may have newer changes, or because
+    they and the QDevice are gone.
     """
-    return ".\n".join([_read_only_reason(ctx.store.membership), *await _copies(ctx)])
+    reason = _read_only_reason(ctx.store.membership, await stranded(ctx.store))
+    return ".\n".join([reason, *await _copies(ctx)])
 
 
 async def _copies(ctx: Context) -> list[str]:
@@ -79,9 +84,11 @@ async def _copies(ctx: Context) -> list[str]:
 async def adopt(ctx: Context, p: Adopt) -> Work:
     """Stop waiting for offline nodes, and make /etc/pve writable again. Even with a majority online, the
     cluster waits for nodes that may have newer changes. This call gives up those changes. If the offline
-    nodes come back, they get the cluster's configuration, and set their own files aside.
+    nodes come back, they get the cluster's configuration, and set their own files aside. The call also
+    restores quorum if the QDevice is gone too.
     """
-    reason, who, store = _read_only_reason(ctx.store.membership), ctx.identity.name, ctx.store
+    shape = await stranded(ctx.store)
+    reason, who, store = _read_only_reason(ctx.store.membership, shape), ctx.identity.name, ctx.store
     online = store.membership.online
     if not p.yes:
         raise ParameterError(
@@ -98,7 +105,10 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
         _log.warning("%s adopts this node's configuration (pvecm adopt); the node was %s", who, reason)
         notes = _notes(store)
         async with without_absent_nodes(store, who) as doubts:
-            await store.adopt()
+            await store.adopt(without_quorum=shape is not None)
+            if shape is not None:
+                await ctx.service(BorrowedVotes).begin(shape)
+                notes.append("until the missing nodes or the QDevice are back, repeat this after each reboot")
             await _wait_until_stored(store, who)
         if returned := [node for node in store.membership.online if node not in online]:
             raise Conflict(
@@ -152,13 +162,18 @@ def _notes(store: Store) -> list[str]:
     ]
 
 
-def _read_only_reason(membership: Membership) -> str:
-    """Returns why the node is read-only.
+def _read_only_reason(membership: Membership, shape: Shape | None) -> str:
+    """Returns why the node is read-only. ``shape`` is the result of ``stranded``.
 
     Raises ``Conflict`` if the node is writable, or if ``pvecm adopt`` would not help.
     """
     if membership.quorate:
         raise Conflict("nothing to adopt: this node waits for no other node, and changes are possible")
+    if shape is not None and (missing := ", ".join(node.name for node in shape.nodes if not node.present)):
+        return (
+            f"without quorum, because {missing} and the QDevice don't answer. They may have newer changes. "
+            "Make sure that they are off: if only the network has failed, guests would run twice"
+        )
     if not membership.adoptable:
         raise Conflict(f"'pvecm adopt' does not help here: {membership.reason}")
     return membership.reason.partition(";")[0]  # drop the advice that follows the semicolon

@@ -9,6 +9,7 @@ import asyncio
 
 from pydantic import Field
 
+from kvorum.cluster.borrowed_votes import stranded
 from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.expected_votes import expect_votes
@@ -144,6 +145,12 @@ async def expected(ctx: Context, p: Expected) -> None:
     """Set the number of votes that Corosync expects. A lower number can restore quorum. The setting lasts
     until Corosync reloads its configuration.
     """
+    shape = await stranded(ctx.store)
+    if shape is not None and shape.device is not None and shape.present_votes <= shape.device.votes:
+        raise Conflict(
+            "Corosync always expects the QDevice's vote, so this command can't restore quorum; if the "
+            "QDevice and the missing nodes are off and stay off, run: pvecm adopt"
+        )
     async with without_absent_nodes(ctx.store, ctx.identity.name) as notes:
         await asyncio.to_thread(expect_votes, p.expected)
         try:

@@ -37,6 +37,14 @@ async def ask(socket: Path = SOCKET) -> dict[str, str]:
     return parse(text.decode(errors="replace"))
 
 
+async def is_connected() -> bool:
+    """Returns whether corosync-qdevice runs, and has a connection to QNetd."""
+    try:
+        return (await ask()).get("State") == "Connected"
+    except KvorumError:
+        return False
+
+
 def parse(text: str) -> dict[str, str]:
     """Parse the status of corosync-qdevice, and return its "label: value" lines as a mapping.
 

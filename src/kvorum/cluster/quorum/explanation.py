@@ -91,6 +91,8 @@ def explain(
     sentences = [summary, *_disagreement(is_quorate, store)]
     if is_quorate and len(shape.nodes) > 1 and max(sizes, default=0) > 1:
         sentences.append(f"Quorum is lost if these fail together: {_format_sets(loss_sets, 'or')}.")
+    if not is_quorate and DEVICE in missing:
+        sentences.append("If the QDevice and the missing nodes are off and stay off, run: pvecm adopt")
     sentences += [caution.message for caution in warnings]
     return Explanation(
         is_quorate,
@@ -122,6 +124,8 @@ def _summary(
         return _quorum_withheld_message(shape, missing, present, needed)
     if not quorate:
         return f"{no_quorum(present, needed)} {_recovery_advice(shape, return_sets)}"
+    if shape.borrowed and missing:
+        return f"Quorate with borrowed votes (pvecm adopt), without {_join_names(missing, 'and')}."
     prefix = f"Quorate: {_votes(present)} here, {needed} {'is' if needed == 1 else 'are'} needed."
     if may_fail:
         noun = "node or device" if may_fail == 1 else "nodes or devices"

@@ -74,6 +74,8 @@ class Shape:
     """The number of links between the nodes, or 0 if it is unknown."""
     ha: bool = False
     """Whether HA manages any guests."""
+    borrowed: int = 0
+    """The votes that the present nodes have beyond their configured ones (see ``borrowed_votes``)."""
 
     @property
     def total(self) -> int:

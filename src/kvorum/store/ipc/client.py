@@ -173,11 +173,11 @@ class StoreClient(Store):
         await self._request(writer, messages.Hold(number, name, owner, seconds), max(seconds, _GRACE_SECONDS))
         return self._lease_ends.pop(number)
 
-    async def adopt(self) -> None:
+    async def adopt(self, *, without_quorum: bool = False) -> None:
         """Declare the missing nodes lost (``pvecm adopt``)."""
         writer = await self._wait_connected(_GRACE_SECONDS)
         self._last_request_id += 1
-        await self._request(writer, messages.Adopt(self._last_request_id), _GRACE_SECONDS)
+        await self._request(writer, messages.Adopt(self._last_request_id, without_quorum), _GRACE_SECONDS)
 
     async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
         """Returns the revisions of ``path`` in this node's history, newest first, without their contents.

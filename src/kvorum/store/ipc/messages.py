@@ -52,6 +52,7 @@ class Adopt(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Tells the store to continue without the missing nodes (``pvecm adopt``). The answer is ``Reply``."""
 
     id: int
+    without_quorum: bool = False
 
 
 class ReadHistory(msgspec.Struct, frozen=True, array_like=True, tag=5):

@@ -321,8 +321,8 @@ class Server:
                     version = await self._driver.transact(operations, expect, who, timeout)
                 case stream.PublishValue(_, key, value, ttl):
                     self._driver.publish(key, value, ttl)
-                case stream.Adopt():
-                    self._driver.adopt()
+                case stream.Adopt(_, without_quorum):
+                    self._driver.adopt(without_quorum=without_quorum)
             reply = stream.Reply(message.id, version)
         except KvorumError as error:
             reply = stream.Reply(message.id, 0, stream.error_name(error), str(error))

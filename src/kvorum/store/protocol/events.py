@@ -70,6 +70,9 @@ class Adopt(msgspec.Struct, frozen=True):
     The replica ignores this event unless its ``Status`` is ``adoptable``.
     """
 
+    without_quorum: bool = False
+    """Also lets a partition without quorum adopt, as soon as the same members get quorum."""
+
 
 class DiskSynced(msgspec.Struct, frozen=True):
     """All records up to the serial number ``serial`` are on disk."""

@@ -229,8 +229,8 @@ class Replica:
 
     def _on_local_call(self, event: Cancel | RequestOverdue | PublishLocal | Claim | Adopt) -> None:
         match event:
-            case Adopt():
-                self._view_change.adopt()
+            case Adopt(without_quorum):
+                self._view_change.adopt(without_quorum=without_quorum)
             case Cancel(request_id):
                 self._outbox.effects += self._requests.cancel(request_id)
             case RequestOverdue():

@@ -169,12 +169,16 @@ class ViewChange:
         view = self._state.view
         self._outbox.persist(self._entries, Applied((), ()), view=view, time=view.time)
 
-    def adopt(self) -> None:
+    def adopt(self, *, without_quorum: bool) -> None:
         """Begin a new epoch without the missing nodes, if this partition waits for them (see ``epochs``)."""
         verdict = self._round.verdict
-        if verdict is None or not self._outbox.status.adoptable or self._adoption is not None:
+        if verdict is None or self._adoption is not None:
             return
-        self._send_state()  # a second state makes all members start a new attempt (see ``_on_state``)
+        if self._outbox.status.adoptable:
+            self._send_state()  # a second state makes all members start a new attempt (see ``_on_state``)
+        elif verdict.count.exclusive_majority or not without_quorum:
+            return
+        # Without quorum, the votes that bring it start the new attempt (see ``_on_votes``).
         # Nobody writes in this view, but a member may store it if the adoption is interrupted. So the view
         # lists the missing nodes, which are then still waited for. It also lists the present ones, so that
         # the missing nodes can't begin the same epoch without them.

@@ -1,0 +1,51 @@
+"""Checks that this node is connected to the cluster's QDevice."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from kvorum.cluster.current import configuration_of
+from kvorum.cluster.qdevice import status
+from kvorum.cluster.qdevice.local import LocalDevice
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.store import Store
+
+GRACE_S = 20.0
+"""How long the connection may be missing without an entry, as during a boot or the QDevice's setup."""
+
+
+class DeviceCheck:
+    """The problem ``qdevice-lost``."""
+
+    def __init__(self, store: Store, device: LocalDevice) -> None:
+        self._store, self._device = store, device
+        self._lost_at: float | None = None
+
+    async def find(self) -> list[Problem]:
+        """Returns the problem, if it exists. A missing package has an entry of its own."""
+        cluster = configuration_of(self._store)
+        device = cluster.device if cluster is not None else None
+        if (
+            device is None
+            or device.model != "net"
+            or await status.is_connected()
+            or not await asyncio.to_thread(self._device.installed)
+        ):
+            self._lost_at = None
+            return []
+        if self._lost_at is None:
+            self._lost_at = time.monotonic()
+        return [_lost(device.host)] if time.monotonic() - self._lost_at >= GRACE_S else []
+
+
+def _lost(host: str) -> Problem:
+    return Problem(
+        code="qdevice-lost",
+        severity=Severity.WARNING,
+        object=Object.cluster(),
+        message=f"The QDevice {host} is not connected, so the cluster lacks its vote if a node fails.",
+        remedy=f"Check that {host} runs corosync-qnetd, and accepts connections on TCP port 5403. On the "
+        "affected nodes, see 'systemctl status corosync-qdevice'.",
+        values={"host": host},
+    )
