@@ -196,6 +196,8 @@ class ErrorCode(Enum):
     # Warnings. The value 'reason' has English sentences.
     HA_NO_OTHER_NODE = "Warning: no other node may run the guest.", "vmid", "node"
     HA_REPLICA_PENDING = "Warning: HA waits for the guest's first complete replica.", "vmid"
+    SYNC_PENDING = "Warning: the running VM can't come into sync yet.", "vmid"
+    SYNC_WITHOUT_TRIM = "Warning: the VM's trims free no space while it is in sync.", "vmid"
     METRIC_SERVER_UNTESTED = "Warning: UDP can't show that the figures reach the server.", "host"
     METRIC_SERVER_REFUSED = "The metric server failed its test, and was not saved.", "server", "reason"
     HA_NEEDS_THIRD_VOTE = ("Warning: the failure of one node leaves the others without quorum.",)

@@ -9,6 +9,7 @@ from aiohttp import web
 from fake_digest import digest_of, expect_digest
 from fake_world import WORLD, Json, data, refuse
 
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.server import replies
 
 
@@ -48,7 +49,8 @@ async def add(request: web.Request) -> web.Response:
     if not is_sync:
         return data(None)
     world.replication[-1] |= {"sync_state": "alone", "sync_reason": "the VM needs a restart"}
-    return replies.result(None, "json", ["The VM can't come into sync yet, because it needs a restart."])
+    cause = ErrorCode.SYNC_PENDING.cause(vmid=_identity(world.replication[-1])["guest"])
+    return replies.result(None, "json", [CodedWarning("The VM can't come into sync yet.", cause)])
 
 
 def _stored(request: web.Request) -> Json:

@@ -6,7 +6,7 @@ import { call } from "../api/client";
 import { useTasks } from "../api/live";
 import { taskPath } from "../api/paths";
 import type { TaskRow } from "../api/types";
-import { useVerdicts } from "../api/verdicts";
+import { useVerdicts, type Verdict } from "../api/verdicts";
 import {
   addWarnings,
   dismissWarnings,
@@ -22,8 +22,13 @@ import { taskState } from "../tasks/model";
 import { loadSentences } from "./sentences";
 
 const PREFIX = "WARN: ";
-/** The warnings that HA can't start a guest on another node. A replication may end that by itself. */
-const GAP_CODES = new Set(["ha-stays-off", "ha-replica-pending"]);
+const isRecoverable = ({ ha }: Verdict) => ha.some(({ code }) => code === "ha-starts" || code === "ha-moves");
+/** The warnings about gaps that a replication may close by itself, each with the test for its end. */
+const GAP_ENDS = new Map<string | undefined, (verdict: Verdict) => boolean>([
+  ["ha-stays-off", isRecoverable],
+  ["ha-replica-pending", isRecoverable],
+  ["sync-pending", ({ replica }) => replica.every(({ code }) => code !== "replica-alone")],
+]);
 /** A warning may come a moment before its gap, so an earlier verdict does not count. */
 const SETTLE_MS = 5000;
 
@@ -44,7 +49,7 @@ export function Warnings() {
     box.current?.scrollIntoView({ block: "nearest" });
   }, [warnings]);
   useEffect(() => dismissWarnings, []); // The next user must not see them.
-  const gaps = warnings.filter(({ cause }) => cause && GAP_CODES.has(cause.code));
+  const gaps = warnings.filter(({ cause }) => GAP_ENDS.has(cause?.code));
   return warnings.length === 0 ? null : (
     <section className="kv-warnings" aria-label={t.errors.warnings} ref={box}>
       <Alert
@@ -63,15 +68,13 @@ export function Warnings() {
   );
 }
 
-/** Removes each warning about a gap when the server's verdict says that HA can recover the guest. */
+/** Removes each warning about a gap when the server's verdict no longer has that gap. */
 function GapWatch({ gaps }: { gaps: readonly ShownWarning[] }) {
   const { data, dataUpdatedAt } = useVerdicts(gaps.length === 1 ? vmidOf(gaps[0]) : undefined);
   useEffect(() => {
-    const isRecoverable = (gap: Warning) =>
-      data
-        ?.find(({ vmid }) => vmid === vmidOf(gap))
-        ?.ha.some(({ code }) => code === "ha-starts" || code === "ha-moves");
-    removeWarnings(gaps.filter((gap) => dataUpdatedAt >= gap.since + SETTLE_MS && isRecoverable(gap)));
+    const hasEnded = (gap: Warning) =>
+      data?.some((verdict) => verdict.vmid === vmidOf(gap) && GAP_ENDS.get(gap.cause?.code)?.(verdict));
+    removeWarnings(gaps.filter((gap) => dataUpdatedAt >= gap.since + SETTLE_MS && hasEnded(gap)));
   }, [gaps, data, dataUpdatedAt]);
   return null;
 }

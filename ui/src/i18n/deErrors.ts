@@ -170,6 +170,10 @@ export const deErrors: ErrorText = {
       "VM {vmid} darf auf keinem anderen Knoten laufen. HA startet sie deshalb nur auf {node} neu.",
     "ha-replica-pending":
       "HA kann VM {vmid} erst auf einem anderen Knoten starten, wenn ein Replikat vollständig ist.",
+    "sync-pending":
+      "VM {vmid} ist noch nicht synchron; den Grund nennt ihr Tab „Replikation“. Bis dahin ist sie asynchron geschützt.",
+    "sync-without-trim":
+      "Solange VM {vmid} synchron ist, gibt ihr Trim keinen Platz frei. Wählen Sie im Job eine Zeit für Trim.",
     "ha-needs-third-vote":
       "Fällt einer der beiden Knoten aus, hat der andere kein Quorum, und HA startet keine VMs. Fügen Sie einen dritten Knoten oder ein QDevice hinzu.",
     "metric-server-untested":

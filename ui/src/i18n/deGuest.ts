@@ -280,6 +280,9 @@ export const deGuest: Shape<typeof enGuest> = {
     editOf: (target) => `Replikation nach ${target} bearbeiten`,
     mode: "Modus",
     modes: { async: "asynchron", sync: "synchron" },
+    firstSync:
+      "Eine laufende VM wird erst nach einer Migration oder einem Neustart synchron. Bis dahin schützt der Job sie asynchron.",
+    migrateNow: "Jetzt migrieren",
     modeHints: {
       async: "Die VM wartet nie auf das Replikat, aber bei einem Failover fehlt alles seit dem letzten Lauf.",
       sync: "Ist das Replikat synchron, geht bei einem Failover nichts verloren; dafür wartet jeder Schreibzugriff auf das Netzwerk und die Festplatte des Ziels.",

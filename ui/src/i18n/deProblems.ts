@@ -44,6 +44,7 @@ export const deProblems: Shape<typeof enProblems> = {
     haErrorRemedy:
       "Suchen Sie die Ursache in den Tasks der VM. Fordern Sie dann „deaktiviert“ an, danach „gestartet“.",
     replicate: "Prüfen Sie die Replikationsjobs der VM, oder fügen Sie einen hinzu.",
+    awaitReplica: "Das endet, sobald das Replikat aufgeholt hat. Den Stand zeigt der Tab „Replikation“.",
     makeRoom: "Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
   },
   problemTexts: {

@@ -138,6 +138,9 @@ export const enErrors = {
     "backup-damaged": "The backup is damaged or incomplete. Choose another backup.",
     "ha-no-other-node": "No other node may run VM {vmid}, so HA only restarts it on {node}.",
     "ha-replica-pending": "HA can't start VM {vmid} on another node until a replica is complete.",
+    "sync-pending":
+      "VM {vmid} is not in sync yet; its Replication tab says why. Until then, it is protected asynchronously.",
+    "sync-without-trim": "In sync, the trims of VM {vmid} free no space. Choose a time for Trim in its job.",
     "ha-needs-third-vote":
       "HA does not survive a failure of either node, because the other node then has no quorum. Add a third node or a QDevice.",
     "metric-server-untested":

@@ -276,6 +276,9 @@ export const enGuest = {
     editOf: (target: string) => `Edit replication to ${target}`,
     mode: "Mode",
     modes: { async: "asynchronous", sync: "synchronous" },
+    firstSync:
+      "A running VM needs one migration or restart to come into sync. Until then, the job protects it asynchronously.",
+    migrateNow: "Migrate now",
     modeHints: {
       async: "The VM never waits for the replica, but a failover loses what it wrote since the last run.",
       sync: "In sync, a failover loses nothing, but each write waits for the network and the target's disk.",

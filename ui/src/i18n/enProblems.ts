@@ -41,6 +41,7 @@ export const enProblems = {
     haError: (name: string) => `HA gave up on ${name} after an error.`,
     haErrorRemedy: "Find the cause in the VM's tasks. Then request “disabled”, and after that “started”.",
     replicate: "Check the VM's replication jobs, or add one.",
+    awaitReplica: "This ends when the replica has caught up. The Replication tab shows its state.",
     makeRoom: "Free memory on another node, or relax the VM's rules.",
   },
   /**

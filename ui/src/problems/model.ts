@@ -85,6 +85,8 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
       add("ha-error", "error", guest.vmid, t.problems.haError(labelOf(guest)), t.problems.haErrorRemedy);
     else if (risk !== undefined && lacksReplica)
       add("ha-no-replica", "warning", guest.vmid, `${labelOf(guest)}: ${risk}`, t.problems.replicate);
+    else if (risk !== undefined && managed.shortage === "too-old")
+      add("ha-replica-behind", "warning", guest.vmid, `${labelOf(guest)}: ${risk}`, t.problems.awaitReplica);
     else if (risk !== undefined && managed.shortage !== "alone")
       add(
         "ha-no-room",
@@ -187,7 +189,10 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^ha-error$/, { guest: "tasks" }],
   [/^(ha-waiting|guest-crashed|guest-io-error|container-writes-lost)$/, { guest: "summary" }],
   [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
-  [/^(read-only|node-offline|qdevice-lost)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
+  [
+    /^(read-only|node-offline|qdevice-lost)$|^(link|corosync)-|^clock(-wrong|s-differ)$/,
+    { datacenter: "cluster" },
+  ],
   [/^cluster-update-/, { datacenter: "updates" }],
   [/^versions-differ$/, { datacenter: "nodes" }],
   [/^(store-down|node-silent)$|^check-/, { node: "journal" }],

@@ -1,7 +1,7 @@
 /** A guest's replication jobs, with their states and actions, and below them the guest's copies. */
 
 import { useState } from "react";
-import { Button } from "@patternfly/react-core";
+import { Button, Checkbox } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
 import {
   addJob,
@@ -21,6 +21,7 @@ import { duration } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { Failure, Field, useAttempt } from "../shell/form";
+import { laterDialog } from "../shell/later";
 import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
@@ -32,6 +33,7 @@ import { ModeField, type Mode } from "./ModeField";
 import { isOutOfSync, newestPoint, nextId, stateOf, syncText } from "./model";
 
 const DEFAULT_SCHEDULE = "*/15";
+const MigrateDialog = laterDialog(async () => (await import("../guest/MigrateDialog")).MigrateDialog);
 
 interface Props {
   guest: Guest;
@@ -54,6 +56,8 @@ function Jobs({ guest, cluster, refusal }: Props) {
   const [adding, setAdding] = useState(false);
   const [editedJob, setEditedJob] = useState<ReplicationRow>();
   const [jobToRemove, setJobToRemove] = useState<string>();
+  const [migrateTo, setMigrateTo] = useState<string>();
+  const onMigrate = refusal("VM.Migrate") === undefined ? setMigrateTo : undefined;
   const { failure, attempt } = useAttempt();
   const refused = refusal("VM.Replicate");
   // Only the guest's node knows the states of its jobs, so its last answer says nothing about the present.
@@ -129,15 +133,30 @@ function Jobs({ guest, cluster, refusal }: Props) {
         </Table>
       )}
       {adding && (
-        <JobDialog guest={guest} cluster={cluster} jobs={jobs.data} onClose={() => setAdding(false)} />
+        <JobDialog
+          guest={guest}
+          cluster={cluster}
+          jobs={jobs.data}
+          onMigrate={onMigrate}
+          onClose={() => setAdding(false)}
+        />
       )}
       {editedJob && (
         <JobDialog
           guest={guest}
           cluster={cluster}
           jobs={jobs.data}
+          onMigrate={onMigrate}
           job={editedJob}
           onClose={() => setEditedJob(undefined)}
+        />
+      )}
+      {migrateTo !== undefined && (
+        <MigrateDialog
+          guest={guest}
+          cluster={cluster}
+          to={migrateTo}
+          onClose={() => setMigrateTo(undefined)}
         />
       )}
       {jobToRemove !== undefined && (
@@ -217,12 +236,15 @@ function JobDialog({
   cluster,
   jobs,
   job,
+  onMigrate,
   onClose,
 }: {
   guest: Guest;
   cluster: Cluster;
   jobs: readonly ReplicationRow[];
   job?: ReplicationRow;
+  /** Offers a migration to a node. It is undefined if the user may not migrate the guest. */
+  onMigrate: ((target: string) => void) | undefined;
   onClose: () => void;
 }) {
   const t = useText();
@@ -232,6 +254,8 @@ function JobDialog({
   const [target, setTarget] = useState(job?.target ?? targets[0] ?? "");
   const oldMode: Mode = job?.mode === "sync" ? "sync" : "async";
   const [mode, setMode] = useState<Mode>(oldMode);
+  const [migrates, setMigrates] = useState(false);
+  const needsMigration = mode === "sync" && oldMode !== "sync" && ["running", "paused"].includes(guest.state);
   const [schedule, setSchedule] = useState(job?.schedule ?? DEFAULT_SCHEDULE);
   const [rate, setRate] = useState(String(job?.rate ?? ""));
   const [points, setPoints] = useState(String(job?.points ?? 1));
@@ -268,6 +292,7 @@ function JobDialog({
         );
       else await addJob(nextId(guest.vmid, jobs), target, changes);
       onClose();
+      if (needsMigration && migrates) onMigrate?.(target);
     });
   return (
     <Dialog
@@ -289,6 +314,15 @@ function JobDialog({
         error={errors.target}
       />
       {isVm(guest) && <ModeField value={mode} onChange={setMode} error={errors.mode} />}
+      {needsMigration && <p>{t.replication.firstSync}</p>}
+      {needsMigration && onMigrate && (
+        <Checkbox
+          id="migrate-now"
+          label={t.replication.migrateNow}
+          isChecked={migrates}
+          onChange={(_, checked) => setMigrates(checked)}
+        />
+      )}
       <MountGaps gaps={gaps} />
       <SelectField
         id="schedule"

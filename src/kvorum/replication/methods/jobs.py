@@ -10,7 +10,7 @@ import msgspec
 from pydantic import Field
 
 from kvorum.core import sections
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
 from kvorum.core.features import CONTAINERS, DISK_STATES
 from kvorum.core.guest_types import GuestType
@@ -405,10 +405,12 @@ async def _check_sync(ctx: Context, id: str, source: str, target: str) -> None:
         if found["node"]:
             raise ParameterError({"mode": f"the job can't be synchronous: on node {node}, {found['node']}"})
         if found["guest"]:
-            ctx.warnings.append(
-                f"VM {id.partition('-')[0]} can't come into sync yet, because {found['guest']}. Until then, "
-                "HA starts it from the replica only if max_replica_age allows that."
+            vmid = int(id.partition("-")[0])
+            text = (
+                f"VM {vmid} can't come into sync yet, because {found['guest']}. Until then, the job protects "
+                "it asynchronously."
             )
+            ctx.warnings.append(CodedWarning(text, ErrorCode.SYNC_PENDING.cause(vmid=vmid)))
 
 
 def _warn_about_trims(ctx: Context, p: CreateParameters | UpdateParameters) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Mapping
 
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
 from kvorum.guests.config import Disk
@@ -55,10 +56,11 @@ def warning(job: Job, disks: Mapping[str, Disk], has_agent: bool) -> str:
     """Returns a warning if a job's trims can't work as the guest's settings suggest, or "". Does no I/O."""
     discarding = [key for key, disk in disks.items() if disk.options.get("discard") == "on"]
     if job.is_sync and discarding and job.trim is None:
-        return (
+        text = (
             f"While VM {job.vmid} is in sync, its trims on {', '.join(discarding)} free no space. To trim on "
             f"a schedule, run: pvesr update {job.id} --trim 'sun 03:00'"
         )
+        return CodedWarning(text, ErrorCode.SYNC_WITHOUT_TRIM.cause(vmid=job.vmid))
     if job.trim is not None and not job.is_sync:
         return f"Job {job.id} is not synchronous, so 'trim' has no effect. The VM's own trims work."
     if job.trim is not None and not (has_agent and discarding):
