@@ -4,7 +4,8 @@ Fewer expected votes don't help there, because Corosync always expects the QDevi
 the present nodes. So this node raises its own votes in the running Corosync: it *borrows* the missing ones.
 
 A reload of corosync.conf resets the votes. So the node borrows them again after a reload, and reloads when
-the present voters have quorum by themselves. A file in /run names the survivors, so a reboot ends all this.
+the present nodes have quorum by themselves. A file in /run names the survivors, so a reboot ends all this.
+The QDevice's return does not: with ffsplit, corosync-qdevice refuses to run on a node with several votes.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ from __future__ import annotations
 import asyncio
 import enum
 import logging
-import time
 from collections.abc import Set
 from dataclasses import replace
 
 from kvorum.cluster.current import present_shape
 from kvorum.cluster.local_corosync import LocalCorosync
 from kvorum.cluster.qdevice import status
+from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.quorum.shape import Shape, has_quorum, votes
 from kvorum.cluster.status import read_cluster_view
 from kvorum.core import durable
@@ -26,7 +27,6 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Votequorum
 from kvorum.store import Store
-from kvorum.store.group.qdevice_settling import settle_seconds
 
 log = logging.getLogger(__name__)
 
@@ -42,9 +42,9 @@ class Action(enum.Enum):
     GIVE_BACK = "give back"
 
 
-def decide(shape: Shape, survivors: Set[str], *, has_device: bool) -> Action:
-    """Returns the next action. ``has_device`` says that the store counts the QDevice's vote by now."""
-    if has_quorum(replace(shape, expected=None), shape.present_nodes, device=has_device):
+def decide(shape: Shape, survivors: Set[str]) -> Action:
+    """Returns the next action. Does no I/O."""
+    if has_quorum(replace(shape, expected=None), shape.present_nodes, device=False):
         return Action.GIVE_BACK
     # The administrator has spoken for all survivors together, and not for a part of them.
     return Action.BORROW if survivors <= shape.present_nodes and not shape.borrowed else Action.WAIT
@@ -75,13 +75,11 @@ async def stranded(store: Store) -> Shape | None:
 class BorrowedVotes:
     """Borrows the votes, and gives them back."""
 
-    def __init__(self, node: str, paths: Paths) -> None:
-        self._node = node
-        self._record = paths.run / "borrowed-votes"
+    def __init__(self, node: str, paths: Paths, device: LocalDevice) -> None:
+        self._node, self._device = node, device
+        self._record = device.borrowed_votes
         self._configuration = paths.corosync / "corosync.conf"
         self._begun = asyncio.Event()
-        self._device_since: tuple[object, float] | None = None
-        """The ring in which the QDevice votes, and since when."""
 
     async def begin(self, shape: Shape) -> None:
         """Give quorum to the present nodes. Raises ``KvorumError`` if Corosync refuses."""
@@ -100,36 +98,35 @@ class BorrowedVotes:
         while True:
             self._begun.clear()
             try:
-                if not await asyncio.to_thread(self._look):
+                if not await self._look():
                     await self._begun.wait()
             except KvorumError as error:
                 if str(error) != last_error:
                     log.warning("can't adjust the borrowed votes now: %s", error)
                 last_error = str(error)
-            await asyncio.sleep(LOOK_S)  # Corosync reports no vote that leaves quorum as it is
+            await asyncio.sleep(LOOK_S)
 
-    def _look(self) -> bool:
-        """Take the next action, and return whether to look again. This call blocks."""
-        if not (self._record.exists() and self._configuration.exists()):
-            durable.remove(self._record)
+    async def _look(self) -> bool:
+        """Take the next action, and return whether to look again."""
+        if not (survivors := await asyncio.to_thread(self._survivors)):
             return False
-        view, now = read_cluster_view(), time.monotonic()
-        if not view.shape.device_present:
-            self._device_since = None
-        elif self._device_since is None or self._device_since[0] != view.ring:
-            self._device_since = (view.ring, now)
-        # The store notices the vote a little later than this loop, and must never be without quorum.
-        since = self._device_since
-        has_device = since is not None and now - since[1] > 2 * settle_seconds(self._configuration)
-        action = decide(view.shape, set(self._record.read_text().split()), has_device=has_device)
+        shape = (await asyncio.to_thread(read_cluster_view)).shape
+        action = decide(shape, survivors)
         if action is Action.BORROW:
-            self._borrow(view.shape)
-        elif action is Action.GIVE_BACK and view.shape.borrowed:
-            LocalCorosync().reload()
+            await asyncio.to_thread(self._borrow, shape)
+        elif action is Action.GIVE_BACK and shape.borrowed:
+            await asyncio.to_thread(LocalCorosync().reload)
         elif action is Action.GIVE_BACK:
             log.info("the cluster has quorum without borrowed votes again")
-            durable.remove(self._record)
+            await asyncio.to_thread(durable.remove, self._record)
+            if shape.device is not None:
+                await self._device.start(restart=False)
         return True
+
+    def _survivors(self) -> set[str]:
+        if not self._configuration.exists():  # the node has left its cluster
+            durable.remove(self._record)
+        return set(self._record.read_text().split()) if self._record.exists() else set()
 
     def _borrow(self, shape: Shape) -> None:
         own = votes(shape, {self._node}, device=False)

@@ -784,7 +784,7 @@ def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -
         add(CorosyncConfiguration, follower),
         add(DeviceFollower, DeviceFollower(store, device, running_version)),
         Watcher(store, base.warn),
-        add(BorrowedVotes, BorrowedVotes(store.node, paths)),
+        add(BorrowedVotes, BorrowedVotes(store.node, paths, device)),
     )
     finishers = cluster_service.finishers(
         add(Renaming, Renaming(cluster, LocalName(paths, cluster.host), peers)),

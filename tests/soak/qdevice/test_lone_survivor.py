@@ -53,6 +53,9 @@ def test_a_lone_survivor_goes_on_and_the_cluster_is_whole_afterwards(make_lab: C
         until_votes(pair, node, 3, 3)
     pair.until("n1", "sleep 2; ! pvenode problems | grep -q qdevice-lost", 60)
 
+    for node in ("n1", "n2"):
+        pair.run_ok(node, "systemctl", "enable", "--now", "pve-ha-lrm", "pve-ha-crm")
+
     # n2 goes on without n1, and fails too. n1 boots alone, and the QDevice returns first.
     lab.cut("n1")
     pair.settled(["n2"])
@@ -65,9 +68,10 @@ def test_a_lone_survivor_goes_on_and_the_cluster_is_whole_afterwards(make_lab: C
     pair.until("n1", "test -e /run/qemu-server/100.pid", 180)
     pid = pair.pid("n1", 100)
     lab.power(DEVICE)
-    until_votes(pair, "n1", 2, 2)  # a reloaded Corosync expects only the votes of its list, or those present
+    assert "qdevice-unused" in pair.run("n1", "pvenode", "problems").stdout
     lab.power("n2")
-    until_votes(pair, "n2", 3, 3)
+    for node in ("n1", "n2"):
+        until_votes(pair, node, 3, 3)
     pair.until("n2", "! test -e /etc/pve/only-n2 && ls /var/lib/pve-cluster/before-adoption-*/files/only-n2")
     assert pair.is_alive("n1", pid)
 

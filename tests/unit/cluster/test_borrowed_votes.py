@@ -1,6 +1,7 @@
 """Tests the decisions of a node that has lost the QDevice, alone or together with other nodes."""
 
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -28,11 +29,10 @@ def test_a_node_borrows_just_enough_for_a_majority_of_all_votes(present: int, no
 
 
 def test_votes_are_borrowed_only_while_the_same_survivors_need_them() -> None:
-    assert decide(shape(1), {"n1"}, has_device=False) is Action.BORROW
-    assert decide(replace(shape(1), borrowed=1), {"n1"}, has_device=False) is Action.WAIT
-    assert decide(shape(1, 4), {"n1", "n2"}, has_device=False) is Action.WAIT
-    assert decide(shape(1), {"n1"}, has_device=True) is Action.GIVE_BACK
-    assert decide(replace(shape(2), expected=4, borrowed=1), {"n1"}, has_device=False) is Action.GIVE_BACK
+    assert decide(shape(1), {"n1"}) is Action.BORROW
+    assert decide(replace(shape(1), borrowed=1), {"n1"}) is Action.WAIT
+    assert decide(shape(1, 4), {"n1", "n2"}) is Action.WAIT
+    assert decide(replace(shape(2), expected=4, borrowed=1), {"n1"}) is Action.GIVE_BACK
 
 
 async def test_a_node_that_the_qdevice_has_outvoted_borrows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -45,10 +45,14 @@ async def test_a_node_that_the_qdevice_has_outvoted_borrows_nothing(monkeypatch:
         await stranded(MemoryStore("n1"))
 
 
-async def test_only_a_lasting_loss_of_the_qdevice_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_a_lasting_loss_of_the_qdevice_is_a_problem(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cluster = SimpleNamespace(device=SimpleNamespace(model="net", host="192.0.2.10"))
     monkeypatch.setattr(qdevice, "configuration_of", lambda store: cluster)
-    check = qdevice.DeviceCheck(MemoryStore("n1"), SimpleNamespace(installed=lambda: True))
+    check = qdevice.DeviceCheck(
+        MemoryStore("n1"), SimpleNamespace(installed=lambda: True, borrowed_votes=tmp_path / "none")
+    )
     for now, is_connected, codes in (
         (0, False, []),
         (30, False, ["qdevice-lost"]),

@@ -270,6 +270,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Benachrichtigungen per Mail scheitern, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
     "qdevice-lost":
       "Das QDevice {host} ist nicht verbunden. Fällt ein Knoten aus, fehlt dem Cluster diese Stimme.|Prüfen Sie, ob auf {host} corosync-qnetd läuft und TCP-Port 5403 erreichbar ist. Auf den betroffenen Knoten hilft „systemctl status corosync-qdevice“ weiter.",
+    "qdevice-unused":
+      "Seit „pvecm adopt“ hat Knoten {node} das Quorum mit geliehenen Stimmen und nutzt kein QDevice.|Starten Sie die fehlenden Knoten. Ist nur das QDevice zurück, nutzt {node} es nach dem nächsten Neustart.",
     "qdevice-package-missing":
       "Knoten {node} fehlt die Stimme des QDevice.|Führen Sie dort „apt install {packages}“ aus.",
     "bridge-without-vlans":

@@ -190,7 +190,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(ha-waiting|guest-crashed|guest-io-error|container-writes-lost)$/, { guest: "summary" }],
   [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
   [
-    /^(read-only|node-offline|qdevice-lost)$|^(link|corosync)-|^clock(-wrong|s-differ)$/,
+    /^(read-only|node-offline|qdevice-(lost|unused))$|^(link|corosync)-|^clock(-wrong|s-differ)$/,
     { datacenter: "cluster" },
   ],
   [/^cluster-update-/, { datacenter: "updates" }],

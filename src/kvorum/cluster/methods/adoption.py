@@ -108,7 +108,7 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
             await store.adopt(without_quorum=shape is not None)
             if shape is not None:
                 await ctx.service(BorrowedVotes).begin(shape)
-                notes.append("until the missing nodes or the QDevice are back, repeat this after each reboot")
+                notes.append("this node borrows votes until the missing nodes are back, or until it reboots")
             await _wait_until_stored(store, who)
         if returned := [node for node in store.membership.online if node not in online]:
             raise Conflict(

@@ -32,6 +32,8 @@ class LocalDevice:
     def __init__(self, paths: Paths, certutil: Path = CERTUTIL) -> None:
         self._folder = paths.corosync / "qdevice" / "net"
         self._certutil = certutil
+        self.borrowed_votes = paths.run / "borrowed-votes"
+        """The file that exists while this node borrows votes. The daemon can't start meanwhile."""
         self._backup_record = self._folder / "kvorum.replaced"
         """The file that names the directory to which ``import_bundle`` has moved an earlier database."""
 
@@ -157,6 +159,11 @@ class LocalDevice:
 
     async def start(self, *, restart: bool) -> None:
         """Start the daemon now and at every boot. With ``restart``, restart it if it is already running."""
+        if self.borrowed_votes.exists():
+            raise KvorumError(
+                "after 'pvecm adopt', this node uses no QDevice until the missing nodes are back, or until "
+                "it reboots"
+            )
         async with Systemd() as systemd:
             await systemd.reset_failed(UNIT)
             await systemd.enable([UNIT])

@@ -16,7 +16,7 @@ GRACE_S = 20.0
 
 
 class DeviceCheck:
-    """The problem ``qdevice-lost``."""
+    """The problems ``qdevice-lost`` and ``qdevice-unused``."""
 
     def __init__(self, store: Store, device: LocalDevice) -> None:
         self._store, self._device = store, device
@@ -34,6 +34,9 @@ class DeviceCheck:
         ):
             self._lost_at = None
             return []
+        if await asyncio.to_thread(self._device.borrowed_votes.exists):
+            self._lost_at = None
+            return [_unused(self._store.node)]
         if self._lost_at is None:
             self._lost_at = time.monotonic()
         return [_lost(device.host)] if time.monotonic() - self._lost_at >= GRACE_S else []
@@ -48,4 +51,15 @@ def _lost(host: str) -> Problem:
         remedy=f"Check that {host} runs corosync-qnetd, and accepts connections on TCP port 5403. On the "
         "affected nodes, see 'systemctl status corosync-qdevice'.",
         values={"host": host},
+    )
+
+
+def _unused(node: str) -> Problem:
+    return Problem(
+        code="qdevice-unused",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Since 'pvecm adopt', node {node} has quorum with borrowed votes, and uses no QDevice.",
+        remedy=f"Start the missing nodes. If only the QDevice is back, {node} uses it after its next reboot.",
+        values={"node": node},
     )
