@@ -84,7 +84,9 @@ class Administrator:
             await self._create_job(guest, id, target)
             await self._api.run("POST", f"/kvorum/nodes/{node}/replication/{id}/run")
         if guest.managed:
-            await self._api.call("POST", "/cluster/ha/resources", {"sid": guest.sid})
+            # The walk creates jobs anew, and a job without this limit accepts a loss until its first sync.
+            limit = {"max_replica_age": 0} if guest.is_sync else {}
+            await self._api.call("POST", "/cluster/ha/resources", {"sid": guest.sid, **limit})
 
     def _format(self, wanted: str) -> str:
         return wanted if self._site.has_qcow2 else "raw"

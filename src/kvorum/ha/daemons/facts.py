@@ -28,8 +28,8 @@ from kvorum.ha.reports import LrmReport, failed_disks
 from kvorum.ha.rules import obey_group
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.timing import Timing
+from kvorum.replication.jobs import first_sync
 from kvorum.replication.jobs.age_limit import limit_for
-from kvorum.replication.jobs.config import sync_job
 from kvorum.store import File, Store
 from kvorum.store.options import cluster_option
 
@@ -70,7 +70,7 @@ class GuestFacts:
             fit = self.fits.fit(vmid_of(sid), file, cluster) if cluster is not None else resources[sid].fit
             own_age, stays_off = resources[sid].max_replica_age, resources[sid].request is not Request.STARTED
             is_intact = bool(copies) and self.has_left_in_order(node)
-            is_sync = sync_job(self._store, vmid_of(sid)) is not None
+            is_sync = first_sync.is_done(self._store, vmid_of(sid))
             limit = limit_for(default_age if own_age is None else own_age, is_sync=is_sync)
             status, disk = statuses.get(sid), failed.get((node, sid))
             resources[sid] = resources[sid].with_failed_disk(disk, status)

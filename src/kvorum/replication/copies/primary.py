@@ -33,7 +33,7 @@ from kvorum.replication.copies import record as records
 from kvorum.replication.copies.record import Copy, Failover, Promotion, Record, Refused, Role, Taken
 from kvorum.replication.copies.states import History, Relation, State
 from kvorum.replication.jobs import freshness
-from kvorum.replication.jobs.config import FILE, changed, jobs, jobs_of, turned
+from kvorum.replication.jobs.config import FILE, changed, has_job, jobs, jobs_of, turned
 from kvorum.replication.transfer.replica import Replica
 from kvorum.storage.claims import Claim, Claimant, names_in
 from kvorum.store import Edit, File, Operation, Rename, Store, Write, edit_files
@@ -154,6 +154,7 @@ def _original(edit: Edit, vmid: int) -> Record | None:
 
 def _write(edit: Edit, vmid: int, record: Record, owner: str | None) -> None:
     is_needed = record.copies or record.promotion or record.failovers or record.primary != owner
+    is_needed = is_needed or (record.awaits_sync and has_job(edit.text(FILE), vmid))  # this edit may add it
     in_journal = bool(record.failovers) and not legacy.is_over(edit.store)
     legacy.write_journal(edit, vmid, record.failovers if in_journal else ())
     record = replace(record, failovers=()) if in_journal else record

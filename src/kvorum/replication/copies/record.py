@@ -181,6 +181,8 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     failovers: tuple[Failover, ...] = ()
     """The failovers after which a node has yet to clean up, the latest first."""
     taken: tuple[Taken, ...] = ()
+    awaits_sync: bool = False
+    """Whether a job has become synchronous, and no replica has been in sync since then."""
 
     @property
     def ancestry(self) -> History:
@@ -260,12 +262,16 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
         """The replica that is in sync."""
         return next((copy for copy in self.copies if copy.session), None)
 
+    def awaiting_sync(self) -> Record:
+        """Returns the record after a job has become synchronous. An earlier session may still stand."""
+        return replace(self, awaits_sync=self.in_sync is None)
+
     def syncing(self, node: str, name: str, source: str, epoch: int, sync: Sync) -> Record:
         """Returns the record in which a replica is in sync. Its catch-up has begun in ``epoch``."""
         self.check_run(node, source, epoch)
         if self.find(node, name).role is not Role.REPLICA or self.promotion is not None or self.in_sync:
             raise Refused(f"the VM's replica on node '{node}' was needed for something else meanwhile")
-        return self.listing(Copy(node, name, Role.REPLICA, sync=sync))
+        return replace(self, awaits_sync=False).listing(Copy(node, name, Role.REPLICA, sync=sync))
 
     def withdrawing(self, source: str, now: float) -> Record:
         """Returns the record in which the primary on ``source`` may take writes that no replica gets.

@@ -39,8 +39,8 @@ from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import LocalCopy, Promoter
 from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.survey import KeptCopy, Survey
+from kvorum.replication.jobs import first_sync
 from kvorum.replication.jobs.age_limit import is_too_old, limit_for, lost_s, span
-from kvorum.replication.jobs.config import sync_job
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.replica import PREFIX
@@ -309,7 +309,7 @@ class Recoveries:
         vmid = operation.vmid
         survey = await self._inventory.survey(vmid)
         copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
-        limit_s = limit_for(self._max_age_s(vmid), is_sync=sync_job(self._store, vmid) is not None)
+        limit_s = limit_for(self._max_age_s(vmid), is_sync=first_sync.is_done(self._store, vmid))
         if copy is None or is_too_old(self._lag_s(copy, survey.primary), limit_s):
             advice = survey.advice() or "No node that answers has a copy."
             raise KvorumError(f"{refusal}.\n{advice}").meaning(Failure.NEVER)

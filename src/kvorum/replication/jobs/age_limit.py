@@ -15,7 +15,7 @@ def is_too_old(lag_s: float | None, limit_s: float | None) -> bool:
 
 
 def limit_for(configured_s: int | None, *, is_sync: bool) -> int | None:
-    """Returns a guest's limit. With a synchronous job, a failover loses nothing unless the user allows it."""
+    """Returns a guest's limit. After the first sync, a failover loses nothing unless the user allows it."""
     return 0 if configured_s is None and is_sync else configured_s
 
 

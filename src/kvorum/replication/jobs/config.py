@@ -70,6 +70,11 @@ def jobs_of(store: Store, vmid: int) -> Sequence[Job]:
     return _by_guest(file.text).get(vmid, ()) if file else ()
 
 
+def has_job(text: str, vmid: int) -> bool:
+    """Returns whether a text of replication.cfg has a job for a guest."""
+    return vmid in _by_guest(text)
+
+
 def sync_job(store: Store, vmid: int) -> Job | None:
     """Returns a guest's synchronous job, which may be disabled. Of several, only the first counts."""
     return next((job for job in jobs_of(store, vmid) if job.is_sync and not job.removing), None)

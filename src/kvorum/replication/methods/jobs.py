@@ -35,6 +35,7 @@ from kvorum.interface.formats import ScheduleOrNever
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.jobs import first_sync
 from kvorum.replication.jobs.config import FILE, GUARDS, SYNC, changed, jobs, jobs_of, sync_job, without
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.requirements import NO_BOOT_TEST, NO_SYNC, check_storage
@@ -42,7 +43,7 @@ from kvorum.replication.sync import obstacles, trims
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
 from kvorum.storage import SnapshotBy, Storages
-from kvorum.store import Store, edit_file
+from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import check_peers, need_feature
 
 Row = dict[str, object]
@@ -248,12 +249,14 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     if p.mode == SYNC:
         await _check_sync(ctx, p.id, source, p.target)
 
-    def add(text: str) -> str:
+    def add(edit: Edit) -> None:
         _check_is_new(store, p)
         _check_only_sync_job(store, p)
-        return changed(text, p.id, settings)
+        edit.write(FILE, changed(edit.text(FILE), p.id, settings))
+        if p.mode == SYNC:
+            first_sync.expect(edit, vmid)
 
-    await edit_file(store, FILE, add, who=ctx.identity.name)
+    await edit_files(store, add, who=ctx.identity.name)
     _warn_about_trims(ctx, p)
 
 
@@ -341,7 +344,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         _check_only_sync_job(ctx.store, p)
         return changed(text, p.id, settings, tuple(delete))
 
-    await _edit_job(ctx, p.id, change, p.digest)
+    await _edit_job(ctx, p.id, change, p.digest, sets_sync=p.mode == SYNC)
     _warn_about_trims(ctx, p)
     if p.source:
         await accept_disks(ctx.store, vmid, p.source, ctx.identity.name)
@@ -514,11 +517,16 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> dict[Volu
     return {disk.volume: disk.size_bytes or 0 for disk in disks.values() if disk.volume is not None}
 
 
-async def _edit_job(ctx: Context, id: str, change: Callable[[str], str], digest: str | None = None) -> None:
+async def _edit_job(
+    ctx: Context, id: str, change: Callable[[str], str], digest: str | None = None, *, sets_sync: bool = False
+) -> None:
     """Apply ``change`` to replication.cfg. Raises ``KvorumError`` if the job ``id`` no longer exists."""
 
-    def change_existing(text: str) -> str:
+    def change_existing(edit: Edit) -> None:
+        edit.check_digest(FILE, digest)
         job_row(ctx, id)
-        return change(text)
+        edit.write(FILE, change(edit.text(FILE)))
+        if sets_sync:
+            first_sync.expect(edit, int(id.partition("-")[0]))
 
-    await edit_file(ctx.store, FILE, change_existing, who=ctx.identity.name, digest=digest)
+    await edit_files(ctx.store, change_existing, who=ctx.identity.name)
