@@ -3,7 +3,8 @@
 Three nodes run in one process. The images have preallocated metadata, which stands for a filled disk.
 
 - ``point_stall_ms`` is the slowest write of 4 KiB with its flush, while a restore point is made and the
-  previous one is deleted. That takes ``point_s``. ``idle_stall_ms`` is the slowest write without a run.
+  previous one is deleted. That takes ``point_s``. ``idle_stall_ms`` is the slowest write before that,
+  and includes the first one after the join.
 - ``migration_pause_ms`` is the downtime of a live migration to the replica.
 - ``failover_s`` lasts from ``pvesr recover`` until the VM runs. HA's wait for fencing comes on top.
 """

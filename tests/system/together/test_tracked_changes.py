@@ -75,6 +75,7 @@ class Disk:
         receiver = cluster[target].service(Receiver)
         async with receiver.exclusive("100-0", while_served=True):
             await receiver.sessions.settle("100-0")
+            await receiver.sessions.settle("100-0")
             copy = cluster.image(target, VolumeId.parse(receiver.replicas.read("100-0").volumes["scsi0"][0]))
             subprocess.run(["qemu-img", "compare", "-q", "-U", self.image, copy], check=True)
         assert self.read_bytes <= most_mib * MIB
