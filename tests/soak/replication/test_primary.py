@@ -14,6 +14,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import disk_ids
 from kvorum.replication.copies import failover, legacy, primary, promotion
 from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.record import Role
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.source import Sender
@@ -338,3 +339,17 @@ async def test_the_copies_from_beside_an_older_node_stay_after_its_upgrade(
     await three_nodes.replicate(100, "n2")
     _, state = await copies(three_nodes, ("replica", "n2"), ("last-state", "n2"))
     assert (three_nodes.read(100), await content(three_nodes, state)) == (8, 9)
+
+
+async def test_a_doubt_outlasts_a_store_that_goes_back_and_the_deletion_of_the_job(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    store, earlier = three_nodes.store, three_nodes.store.read(primary.path(100))
+    await primary.doubt(store, 100)
+    await three_nodes["n1"].service(CopyKeeper).tenures.note(100)
+    await store.write(earlier.path, earlier.data)
+    await until(lambda: primary.stored(store, 100).find("n2", "100-0").is_doubted)
+    await three_nodes.call("DELETE", "/cluster/replication/100-0")
+    (state,) = await copies(three_nodes, ("last-state", "n2"))
+    assert await content(three_nodes, state) == 7
