@@ -65,9 +65,9 @@ async def test_a_run_does_not_count_as_a_reader_of_a_restore_point(three_nodes: 
     """A reader makes the deletion of a copy fail, where a run only makes it wait."""
     complete, seen = Replicas.complete, []
 
-    async def look_and_complete(replicas: Replicas, job: str, *arguments: Any) -> Any:
+    async def look_and_complete(replicas: Replicas, job: str, *arguments: Any, **options: Any) -> Any:
         seen.append(replicas.is_held(job))
-        return await complete(replicas, job, *arguments)
+        return await complete(replicas, job, *arguments, **options)
 
     three_nodes.patch.setattr(Replicas, "complete", look_and_complete)
     await three_nodes.create(100, scsi0="local:0.001,format=qcow2")

@@ -148,7 +148,7 @@ class Promoter:
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
                 after = tree.with_volumes_renamed(after, {state.file: str(raw)})
             guest = contents.read_identity(store, after)
-            left = _state_left(store, record, copy, branch)
+            left = _state_left(store, record, before, copy, branch)
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
             move = Move(store.node, after, {}, epoch, branch or Branch(), record)
             await differences.begin_tracking(self._manager.starter.tracker, vmid, replica)
@@ -296,9 +296,12 @@ def _earlier_disks(
     return keys, Branch() if keys or lacks else Branch(point.state, point.at)
 
 
-def _state_left(store: Store, record: Failover, copy: LocalCopy, branch: Branch | None) -> State | None:
+def _state_left(
+    store: Store, record: Failover, before: GuestConfig, copy: LocalCopy, branch: Branch | None
+) -> State | None:
     """Returns the state of the disks on a lost node, if they have nothing that the copy lacks."""
-    if branch is None or record.damaged or record.is_voluntary or record.stale_snapshots:
+    lost = {*record.stale_snapshots} - tree.restore_points(before).keys()  # those are only ancestors
+    if branch is None or record.damaged or record.is_voluntary or lost:
         return None
     mark = read_mark(store, record.vmid)
     points = mark.points if mark is not None and (mark.node, mark.until) == (record.source, None) else {}

@@ -242,6 +242,8 @@ class Receiver:
             point, is_same = replica.newest, replica.base == request.base and not replica.session
             if point is None or config is None or not (replica.last_session == last if last else is_same):
                 raise ReplicationError(f"the replica of job {job} has changed since the VM has stopped")
+            if primary.is_unique(self._store, replica):
+                raise ReplicationError(f"the replica of job {job} needs a run, which first keeps its state")
             then, now = (parse_config(request.vmid, text) for text in (point.config, config.text))
             if session_keys(then, point.disks) != session_keys(now, point.disks):
                 raise ReplicationError(
