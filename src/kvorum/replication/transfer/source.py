@@ -206,6 +206,7 @@ class Sender:
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
                 history=job.points + 2, sends_nothing=in_sync is not None and in_sync.capture is None,
             ) as point:  # fmt: skip
+                self._check_same_disks(point.config, disks)
                 await self._check_descent(job.vmid)
                 if any(disk.is_estimate for disk in point.disks.values()):
                     await verified.ask(self._manager.store, job)
@@ -228,6 +229,11 @@ class Sender:
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
         known = {key: disk_ids.of(ids, disk.file).id for key, disk in disks.items()}
         return Sent(point.at, total, point.id, extra, known)
+
+    def _check_same_disks(self, config: GuestConfig, disks: Mapping[str, object]) -> None:
+        """A run may have waited for a hot-plug. A session that follows it would lack the new disk."""
+        if replicated(config, self._storages).keys() != disks.keys():
+            raise Interrupted(f"{config.label}: its disks have changed")
 
     async def _check_descent(self, vmid: int) -> None:
         """If the disks may have gone back, have all replicas keep their state, and raise ``Interrupted``."""
