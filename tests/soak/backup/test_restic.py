@@ -139,6 +139,20 @@ async def test_later_backups_read_only_changes_and_each_restores_alone(vault, mo
     await vault.check(*third, live=True)
 
 
+async def test_a_backup_stays_incremental_across_a_stop_and_a_start(vault):
+    await vault.node.manager.start(100)
+    await vault.save()
+    for byte, restarts in ((5, True), (6, False)):
+        await vault.write(min(vault.disks), MIB, MIB, byte)
+        await vault.node.manager.stop(100)
+        if restarts:
+            await vault.node.manager.start(100)
+        vault.log.lines.clear()
+        saved = await vault.save()
+        assert any("backup is incremental" in line for line in vault.log.lines)
+        await vault.check(*saved)
+
+
 async def test_a_change_that_no_bitmap_has_seen_is_saved(vault):
     await vault.node.manager.start(100)
     await vault.save()
