@@ -32,6 +32,8 @@ class Qemu:
         self.ended = asyncio.Event()
         self.status = status
         self.end_reason = ""
+        self.last_bitmaps: dict[str, object] = {}
+        self.has_shut_down = asyncio.Event()
         self.trouble = ""
         self.lacks: dict[str, object] = {}
         self.responsive = asyncio.Event()

@@ -83,11 +83,11 @@ class BorrowedVotes:
 
     async def begin(self, shape: Shape) -> None:
         """Give quorum to the present nodes. Raises ``KvorumError`` if Corosync refuses."""
-        await asyncio.to_thread(durable.write, self._record, " ".join(shape.present_nodes).encode())
+        await durable.in_thread(durable.write, self._record, " ".join(shape.present_nodes).encode())
         try:
             await asyncio.to_thread(self._borrow, shape)
         except KvorumError:
-            await asyncio.to_thread(durable.remove, self._record)
+            await durable.in_thread(durable.remove, self._record)
             raise
         finally:
             self._begun.set()
@@ -118,7 +118,7 @@ class BorrowedVotes:
             await asyncio.to_thread(LocalCorosync().reload)
         elif action is Action.GIVE_BACK:
             log.info("the cluster has quorum without borrowed votes again")
-            await asyncio.to_thread(durable.remove, self._record)
+            await durable.in_thread(durable.remove, self._record)
             if shape.device is not None:
                 await self._device.start(restart=False)
         return True

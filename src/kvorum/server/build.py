@@ -185,6 +185,7 @@ from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies import problems as copy_problems
 from kvorum.replication.copies.deletion import Deletion
+from kvorum.replication.copies.descent import Descent
 from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import PrimaryGuard
@@ -371,6 +372,7 @@ def build(
             services.get(FailedPrimaries),
             services.get(Sessions),
             services.get(Borrowers),
+            services.get(Descent),
         ],
     )
     failures = _disk_failures(base, guests.manager)
@@ -689,6 +691,7 @@ def _replication(
         Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store), failures)
     )
     add(FailedPrimaries, FailedPrimaries(manager, failures, sender, base.peers, ha.end_error))
+    add(Descent, Descent(manager))
     borrowers = add(Borrowers, Borrowers(manager, storages, points, marks, sessions))
     follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers, sessions))
     on_change = partial(base.services.checks.run_soon, "replication")

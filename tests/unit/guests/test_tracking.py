@@ -41,6 +41,19 @@ def test_each_base_covers_all_blocks_that_differ_from_it(seed):
             assert not BlockSet(differing) - changes.blocks
 
 
+def test_a_volume_whose_recent_writes_are_all_gone_has_gone_back():
+    track = Track(volume="v", samples={number << 20: "a" for number in range(4)})
+    emptied = dict.fromkeys(track.samples, "")
+    assert track.contradicts(emptied, None) and not track.contradicts({**emptied, 0: "b"}, None)
+
+
+def test_an_empty_log_and_a_verification_leave_estimates():
+    track = Track(volume="v", since={"backup-nas.1": Changes(), f"{JOB}.1": Changes()})
+    assert track.crashed(BlockSet()).since[f"{JOB}.1"].is_estimate
+    after = Record(disks={"scsi0": track}).suspecting({"scsi0": BlockSet(2)}).disks["scsi0"]
+    assert {*after.since.values()} == {Changes(BlockSet(2).pack(), is_estimate=True)}
+
+
 def test_a_backup_relies_on_no_log():
     track = Track(volume="v", since={"backup-nas.1": Changes(), f"{JOB}.1": Changes()})
     assert track.crashed(BlockSet(1)).since == {f"{JOB}.1": Changes(BlockSet(1).pack(), is_estimate=True)}
@@ -70,7 +83,7 @@ def test_a_node_that_does_not_know_the_replicas_point_has_gone_back():
         ("xb", 1, False),
         ("xy", 3, False),
         (("", "b"), 3, False),
-        (("", ""), 3, True),
+        (("", ""), 3, False),
     ],
 )
 def test_samples_tell_older_content_from_newer(found, rewritten, has_gone_back):

@@ -34,6 +34,9 @@ async def test_every_operation_that_may_write_withdraws_the_mark(store: MemorySt
     assert await Marks(store).set(100, "100-0", 1.0, 0)
     restarted, operation = Marks(store), Operation(kind, 100, kind.rules.origins[0])
     await restarted.prepare(operation)
+    if kind is Kind.START:
+        assert stands(store)  # the disks may fail to open
+        await restarted.before_boot(operation)
     only_reads = kind.rules.disks in (Disks.NOTHING, Disks.READ) or kind in (Kind.BACKUP, Kind.CLONE)
     assert stands(store) == only_reads
     version = store.version
@@ -43,14 +46,14 @@ async def test_every_operation_that_may_write_withdraws_the_mark(store: MemorySt
 
 async def test_no_mark_is_set_after_an_operation_has_begun(store: MemoryStore) -> None:
     marks = Marks(store)
-    await marks.prepare(START)
+    await marks.before_boot(START)
     assert not await marks.set(100, "100-0", 1.0, 0) and read_mark(store, 100) is None
 
 
 async def test_a_withdrawn_point_does_not_come_back_with_another_jobs_mark(store: MemoryStore) -> None:
     marks = Marks(store)
     await marks.set(100, "100-0", 1.0, 0)
-    await marks.prepare(START)
+    await marks.before_boot(START)
     for job in ("100-1", "100-2"):
         await marks.set(100, job, 2.0, 1)
     mark = read_mark(store, 100)
@@ -67,7 +70,7 @@ async def test_a_start_fails_if_the_mark_cannot_be_withdrawn(
     await marks.set(100, "100-0", 1.0, 0)
     monkeypatch.setattr(store, "transact", refuse)
     with pytest.raises(NoQuorum):
-        await marks.prepare(START)
+        await marks.before_boot(START)
 
 
 async def test_a_delayed_write_of_the_mark_cannot_land_after_a_start(
@@ -83,7 +86,7 @@ async def test_a_delayed_write_of_the_mark_cannot_land_after_a_start(
     with monkeypatch.context() as patch, pytest.raises(OutcomeUnknown):
         patch.setattr(store, "transact", delay)
         await marks.set(100, "100-0", 1.0, 0)
-    await marks.prepare(START)
+    await marks.before_boot(START)
     with pytest.raises(Conflict):
         await store.transact(*delayed)
     assert not stands(store)

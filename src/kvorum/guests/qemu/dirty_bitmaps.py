@@ -80,11 +80,12 @@ async def read_periods(monitor: Monitor) -> dict[str, BlockSet]:
 
 
 async def load(monitor: Monitor, node: Node, name: str, blocks: BlockSet, period: str) -> None:
-    """Begin a bitmap with ``blocks``, and with those of the node's bitmap ``period``."""
+    """Give a bitmap ``blocks``, and those of the node's bitmap ``period``. It is begun if it is missing."""
     disk = node["node-name"]
     with _in_memory(empty_images.with_bitmap(_NAME, blocks, size_of(node))) as file:
         async with _carrier(monitor, file) as carrier:
-            actions = [adding(disk, name), merging(disk, name, {carrier: _NAME, disk: period})]
+            actions = [] if name in recording(node) else [adding(disk, name)]
+            actions.append(merging(disk, name, {carrier: _NAME, disk: period}))
             await monitor.execute("transaction", {"actions": actions})
 
 

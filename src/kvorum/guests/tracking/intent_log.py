@@ -9,7 +9,8 @@ The filter is ``copy-before-write``. It lies above the quorum, because a write m
 needs no daemon, but it reads each block before the block's first write. ``relieve`` spares it most of that.
 
 QEMU can't resize a disk below the filter, nor take its snapshot, so these operations remove the filter first.
-If the log can't be written, QEMU gives it up silently, and the guest goes on.
+If the log can't be written, QEMU gives it up silently, and the guest goes on. But a slow log has no
+time-out: a node whose system disk hangs is about to crash, and then needs the log.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def filters(nodes: Collection[str], key: str) -> list[str]:
     return [name for name in nodes if name.startswith(LOG_FILTER) and name.endswith(f"-{key}")]
 
 
-async def switch(host: DiskHost, key: str, new: Path | None, size_bytes: int = 0) -> None:
+async def switch(host: DiskHost, key: str, new: Path | None) -> None:
     """Let a disk's writes go through the log ``new``, or through none. No point in time may be open."""
     monitor, nodes = host.monitor, await block_nodes.query_nodes(host.monitor)
     old, below = filters(nodes, key), block_nodes.base_node(nodes, key)
@@ -47,10 +48,11 @@ async def switch(host: DiskHost, key: str, new: Path | None, size_bytes: int = 0
         if view in nodes:  # a filter with a parent shares its child with no other writer
             await monitor.execute("blockdev-del", {"node-name": view})
     if new is not None:
-        await durable.in_thread(log_file.create, new, size_bytes)
+        disk = nodes[block_nodes.disk_node(nodes, key)]
+        await durable.in_thread(log_file.create, new, dirty_bitmaps.size_of(disk))
         with await durable.in_thread(new.open, "r+b") as file:
             async with dirty_bitmaps.passing(monitor, file.fileno()) as options:
-                await monitor.execute("blockdev-add", _filter(new.name, below, options, size_bytes))
+                await monitor.execute("blockdev-add", _filter(new.name, below, options, disk))
     if new is not None or {*old} & {*await host.used_nodes()}:  # the device may have been unplugged
         await monitor.execute(*host.using(key, below if new is None else LOG_FILTER + new.name))
     for name in old:
@@ -60,7 +62,9 @@ async def switch(host: DiskHost, key: str, new: Path | None, size_bytes: int = 0
         await monitor.execute("blockdev-add", {**options, "node-name": _VIEW + new.name})
 
 
-def _filter(id: str, below: str, file: dict[str, object], size_bytes: int) -> dict[str, object]:
+def _filter(id: str, below: str, file: dict[str, object], disk: dirty_bitmaps.Node) -> dict[str, object]:
+    size_bytes = dirty_bitmaps.size_of(disk)
+    discard = "ignore" if disk["detect_zeroes"] == "on" else "unmap"  # as ``disks.blockdev`` has set both
     log = {
         "driver": "qcow2", "file": {**file, "node-name": _FILE + id}, "discard": "ignore",
         "data-file": {"driver": "null-co", "size": size_bytes}, "overlap-check": "none",
@@ -68,7 +72,7 @@ def _filter(id: str, below: str, file: dict[str, object], size_bytes: int) -> di
     }  # fmt: skip
     return {
         "driver": "copy-before-write", "node-name": LOG_FILTER + id, "file": below, "target": log,
-        "discard": "unmap", "on-cbw-error": "break-snapshot",
+        "discard": discard, "on-cbw-error": "break-snapshot",
     }  # fmt: skip
 
 

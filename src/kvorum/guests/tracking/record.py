@@ -17,7 +17,7 @@ SNAPSHOT = "snapshot"
 MAX_BASES = 16
 """How many earlier restore points of a job, and how many snapshots, are bases. Each slows a save down."""
 MAX_SAMPLES = 16
-_MAX_KNOWN = 64
+_MAX_KNOWN, _MIN_EMPTIED = 64, 4
 
 
 class Reading(NamedTuple):
@@ -79,7 +79,7 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def written(self, blocks: BlockSet, *, is_estimate: bool = False) -> Track:
         """Returns the track after these blocks have changed."""
-        if not blocks:
+        if not (blocks or is_estimate):
             return self
         since = {
             name: Changes((each.blocks | blocks).pack(), each.is_estimate or is_estimate)
@@ -128,11 +128,13 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Returns whether a volume with these digests at the samples' offsets has gone back in time.
 
         ``rewritten`` has the blocks that the guest may have written since, or is ``None`` for all. These
-        count only if most of their samples are empty again, which the digest "" stands for.
+        count only if all of their samples are empty again (the digest ""), in more places than a deleted
+        file would have.
         """
         unsure = [at for at in self.samples if rewritten is None or at in rewritten]
         has_changed = any(found[at] != digest for at, digest in self.samples.items() if at not in unsure)
-        return has_changed or 2 * sum(not found[at] for at in unsure) > len(unsure)
+        emptied = [at for at in unsure if not found[at]]
+        return has_changed or len(emptied) == len(unsure) >= _MIN_EMPTIED
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -160,6 +162,15 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Returns the record without a reader's bases."""
         disks = {k: t.keeping(lambda name: not name.startswith(f"{reader}.")) for k, t in self.disks.items()}
         return replace(self, disks=disks, known={k: v for k, v in self.known.items() if k != reader})
+
+    def only(self, is_wanted: Callable[[str, str], bool]) -> Record:
+        """Returns the record with some of its disks. ``is_wanted`` gets each key and volume."""
+        return replace(self, disks={key: t for key, t in self.disks.items() if is_wanted(key, t.volume)})
+
+    def suspecting(self, blocks: Mapping[str, BlockSet]) -> Record:
+        """Returns the record in which these blocks of each disk may have changed without a trace."""
+        found = {k: t.written(blocks[k], is_estimate=True) for k, t in self.disks.items() if k in blocks}
+        return replace(self, disks={**self.disks, **found})
 
     def tidied(self) -> Record:
         """Returns the record without the disks that nobody reads."""

@@ -143,7 +143,7 @@ class Tracker:
             )
             with _logging_failure(host.vmid, key):
                 async with host.inserting_filter(key):
-                    await intent_log.switch(host, key, path, size)
+                    await intent_log.switch(host, key, path)
                 track = replace(track, log=path.name)
         return track
 
@@ -303,7 +303,9 @@ class Tracker:
 
     async def _with_bitmap(self, host: DiskHost, key: str, track: Track, base: str) -> Track:
         track, node = await self._next_period(host, key, track, base), await _node(host, key)
-        if base in track.since and base not in dirty_bitmaps.recording(node):
+        if base in track.since and (
+            track.since[base].is_estimate or base not in dirty_bitmaps.recording(node)
+        ):
             await dirty_bitmaps.load(host.monitor, node, base, track.since[base].blocks, track.period)
         return track
 
@@ -341,7 +343,7 @@ class Tracker:
         if host is not None:
             self._relieve(host, record)
             with contextlib.suppress(GuestError):  # the next save tries again
-                await _remove_periods(host, record)
+                await _remove_leftovers(host, record)
 
     def _relieve(self, host: DiskHost, record: Record) -> None:
         for path in (self._folder / str(host.vmid) / each.log for each in record.disks.values() if each.log):
@@ -369,9 +371,11 @@ async def _node(host: DiskHost, key: str) -> dirty_bitmaps.Node:
     return nodes[block_nodes.disk_node(nodes, key)]
 
 
-async def _remove_periods(host: DiskHost, record: Record) -> None:
+async def _remove_leftovers(host: DiskHost, record: Record) -> None:
     current = {track.period for track in record.disks.values()}
     for name, node in (await block_nodes.query_nodes(host.monitor)).items():
+        if name.startswith(dirty_bitmaps.CARRIER):  # a cancellation or a daemon's death has left it
+            await host.monitor.execute("blockdev-del", {"node-name": name})
         for bitmap in dirty_bitmaps.recording(node).keys() - current:
             if bitmap.startswith(PERIOD):
                 await host.monitor.execute("block-dirty-bitmap-remove", {"node": name, "name": bitmap})

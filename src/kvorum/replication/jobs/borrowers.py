@@ -13,10 +13,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.config import Disk
-from kvorum.guests.config.drives import is_disk_key, is_foreign
-from kvorum.guests.config.references import volume_references
+from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.point_in_time.operations import possible_drives
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.sync.source import Sessions
@@ -56,7 +56,9 @@ class Borrowers(Participant):
         """Refuse the run of an owner, or end what vouches for its replicas. Raises ``KvorumError``."""
         if operation.kind is Kind.READ_DISKS and operation.origin is Origin.REPLICATION:
             self._check_no_writer(operation.vmid)
-        elif operation.may_write and (owners := self._borrowed(operation.vmid, self._drives(operation))):
+        elif operation.may_write and (
+            owners := self._borrowed(operation.vmid, possible_drives(self._manager, operation))
+        ):
             self._operations[operation.vmid] = operation, frozenset(owners)
             for owner, volume in owners.items():
                 await self._marks.withdraw(owner)
@@ -74,16 +76,6 @@ class Borrowers(Participant):
         for vmid, (operation, owners) in self._operations.items():
             if owner in owners and self._manager.gate.busy(vmid) is operation:
                 raise GuestLocked(f"VM {vmid} has a volume of VM {owner}, and is busy ({operation.purpose})")
-
-    def _drives(self, operation: Operation) -> list[Disk]:
-        """Returns the drives that a guest may have after an operation."""
-        disks = []
-        with contextlib.suppress(KvorumError):  # the guest is new, or the operation fails too
-            disks += [ref.disk for ref in volume_references(self._manager.registry.config(operation.vmid))]
-        for key, text in operation.changes.items():
-            with contextlib.suppress(ValueError, KvorumError):
-                disks += [Disk.parse(text)] if is_disk_key(key) else []
-        return disks
 
     def _borrowed(self, vmid: int, disks: Iterable[Disk]) -> dict[int, VolumeId]:
         """Returns those volumes of other guests that are writable and replicated, by owner."""

@@ -217,6 +217,10 @@ class Verifier:
                 if copy := await self._sender.call(job, "keep"):
                     warn(f"the replica's former state stays as the copy '{copy}'; check both nodes' storages")
                 await verified.update(self._store, job, is_kept=True)
+        # If the guest's disk has changed without a trace, its backups and other replicas lack that too.
+        await self._manager.starter.tracker.edit(
+            job.vmid, lambda record: record.suspecting(verification.damage)
+        )
         with self._sender.suspecting(job, verification.damage):
             await self._runner.run(job.id, lambda line: None, announced=True)
 

@@ -39,7 +39,8 @@ from kvorum.guests.tracking.record import REPLICATION
 from kvorum.guests.transport.remote import Connections
 from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import Peers, TaskLog
-from kvorum.replication.copies import primary
+from kvorum.replication.copies import legacy, primary
+from kvorum.replication.copies.descent import pass_on_doubt
 from kvorum.replication.copies.failover import LOCK
 from kvorum.replication.copies.numbering import Numbering
 from kvorum.replication.copies.states import State
@@ -237,9 +238,7 @@ class Sender:
 
     async def _check_descent(self, vmid: int) -> None:
         """If the disks may have gone back, have all replicas keep their state, and raise ``Interrupted``."""
-        if doubt := (await self._points.tracker.record(vmid)).doubt:
-            await primary.doubt(self._manager.store, vmid)
-            await self._points.tracker.begin_anew(vmid)
+        if doubt := await pass_on_doubt(self._manager, vmid):
             raise Interrupted(f"{self._manager.label(vmid)} may have lost data: {doubt}")
 
     async def _origin(self, job: Job) -> str:
@@ -271,6 +270,9 @@ class Sender:
     ) -> int:
         """Send only the EFI disk and the TPM. The replica has all that the other disks had at ``point``."""
         sizes = await asyncio.to_thread(_sizes, point.disks.values())
+        is_tracked = all(disk.incremental or key in STATE_DISKS for key, disk in point.disks.items())
+        if in_sync.capture is None and not is_tracked and legacy.is_over(self._manager.store):
+            raise MustLeave("another tool may have written to its disks")
         if job.id in self._suspected or (ready := await begin(sizes)).must_leave:
             raise MustLeave("the replica's disks or snapshots need an update")
         if in_sync.capture is not None:
@@ -290,6 +292,8 @@ class Sender:
         sizes, wanted = await asyncio.to_thread(_sizes, point.disks.values()), self._snapshots(point).wanted
         await self.places.take(job.id, sum(sizes[key] for key in sizes if not point.disks[key].incremental))
         ready = await begin(sizes)
+        if ready.replica.draft is not None and base == await self._origin(job):  # it rests on a log too
+            await verified.ask(self._manager.store, job)
         for warning in ready.warnings:
             log.warn(warning)
         room = Room(job, ready, partial(self.call, job))

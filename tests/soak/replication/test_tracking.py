@@ -1,0 +1,106 @@
+"""Tests the tracking of changes with each kind of device, and beside the other operations on disks."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+from guest_copies import cloned, copies, power
+from system.together.test_tracked_changes import DATA_MIB, Disk, disk, world  # noqa: F401
+from three_nodes import until
+
+from kvorum.guests import GuestManager
+from kvorum.guests.qemu import block_nodes
+from kvorum.replication.jobs import verified
+from kvorum.replication.jobs.config import jobs
+
+# ruff: noqa: F811
+JOB = "/cluster/replication/100-0"
+
+
+@pytest.mark.parametrize("mode", ["async", "sync"])
+async def test_every_device_keeps_its_log_through_operations_while_the_guest_writes(world, mode):
+    cluster, new = world.cluster, "local:0.01,format=qcow2"
+    more = {
+        "virtio2": f"{new},iothread=1",
+        "scsi2": f"{new},iothread=1,discard=on",
+        "sata1": f"{new},mbps=50",
+    }
+    await world.create(second="qcow2", scsihw="virtio-scsi-single", ide1=new, **more)
+    await world.add_job(mode=mode)
+    await cluster.run_replication(100)
+    for verb, path, parameters in (
+        ("POST", "status/start", {}),
+        ("POST", "snapshot", {"snapname": "one", "vmstate": 1}),
+        ("DELETE", "snapshot/one", {}),
+        ("PUT", "resize", {"disk": "virtio2", "size": "+1M"}),
+        ("POST", "clone", {"newid": 101}),
+        ("POST", "move_disk", {"disk": "virtio2", "storage": "local", "format": "raw", "delete": 1}),
+        ("POST", "config", {"scsi3": new}),
+        ("POST", "migrate", {"target": "n2", "online": 1, "with-local-disks": 1}),
+    ):
+        await world.operate(verb, path, **parameters)
+        await world.witness.sees_writes(cluster.node_of(100))
+        await cluster.run_replication(100)
+        used = await cluster[cluster.node_of(100)].service(GuestManager).require_qemu(100).used_nodes()
+        assert all(name.startswith((block_nodes.LOG_FILTER, "point-")) for name in used), path
+    await cluster["n2"].kill()
+    await cluster["n2"].boot()
+    await world.operate("POST", "status/start")
+    await world.operate("POST", "status/suspend")
+    await cluster.run_replication(100)
+    await world.assert_equal_disks()
+    await copies(cluster, kind="last-state")
+
+
+async def test_a_write_right_after_a_stop_in_sync_reaches_the_replica(world):
+    disk = Disk(world.cluster)
+    await disk.create(mode="sync")
+    await until(lambda: world.state.session)
+    await world.cluster.run_replication(100)
+    await world.cluster["n1"].service(GuestManager).stop(100)
+    disk.write_by_hand(9, 5)
+    await disk.replicates_reading(3 * DATA_MIB)
+
+
+async def test_a_crash_after_data_was_zeroed_is_verified_and_leaves_no_copy(disk):
+    cluster = disk.cluster
+    await disk.create()
+    await disk.write(2, 3)
+    await disk.replicates_reading(2)
+    await disk.write(0, 3)
+    await cluster["n1"].kill()
+    await cluster["n1"].boot()
+    await disk.replicates_reading(20)
+    await copies(cluster, ("replica", "n2"))
+    assert verified.read(cluster.store, jobs(cluster.store)["100-0"]).asked_for
+
+
+async def test_a_new_disk_with_an_old_name_has_not_gone_back(disk):
+    cluster = disk.cluster
+    await disk.create()
+    await disk.write(2, 3)
+    await disk.replicates_reading(2)
+    await cluster.call("PUT", JOB, {"disable": 1})
+    await power(cluster, "stop")
+    for change in ({"delete": "scsi0"}, {"delete": "unused0"}, {"scsi0": "local:0.0625,format=qcow2"}):
+        await disk.operate("POST", "config", **change)
+    await cluster.call("PUT", JOB, {"disable": 0})
+    await disk.replicates_reading(3 * DATA_MIB)
+    await copies(cluster, kind="last-state")
+
+
+async def test_a_doubt_follows_the_guest_to_another_node(disk):
+    cluster = disk.cluster
+    await disk.create()
+    shutil.copy2(disk.image, saved := cluster.root / "saved")
+    await cluster.write(100, 7)
+    await cluster.run_replication(100)
+    await cluster.call("PUT", JOB, {"disable": 1})
+    await power(cluster, "stop")
+    saved.replace(disk.image)
+    await disk.operate("POST", "migrate", target="n3")
+    await cluster.call("PUT", JOB, {"disable": 0})
+    await disk.replicates_reading(3 * DATA_MIB)
+    [kept] = await copies(cluster, ("last-state", "n2"), kind="last-state")
+    assert await cloned(cluster, kept, 101) == 7
