@@ -29,6 +29,15 @@ async def begin_tracking(tracker: Tracker, vmid: int, replica: Replica | None) -
     await tracker.begin_anew(vmid, f"{reader}.{_origin(f'{reader}.{point.bitmap_id}')}", volumes)
 
 
+async def are_untouched(tracker: Tracker, vmid: int, volumes: Volumes) -> bool:
+    """Returns whether the tracker knows all changes of the closed disks that a guest has left here."""
+    record = await tracker.settled(vmid)
+    tracked = {track.volume for track in record.disks.values() if track.is_replicated}
+    return not record.doubt and all(
+        name in tracked for key, name in volumes.items() if key not in STATE_DISKS
+    )
+
+
 async def of_old_disks(tracker: Tracker, vmid: int, volumes: Volumes, origin: str) -> Draft | None:
     """Returns where the disks that a guest has left here may differ from its new primary's ``origin``."""
     suspects = {

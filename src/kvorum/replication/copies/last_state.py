@@ -234,7 +234,8 @@ class LastStates(Keeper):
             # With forced quorum, the VM may have gone on here without the others' knowledge.
             tenure = (await self.tenures.all()).get(vmid)
             is_known = tenure is not None and self._is_contained(vmid, tenure.history.state())
-            state = record.state if is_known else None
+            is_known = is_known and record.state is not None and not is_primary
+            state = record.state if is_known and await self._are_untouched(vmid, left) else None
             await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state))
 
     async def _end_tenure(self, vmid: int, job: str, failovers: Iterable[Failover]) -> None:
@@ -298,6 +299,17 @@ class LastStates(Keeper):
     def _is_contained(self, vmid: int, state: State | None) -> bool:
         return relation(primary.history(self._manager.store, vmid), state) is Relation.CONTAINED
 
+    async def _are_untouched(self, vmid: int, volumes: Mapping[str, str]) -> bool:
+        is_off = self._manager.running(vmid) is None
+        return is_off and await differences.are_untouched(self._manager.starter.tracker, vmid, volumes)
+
+    async def _check_spares(self, vmid: int, job: str) -> None:
+        """Keep old disks that another tool may have changed. Their conversion ends their tracking."""
+        for state in await self.of(vmid):
+            volumes = {**state.volumes, **state.unchanged_volumes}
+            if state.job == job and self.is_spare(state) and not await self._are_untouched(vmid, volumes):
+                await durable.in_thread(self._intent(state).write, msgspec.structs.replace(state, state=None))
+
     async def _old_disks(self, record: Failover) -> dict[str, str]:
         """Returns the existing volumes of a failover's old disks, by key. Damaged ones count too.
 
@@ -325,6 +337,8 @@ class LastStates(Keeper):
         replica = await self._receiver.replicas.current(request.job)
         if replica is not None and same_guest(replica, request):  # the run sets any other one aside
             await self._keep_if_unique(replica)
+        if request.job not in self._conversions and not (replica and replica.volumes):
+            await self._check_spares(request.vmid, request.job)
         await self._reuse_old_disks(request)
 
     async def after_run(self, request: Request) -> None:

@@ -26,7 +26,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices.disk import TPM_BYTES
-from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk, Verdict
@@ -301,6 +301,7 @@ def _state_left(
 ) -> State | None:
     """Returns the state of the disks on a lost node, if they have nothing that the copy lacks."""
     lost = {*record.stale_snapshots} - tree.restore_points(before).keys()  # those are only ancestors
+    lost |= {*filter(is_disk_key, record.volumes)} - copy.disks.keys()  # as with replicate=0
     if branch is None or record.damaged or record.is_voluntary or lost:
         return None
     mark = read_mark(store, record.vmid)
