@@ -4,8 +4,9 @@ A session begins at the replica's newest restore point, and its volumes then fol
 confirmed session ends, their content is *sealed*: it becomes an extra restore point, before anything else may
 change them. So a failover, a catch-up and every other user of a replica only ever deal with restore points.
 
-The storage daemon never takes a snapshot of a qcow2 image, because the guest would wait. Overlays take the
-writes while qemu-img does that, and ``settle`` merges them.
+The storage daemon takes no snapshot of a qcow2 image, because the guest would wait. Overlays take the
+writes while qemu-img does that, and ``settle`` merges them. Kvorum 0.4 knows neither overlays nor owed
+restore points, so both are used only after ``legacy.is_over``.
 
 ``Receiver`` calls all this, and holds the replica's lock meanwhile.
 """
@@ -30,7 +31,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.synchronous.nodes import Endpoint
 from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.guests.transport.serving import OpenVolumes
-from kvorum.replication.copies import primary
+from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.record import Sync
 from kvorum.replication.sync.obstacles import session_keys
 from kvorum.replication.sync.overlays import Overlays
@@ -103,8 +104,9 @@ class SessionHost:
         return hosted.server.endpoint.disks if (hosted := self.attached().get(job)) else ()
 
     def images(self, job: str) -> Collection[str]:
-        """Returns those of ``keys`` that have qcow2 images."""
-        return hosted.server.keys if (hosted := self.attached().get(job)) else ()
+        """Returns those of ``keys`` that have qcow2 images with overlays."""
+        hosted = self.attached().get(job)
+        return hosted.server.keys if hosted is not None and hosted.server.has_overlays else ()
 
     def storages(self) -> dict[str, set[str]]:
         """Returns the storages to which each job's session writes."""
@@ -118,7 +120,9 @@ class SessionHost:
 
     def can_capture(self, job: str, session: str) -> bool:
         """Returns whether a restore point is possible within a session."""
-        return self.serves(job, session) and self.attached()[job].server.has_overlays
+        return self.serves(job, session) and (
+            self.attached()[job].server.has_overlays or not legacy.is_over(self._store)
+        )
 
     def serves(self, job: str, session: str) -> bool:
         """Returns whether the guest can write to the replica in this session."""
@@ -162,7 +166,7 @@ class SessionHost:
                 secure=secure,
                 key=key,
                 inactive=inactive,
-                overlays=await self._overlays(job).create(images),
+                overlays=await self._overlays(job).create(images if legacy.is_over(self._store) else {}),
             )
             self.attached()[job] = _Hosted(server, volumes, is_settled=True)
             stack.pop_all()
@@ -183,12 +187,15 @@ class SessionHost:
         hosted = self._serving(replica.job, session)
         server = hosted.server
         self._replicas.note_untidy(replica.job)
-        await self._cover(replica.job, hosted)
+        if server.has_overlays:
+            await self._cover(replica.job, hosted)
+        else:
+            await server.snapshot(name)
         await server.flush(use.source for use in hosted.volumes.values())
         for key in sorted({*server.endpoint.disks} - server.keys):
             await self._volumes.snapshot(replica.volumes[key][0], name)
         self._serving(replica.job, session).captured = name
-        hosted.untaken = {*server.keys}
+        hosted.untaken = {*self.images(replica.job)}
 
     async def take_captured(self, job: str) -> None:
         """Complete the snapshots that ``capture`` has begun. Raises ``KvorumError``."""
@@ -203,7 +210,7 @@ class SessionHost:
 
     async def release_images(self, job: str) -> None:
         """Let others take and delete the snapshots of a session's volumes, until ``settle``."""
-        if (hosted := self.attached().get(job)) is not None and hosted.server.keys:
+        if (hosted := self.attached().get(job)) is not None and self.images(job):
             await self._cover(job, hosted)
             await (await hosted.server.graph()).release()
 
@@ -240,14 +247,16 @@ class SessionHost:
     async def prepare_activation(self, job: str, session: str) -> None:
         """Do the part of ``activate`` that needs no paused guest. Raises ``KvorumError``."""
         hosted = self._serving(job, session)
-        await self._overlays(job).blank(hosted.server)
-        hosted.is_blank = True
+        if self.images(job):
+            await self._overlays(job).blank(hosted.server)
+            hosted.is_blank = True
 
     async def activate(self, job: str, session: str) -> None:
         """Let a session take writes. Its images stay as they are until ``settle``. Raises ``KvorumError``."""
         hosted = self._serving(job, session)
         await hosted.server.set_active(True)
-        await self._cover(job, hosted)
+        if self.images(job):
+            await self._cover(job, hosted)
 
     @contextlib.asynccontextmanager
     async def renaming(self, job: str) -> AsyncIterator[None]:
@@ -337,7 +346,9 @@ class SessionHost:
             if replica is None or primary.is_promoted(self._store, replica):
                 return
             if replica.session:
-                await self._replicas.seal(job, await self._last_moment(replica))
+                await self._replicas.seal(
+                    job, await self._last_moment(replica), defers=legacy.is_over(self._store)
+                )
             if not promoting:
                 await self._replicas.take_owed(job)
         except KvorumError as error:
@@ -397,7 +408,10 @@ class _SessionVolumes(OpenVolumes):
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
         await self._host.release_images(self._replica.job)
         for key in sorted(self._own & {*keys}):
-            await self._volumes.delete_snapshot(self._replica.volumes[key][0], name)
+            if key in (server := self._hosted.server).keys and not server.has_overlays:
+                await server.delete_snapshot([key], name)
+            else:
+                await self._volumes.delete_snapshot(self._replica.volumes[key][0], name)
         if self._others is not None and (rest := {*keys} - self._own):
             await self._others.delete_snapshot(rest, name)
 

@@ -581,10 +581,10 @@ class Replicas:
         if (replica := await self.current(job)) and replica.draft and replica.draft.base != unless:
             await self._write(core.undrafted(replica))
 
-    async def seal(self, job: str, at: float) -> None:
+    async def seal(self, job: str, at: float, *, defers: bool) -> None:
         """Make a restore point of what an ended session has left in the closed volumes.
 
-        Its snapshots are left to ``take_owed``. Raises ``KvorumError``. A failed call can be repeated.
+        ``defers`` leaves its snapshots to ``take_owed``. Raises ``KvorumError``, and can be repeated.
         """
         await self.take_owed(job)
         await self.check(job)
@@ -598,12 +598,15 @@ class Replicas:
         for key, volume in base.disks.items():
             if key in STATE_DISKS:  # only runs write to it, and the last one may have been interrupted
                 await self._roll_back(replica, volume, base)
-        await self._write(core.sealed(replica, at))
+        await (self._write if defers else self._write_with_snapshots)(core.sealed(replica, at))
 
     async def take_owed(self, job: str) -> None:
         """Take the snapshots of ``Replica.owed``. No process writes to them. Raises ``KvorumError``."""
-        if (replica := await self.current(job)) is None or (point := replica.owed) is None:
-            return
+        if (replica := await self.current(job)) is not None and replica.owed is not None:
+            await self._write_with_snapshots(replica)
+
+    async def _write_with_snapshots(self, replica: Replica) -> None:
+        point = replica.points[-1]
         for volume in point.disks.values():
             with contextlib.suppress(NotADiskImage):  # ``check`` then misses the snapshot
                 if await self._volumes.exists(volume) and point.snapshot not in await self._volumes.snapshots(

@@ -23,6 +23,7 @@ from kvorum.guests.migration import differences
 from kvorum.guests.rate import RateLimiter
 from kvorum.guests.registry import config_file
 from kvorum.guests.transport.serving import serve_locally
+from kvorum.replication.copies import legacy
 from kvorum.replication.transfer.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.volumes import Volumes
@@ -155,7 +156,8 @@ class StorageVolumes(Volumes):
     async def roll_back(self, volume: str, name: str) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         with contextlib.suppress(StorageError, OSError, OverflowError, ValueError):  # the rollback says why
-            if kind.format(id) == "qcow2" and await kind.access(is_present_state, kind.file(id), name):
+            may_skip = kind.format(id) == "qcow2" and legacy.is_over(self._store)
+            if may_skip and await kind.access(is_present_state, kind.file(id), name):
                 return
         try:
             await Snapshots.of(kind).check_rollback(id, name)

@@ -35,7 +35,7 @@ from kvorum.guests.transport.serving import (
     serve,
     serve_for_writing,
 )
-from kvorum.replication.copies import primary
+from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.copies.states import State
 from kvorum.replication.jobs.config import jobs
@@ -587,7 +587,8 @@ class Receiver:
                 if is_frequent and not (request.session or request.is_awaited):
                     # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
                     await self._open(job)
-            if defers := request.is_awaited and await self._is_large(await self._replica(job)):
+            may_defer = request.is_awaited and legacy.is_over(self._store)
+            if defers := may_defer and await self._is_large(await self._replica(job)):
                 await self.stop_serving(job)
             configured = jobs(self._store).get(job)
             ended = request.session if request.is_last else ""
