@@ -20,7 +20,7 @@ If a local disk fails, or a start finds it missing or damaged, the guest fails o
 ``request_stop``, its node ends the guest, and confirms that it stays off:
 
     started ─► request_stop ─► started, on the node with the replica
-    started ─► error ─► started, as soon as a replica can be used
+    started ─► error ─► started, as soon as a replica can be used; after a failed disk, by request_stop
 
 While the local resource manager (LRM) restarts on the resource's node:
 
@@ -463,7 +463,10 @@ def _error(round: Round, sid: str, status: Status) -> None:
         round.amend(sid, damaged_at=0.0)
         round.change(sid, wanted(round, sid), node=resource.node)
     elif resource.request is Request.STARTED and _replica_node(round, sid, status):
-        round.change(sid, State.STARTED)  # somebody may have repaired the disk
+        if not status.failed_disk:
+            round.change(sid, State.STARTED)  # somebody may have repaired the disk
+        elif not _is_restarting(round, status.node):  # ``freeze`` would forget the failure
+            round.change(sid, State.REQUEST_STOP, damaged=True)  # a start here would end "in sync"
     else:
         reason = _why_no_failover(round, sid, status)
         fault = "has failed" if status.failed_disk else "is missing or damaged"

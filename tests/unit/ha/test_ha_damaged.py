@@ -215,3 +215,15 @@ def test_a_running_guest_is_ended_only_while_its_disk_still_fails() -> None:
     agent, jobs = plan(*situation)
     assert not jobs and not guest.report(agent.results[guest.status.uid]).takeovers
     assert (guest.status.state, guest.status.failed_disk) == (State.STARTED, False)
+
+
+def test_a_guest_does_not_return_to_its_failed_disk_when_its_replica_is_back() -> None:
+    guest = Guest()
+    guest.report(Result.OK, DISK)
+    guest.resource = replace(guest.resource, copies={})
+    guest.report(Result.OK)
+    guest.resource = replace(guest.resource, copies={"n2": 1.0})
+    for mode, state in ((Mode.RESTART, State.ERROR), (Mode.ACTIVE, State.REQUEST_STOP)):
+        guest.nodes["n1"] = Node("n1", mode=mode)
+        assert not guest.report(None).takeovers and guest.status.state is state
+    assert [takeover.target for takeover in guest.report(Result.OK).takeovers] == ["n2"]
