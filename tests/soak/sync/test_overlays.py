@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
-from guest_copies import OFF, cloned, copies, recover
+from guest_copies import LOCAL, OFF, cloned, copies, recover
 from large_disks import at_rest, large_guest
 from sync_world import JOB, World, running_world
 from three_nodes import until
 
+from kvorum.core.ids import VolumeId
 from kvorum.guests.synchronous.overlays import OverlayGraph
+from kvorum.replication.sync.overlays import Overlays
 from kvorum.replication.transfer import target
 from kvorum.replication.transfer.target import Receiver
 
@@ -93,3 +96,41 @@ async def test_the_restore_point_of_a_migration_outlives_its_storage_daemon(worl
     await cluster["n1"].service(Receiver).end(JOB)
     points = enumerate(world.replica("n1").points, 101)
     assert [await cloned(cluster, {"copy": point.id}, newid) for newid, point in points] == [5, 7]
+
+
+@pytest.mark.parametrize("missing", ["volume", "overlay"])
+async def test_a_missing_file_costs_no_other_writes(
+    missing: str, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def in_order(overlays: Overlays, session: str) -> dict[str, Any]:
+        return dict(sorted((await used(overlays, session)).items()))
+
+    def has_write(key: str) -> bool:
+        command = ["qemu-io", "-r", "-U", "-c", "read -P 7 64k 64k", images[key]]
+        return subprocess.run(command, check=False, capture_output=True).returncode == 0
+
+    used = Overlays.used
+    monkeypatch.setattr(Overlays, "used", in_order)
+    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
+        cluster, receiver = world.cluster, world.cluster["n2"].service(Receiver)
+        await cluster.create(100, scsi0=LOCAL, scsi1=LOCAL)
+        await world.add_job()
+        await world.operate("POST", "status/start")
+        await until(lambda: world.state.session and world.replica().session)
+        images = {k: cluster.image("n2", VolumeId.parse(v)) for k, (v, _) in world.replica().volumes.items()}
+        async with receiver.exclusive(JOB, while_served=True):
+            await receiver.sessions.release_images(JOB)
+            for key in images:
+                await cluster.write(100, 7, key)
+            await cluster["n1"].kill()
+            [overlay] = cluster["n2"].root.glob("state/vz/images/.overlays/*/scsi0")
+            away = (images["scsi0"] if missing == "volume" else overlay).rename(cluster.root / "away")
+            await receiver.sessions.end(JOB)
+            assert has_write("scsi1")
+            aside = await receiver.replicas.set_aside(JOB)
+            await receiver.sessions.end(JOB)
+        if missing == "volume":
+            away.rename(images["scsi0"])
+            await receiver.end(aside)
+            assert has_write("scsi0") and receiver.replicas.read(aside).newest.session
+        assert not overlay.parent.exists()

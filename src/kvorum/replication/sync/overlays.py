@@ -21,9 +21,9 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
-from kvorum.core.intents import SUFFIX, Intent
+from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests.synchronous.server import ReplicaServer
-from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Source
 from kvorum.storage.images import operations
 
@@ -83,17 +83,31 @@ class Overlays:
 
     async def merge(self, server: ReplicaServer) -> None:
         """Bring the overlays' data into the images, which then take the writes again."""
-        record = await self._read()
-
-        async def retire(key: str) -> None:
-            nonlocal record
-            if key in record.used:
-                await self._write(record := msgspec.structs.replace(record, used=record.used - {key}))
-
-        for key, path in record.files.items():
-            await (await server.graph()).merge(key, partial(retire, key))
+        for key, path in (await self._read()).files.items():
+            await (await server.graph()).merge(key, partial(self.retire, key))
             with self._explained():
                 await durable.in_thread(os.truncate, path, 0)
+
+    async def retire(self, key: str) -> None:
+        """Record that an image has all data of its overlay."""
+        if key in (record := await self._read()).used:
+            await self._write(msgspec.structs.replace(record, used=record.used - {key}))
+
+    async def follow_set_aside(self, replicas: Replicas) -> None:
+        """Let the guest's unmerged overlays follow a replica that has got another job id."""
+        folder, vmid = self._intent.path.parent, self._job.partition("-")[0]
+
+        def follow() -> None:
+            for intent, record in read_all(folder, _Record, prefix=f"{vmid}-"):
+                if isinstance(record, _Record) and record.used:
+                    owners = (each for each in replicas.of(int(vmid)) if each.session == record.session)
+                    paths = [folder / f"{each.job}{SUFFIX}" for each in owners]
+                    if paths and intent.path not in paths:
+                        intent.path.rename(paths[0])
+                        durable.sync_folder(folder)
+
+        with self._explained():
+            await durable.in_thread(follow)
 
     async def used(self, session: str) -> dict[str, Path]:
         """Returns the overlays that may have writes of a session which their images lack, by key."""

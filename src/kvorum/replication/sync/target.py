@@ -73,7 +73,7 @@ class SessionHost:
         records: Path,
     ) -> None:  # fmt: skip
         """``folder`` vanishes with a reboot, and ``records`` does not."""
-        self._overlays = partial(Overlays, records)
+        self._overlays, self._reassigning = partial(Overlays, records), asyncio.Lock()
         self.has_begun = asyncio.Event()
         """Set when a session begins."""
         self._store, self._storages, self._replicas = store, storages, replicas
@@ -306,22 +306,36 @@ class SessionHost:
         """End a session's exports, and leave all its writes in the volumes. Raises ``KvorumError``."""
         await self._stop_server(job)
         overlays = self._overlays(job)
+        async with self._reassigning:
+            await overlays.follow_set_aside(self._replicas)
         if (replica := await self._replicas.current(job)) is not None:
-            for key, path in (await overlays.used(replica.session)).items():
-                await self._merge_closed(job, path, replica.volumes[key][0])
+            await self._merge_all(replica, overlays)
         await overlays.remove()
+
+    async def _merge_all(self, replica: Replica, overlays: Overlays) -> None:
+        """Raises ``SessionLost`` only when all is merged that can be, because the overlays may then go."""
+        errors = list[KvorumError]()
+        for key, path in (await overlays.used(replica.session)).items():
+            try:
+                await self._merge_closed(replica.job, path, replica.volumes[key][0])
+                await overlays.retire(key)
+            except KvorumError as error:
+                errors.append(error)
+        if others := [each for each in errors if not isinstance(each, SessionLost | NotADiskImage)]:
+            raise others[0]
+        if damage := next((each for each in errors if isinstance(each, NotADiskImage)), None):
+            await self._replicas.set_session(replica.job, "")
+            raise SessionLost(f"the target's storage has lost the latest writes: {damage}") from damage
+        if errors:
+            raise errors[0]
 
     async def _merge_closed(self, job: str, overlay: Path, volume: str) -> None:
         if not await self._volumes.exists(volume):  # it may come back with its file system
             raise SessionLost(f"the target's storage has lost '{volume}'")
         await self._replicas.take_owed(job)
-        try:
-            await inspect(overlay, "qcow2")
-            async with self._storages.volumes.open(VolumeId.parse(volume), _user(job)) as image:
-                await merge_overlay(overlay, image.path)
-        except NotADiskImage as error:
-            await self._replicas.set_session(job, "")
-            raise SessionLost(f"the target's storage has lost the latest writes: {error}") from error
+        await inspect(overlay, "qcow2")
+        async with self._storages.volumes.open(VolumeId.parse(volume), _user(job)) as image:
+            await merge_overlay(overlay, image.path)
 
     async def _stop_server(self, job: str) -> None:
         if (hosted := self.attached().get(job)) is None:
