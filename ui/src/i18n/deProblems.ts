@@ -38,6 +38,7 @@ export const deProblems: Shape<typeof enProblems> = {
     failOver: (node, loss) =>
       `Auf ${node} neu starten, ${loss ? `bis zu ${loss} verlieren` : "Gespeichertes bleibt"}`,
     failOverAsk: (vmid, node) => `Gast ${vmid} aus dem Replikat auf ${node} neu starten?`,
+    failOverWithout: (disks) => `Festplatten ohne Replikation bleiben zurück: ${disks}.`,
     failOverText:
       "Der Gast wird sofort ausgeschaltet und startet aus dem Replikat. Alte Festplatten mit neueren Daten bleiben erhalten.",
     haError: (name) => `HA hat ${name} nach einem Fehler aufgegeben.`,

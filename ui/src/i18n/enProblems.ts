@@ -36,6 +36,7 @@ export const enProblems = {
     failOver: (node: string, loss: string | undefined) =>
       `Restart on ${node}, ${loss ? `lose up to ${loss}` : "lose no saved data"}`,
     failOverAsk: (vmid: number, node: string) => `Restart guest ${vmid} from its replica on ${node}?`,
+    failOverWithout: (disks: string) => `Disks without replication stay behind: ${disks}.`,
     failOverText:
       "The guest is switched off at once, and boots from the replica. Old disks with newer data are kept.",
     haError: (name: string) => `HA gave up on ${name} after an error.`,

@@ -108,11 +108,12 @@ export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
         run: () => runJob(remedy.node, remedy.job),
       };
     case "failOver": {
-      const { vmid, node, job, seconds } = remedy;
+      const { vmid, node, job, seconds, excluded } = remedy;
+      const text = t.problems.failOverText + (excluded ? ` ${t.problems.failOverWithout(excluded)}` : "");
       return {
         name: t.problems.failOver(node, seconds > 0 ? atMost(seconds, language) : undefined),
         right: [`/vms/${vmid}`, "VM.Replicate"],
-        question: { title: t.problems.failOverAsk(vmid, node), text: t.problems.failOverText },
+        question: { title: t.problems.failOverAsk(vmid, node), text },
         run: async () => follow(await recoverFrom(vmid, { node, copy: job }, false)),
       };
     }

@@ -106,7 +106,7 @@ export type Remedy =
   | { kind: "armHa" }
   | { kind: "disable"; storage: string }
   | { kind: "replicate"; node: string; job: string }
-  | { kind: "failOver"; vmid: number; node: string; job: string; seconds: number }
+  | { kind: "failOver"; vmid: number; node: string; job: string; seconds: number; excluded: string }
   | { kind: "guest"; vmid: number; action: GuestAction };
 
 /** The problems that "Protect this VM" mends with a backup or a replication job. */
@@ -138,7 +138,8 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
   if (code === "guest-disk-failed") {
     const [node, job] = [String(values.node), String(values.job)];
-    return { kind: "failOver", vmid: guest.vmid, node, job, seconds: Number(values.seconds) };
+    const excluded = String(values.excluded ?? "");
+    return { kind: "failOver", vmid: guest.vmid, node, job, seconds: Number(values.seconds), excluded };
   }
   if (code === "guest-io-error") return { kind: "guest", vmid: guest.vmid, action: "resume" };
   if (code === "guest-crashed") return { kind: "guest", vmid: guest.vmid, action: "start" };

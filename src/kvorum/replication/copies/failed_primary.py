@@ -103,7 +103,7 @@ class FailedPrimaries(Participant):
         until, reason, guest = failure.paused_at or time.time(), failure.error.reason, Object.guest(vmid)
         message = f"A disk of {self._manager.label(vmid)} has failed: {reason}."
         values: dict[str, str | int] = {"vmid": vmid, "reason": reason}
-        usable = [each for each in self._freshness.of(vmid) if each.usable and not each.excluded]
+        usable = [each for each in self._freshness.of(vmid) if each.usable]
         if not usable:
             if failure.is_paused or failure.is_read_only:
                 return None
@@ -116,5 +116,8 @@ class FailedPrimaries(Participant):
         loss = f"up to {span(seconds)} of its writes" if seconds else "no flushed write"
         command = f"pvesr recover {vmid} {best.job}"
         remedy = f"To restart it from its replica on node {best.node}, and lose {loss}, run: {command}"
+        if best.excluded:
+            values["excluded"] = ", ".join(best.excluded)
+            remedy = f"Its disks with replicate=0 stay behind: {values['excluded']}. {remedy}"
         values |= {"node": best.node, "job": best.job, "seconds": seconds}
         return Problem("guest-disk-failed", Severity.ERROR, guest, message, remedy, values)
