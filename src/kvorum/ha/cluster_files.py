@@ -17,7 +17,7 @@ from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
 from kvorum.ha.daemons import late_resets, records, waivers
 from kvorum.ha.daemons.fence_agents import secret_path
 from kvorum.ha.model import Move, sid_of
-from kvorum.ha.orders import MaintenanceOrder, OffOrder, ResourceOrder, parse_order
+from kvorum.ha.orders import MaintenanceOrder, OffOrder, RecoveredOrder, ResourceOrder, parse_order
 from kvorum.store.cluster_files import (
     ClusterFile,
     Listed,
@@ -96,6 +96,8 @@ def _subjects(line: str) -> tuple[str, str]:
     match order:
         case ResourceOrder(sid, action):
             return sid, action.target if isinstance(action, Move) else ""
+        case RecoveredOrder(sid):
+            return sid, ""
         case MaintenanceOrder(node) | OffOrder(node):
             return "", node
     return "", ""

@@ -18,6 +18,7 @@ from kvorum.cluster.fencing import Fencing
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError
+from kvorum.core.features import DISK_STATES
 from kvorum.core.memo import Memo
 from kvorum.guests import running_hooks
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
@@ -51,12 +52,13 @@ from kvorum.ha.model import (
     vmid_of,
 )
 from kvorum.ha.moves import ask_to_move, refuse_in_error
-from kvorum.ha.orders import ResourceOrder, render_order
+from kvorum.ha.orders import RecoveredOrder, ResourceOrder, render_order
 from kvorum.ha.overview import shown_state
 from kvorum.ha.reports import TTL_S, crm_reports, daemons_run, lrm_reports
 from kvorum.ha.requests import Progress, is_done
 from kvorum.interface import TaskLog, Work
 from kvorum.store import File, Store
+from kvorum.store.node_versions import node_versions
 
 POLL_S = 0.25
 SHUTDOWN_S = 180
@@ -156,20 +158,14 @@ class ManagedGuests(Participant, Fencing):
     async def end_error(self, vmid: int, who: str) -> None:
         """End the state ``error`` of a guest that has got other disks. Raises ``KvorumError``.
 
-        The resource is disabled for a moment, which the manager of every release understands.
+        Kvorum 0.4 does not know the order. Beside it, the administrator has to disable the resource.
         """
-        store, sid, resource = self._store, self._sid(vmid), self._resource(vmid)
+        store, sid = self._store, self._sid(vmid)
 
         def is_in_error() -> bool:
             record = self._record_if_managed(vmid)
             status = record.resources.get(sid) if record is not None and record.disarm is None else None
             return status is not None and status.state is State.ERROR
-
-        async def request(state: Request) -> None:
-            def edit(files: Draft) -> None:
-                files.resources = files.resources.changed(sid, {"state": str(state)})
-
-            await change(store, edit, who=who)
 
         async def has_ended(within_s: float) -> bool:
             deadline = time.monotonic() + within_s
@@ -177,13 +173,9 @@ class ManagedGuests(Participant, Fencing):
                 await asyncio.sleep(POLL_S)
             return not is_in_error()
 
-        if resource is None or await has_ended(OWN_END_S):
-            return
-        await request(Request.DISABLED)
-        try:
+        if not await has_ended(OWN_END_S) and node_versions(store).all_have(DISK_STATES):
+            await queue_order(store, RecoveredOrder(sid), who=who)
             await has_ended(TTL_S)
-        finally:
-            await asyncio.shield(request(resource.request))
 
     def armed(self) -> bool:
         """Returns whether HA has resources and is switched on (armed).

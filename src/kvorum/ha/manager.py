@@ -17,7 +17,7 @@ from collections.abc import Collection, Mapping
 
 from kvorum.ha import balance, transitions
 from kvorum.ha.model import MOVING, ManagerStatus, Mode, Move, NodeState, Request, Result, State, Status, Stop
-from kvorum.ha.orders import ArmOrder, MaintenanceOrder, OffOrder, Order, ResourceOrder
+from kvorum.ha.orders import ArmOrder, MaintenanceOrder, OffOrder, Order, RecoveredOrder, ResourceOrder
 from kvorum.ha.placement import Board
 from kvorum.ha.round import Decisions, Facts, Round
 from kvorum.ha.waits import Cause
@@ -157,6 +157,8 @@ def _handle_order(round: Round, order: Order) -> None:
                 _handle_stop_order(round, sid, action)
             else:
                 _handle_move_order(round, sid, action)
+        case RecoveredOrder(sid):
+            _end_error(round, sid)
         case MaintenanceOrder(node, True):
             if round.disarm is not None:
                 _refuse(round, "HA is disarmed. Arm it first.")
@@ -167,10 +169,7 @@ def _handle_order(round: Round, order: Order) -> None:
         case MaintenanceOrder(node, False):
             round.maintenance.discard(node)
         case OffOrder(node):
-            if round.lost(node):
-                _handle_off_order(round, node)
-            else:
-                _refuse(round, f"Node {node} is not lost.")
+            _handle_off_order(round, node)
         case ArmOrder(None):
             if round.disarm is None:
                 _refuse(round, "HA is already armed.")
@@ -184,12 +183,21 @@ def _handle_order(round: Round, order: Order) -> None:
                 round.log_event("crm_command", mode="disarm-ha")
 
 
+def _end_error(round: Round, sid: str) -> None:
+    status = round.statuses.get(sid)
+    if round.disarm is None and status is not None and status.state is State.ERROR:
+        round.change(sid, State.STOPPED, failed_nodes=())
+
+
 def _handle_off_order(round: Round, node: str) -> None:
     """Accept an administrator's confirmation that a lost node is off.
 
     HA then recovers the node's guests on other nodes. This includes guests in the state ``freeze``, which HA
     otherwise leaves alone.
     """
+    if not round.lost(node):
+        _refuse(round, f"Node {node} is not lost.")
+        return
     round.confirmed_off.add(node)
     round.log_event("fence_confirmed", node=node)
     if round.disarm is not None:

@@ -47,7 +47,14 @@ class OffOrder:
     node: str
 
 
-Order = ResourceOrder | MaintenanceOrder | ArmOrder | OffOrder
+@dataclass(frozen=True, slots=True)
+class RecoveredOrder:
+    """Says that a guest has got other disks, which ends its state ``error``."""
+
+    sid: str
+
+
+Order = ResourceOrder | MaintenanceOrder | ArmOrder | OffOrder | RecoveredOrder
 
 _FORMS = (
     "migrate RESOURCE NODE, relocate RESOURCE NODE, stop RESOURCE SECONDS, enable-node-maintenance NODE, "
@@ -70,6 +77,8 @@ def parse_order(line: str) -> Order:
             return ArmOrder(None)
         case ["fence-confirm", node]:
             return OffOrder(node)
+        case ["recovered", sid]:
+            return RecoveredOrder(sid)
     raise ValueError(f"'{line.strip()}' is not an order to the HA manager; write {_FORMS}")
 
 
@@ -86,4 +95,6 @@ def render_order(order: Order) -> str:
             return f"disarm-ha {'freeze' if freeze else 'ignore'}"
         case OffOrder(node):
             return f"fence-confirm {node}"
+        case RecoveredOrder(sid):
+            return f"recovered {sid}"
     return "arm-ha"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from typing import Literal
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import declared_files
 import pytest
@@ -21,9 +21,14 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.parameters import GuestPath
 from kvorum.guests.vm.methods import clone, configuration, snapshots, status
 from kvorum.guests.vm.methods.settings import ConfigParameters
+from kvorum.ha import managed, model
 from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
+from kvorum.ha.manager import decide
+from kvorum.ha.orders import parse_order
 from kvorum.ha.reports import CRM, CrmReport, encode
+from kvorum.ha.round import Facts
+from kvorum.ha.status_file import render_status
 from kvorum.interface import Context, Identity
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -208,3 +213,23 @@ async def test_a_stopped_guest_does_not_keep_another_one_off_its_node(store: Mem
     assert work is not None
     await work.run(Lines())
     assert text(store, "ha/crm_commands") == "migrate vm:100 n2\n"
+
+
+async def test_a_recovery_ends_the_state_error_by_one_write(
+    store: MemoryStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So its daemon may die at any moment."""
+    for wait in ("OWN_END_S", "TTL_S"):
+        monkeypatch.setattr(managed, wait, 0)
+    monkeypatch.setattr(managed, "node_versions", Mock())
+    record = model.ManagerStatus({"vm:100": model.Status(model.State.ERROR, "n2", "first")})
+    await store.write("ha/manager_status", render_status(record, "n1", 0))
+    before = store.read("ha/resources.cfg")
+    await ha(store).end_error(100, "root@pam")
+    assert store.read("ha/resources.cfg") == before
+    nodes = {name: model.Node(name) for name in ("n1", "n2")}
+    orders = (parse_order(text(store, "ha/crm_commands")),)
+    facts = Facts(nodes, {"vm:100": model.Resource("vm:100", node="n1")}, orders=orders)
+    after = decide(record, facts).status
+    assert (after.resources["vm:100"].state, after.resources["vm:100"].node) == (model.State.STARTED, "n1")
+    assert decide(after, facts).status.resources == after.resources, "a late order changes nothing"
