@@ -21,6 +21,7 @@ from kvorum.replication.jobs.verifier import Verifier
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
+from kvorum.replication.transfer.watch import ReplicaWatch
 from kvorum.store import Store
 
 FIRST_CHECK_S = 5.0
@@ -43,7 +44,7 @@ async def running(
     spent: SpentPoints,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
-    checked = asyncio.Event()
+    checked, watch = asyncio.Event(), ReplicaWatch(store, receiver)
 
     async def announce() -> None:
         with suppress(TimeoutError):  # a node may have come back with older volumes
@@ -57,8 +58,8 @@ async def running(
         keep_running("synchronous replication", sessions.run_forever),
         keep_running("verifications", verifier.run_forever),
         keep_running("failovers", announce),
-        keep_running("restore points", lambda: receiver.watch_points(checked)),
-        keep_running("replica volumes", receiver.watch_volumes),
+        keep_running("restore points", lambda: watch.watch_points(checked)),
+        keep_running("replica volumes", watch.watch_volumes),
         keep_running("space of replicas", receiver.watch_reserve),
         keep_running("spent restore points", spent.run),
         keep_running("disk ids", lambda: follow_hand_edits(store)),

@@ -13,7 +13,7 @@ from kvorum.guests.migration.source import Migration
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer import announcement, contents, target
+from kvorum.replication.transfer import announcement, contents, watch
 from kvorum.storage import Storages
 
 LOCAL = "local:0.01,format=qcow2"
@@ -29,7 +29,7 @@ def holders(cluster: ThreeNodes, vmid: int = 100) -> set[str]:
 
 @pytest.fixture(autouse=True)
 def _quick_watch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(target, "WATCH_S", 1.0)
+    monkeypatch.setattr(watch, "WATCH_S", 1.0)
 
 
 async def test_a_replica_counts_only_for_the_disks_that_it_was_made_from(three_nodes: ThreeNodes) -> None:

@@ -17,6 +17,7 @@ from kvorum.replication.copies.spent_points import SpentPoints
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
+from kvorum.replication.transfer.watch import ReplicaWatch
 from kvorum.storage import NoSpace, Storages
 from kvorum.storage.model import StorageStatus
 
@@ -64,7 +65,7 @@ async def test_a_failover_leaves_the_restore_point_until_the_guest_rests(three_n
         await cluster.run_replication(100)
     await cluster["n1"].kill()
     [replica] = await copies(cluster, ("replica", "n2"), kind="replica")
-    await cluster["n2"].service(Receiver)._check_volumes()
+    await ReplicaWatch(cluster["n2"].store, cluster["n2"].service(Receiver))._check_volumes()
     work, spent = SnapshotWork(cluster), cluster["n2"].service(SpentPoints)
     await recover(cluster, replica, **OFF)
     for _ in range(2):
@@ -113,7 +114,7 @@ async def test_a_replica_follows_its_disk_from_a_storage_that_is_removed(three_n
         await cluster.call("PUT", "/storage/old", {"nodes": nodes})
         async with receiver.exclusive(JOB):
             pass
-        await receiver._check_volumes()
+        await ReplicaWatch(cluster["n2"].store, receiver)._check_volumes()
         await until(lambda nodes=nodes: reader.of(100)[0].usable == ("n2" in nodes))
 
     await cluster.run(

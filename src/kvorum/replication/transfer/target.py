@@ -73,10 +73,6 @@ BUSY_CHECKS = 600
 """Limits how long a run waits for another operation to release the guest. Checks are 0.1 s apart."""
 AWAITED_S = 60.0
 """How long a container's migration may take to use a restore point, before that gets its snapshots."""
-WATCH_S = 10.0
-"""How often the target checks that the volumes of its replicas still exist."""
-CHECK_S = 3600.0
-"""How often the target lists the snapshots of its replicas between runs. Each list may take a process."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -150,7 +146,7 @@ class Receiver:
         self._store = store
         self._storages = storages
         self._folder = folder
-        self._is_busy = is_busy
+        self.is_busy = is_busy
         """A function that returns whether an operation on this node is using a given guest."""
         self._server_stacks: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
@@ -165,7 +161,7 @@ class Receiver:
         self._runs: dict[str, Request] = {}
         """The request that began the latest run of each job."""
         self._completed_at: dict[str, float] = {}
-        self._locks = KeyedLocks[str]()
+        self.locks = KeyedLocks[str]()
         self._after_run = after_run
         """Called after each complete run outside a session, while the replica is still held."""
         self._before_run = before_run
@@ -178,7 +174,7 @@ class Receiver:
         into the replica.
         """
         for _ in range(BUSY_CHECKS):
-            if not self._is_busy(vmid):
+            if not self.is_busy(vmid):
                 return
             await asyncio.sleep(0.1)
 
@@ -205,16 +201,16 @@ class Receiver:
         job, disks = request.job, {disk.key: disk for disk in request.disks}
         await self.sessions.settle(job)
         is_intact = (
-            (await self._replica(job)).session == request.session
+            (await self.replica(job)).session == request.session
             and (request.is_last or self.sessions.can_capture(job, request.session))
-            and (await self._replica(job)).owed is None
+            and (await self.replica(job)).owed is None
             and not await self.replicas.check(job)
         )
         if is_intact and not await self.replicas.find_vanished(job):
             await self.replicas.find_out_if_tidy(job)
         if not (is_intact and await self.replicas.is_ready(blank, disks, request.snapshots)):
             return Ready(replica=blank, fresh=(), must_leave=True)
-        if (await self._replica(job)).lent:  # by a migration that has failed, or has come from here
+        if (await self.replica(job)).lent:  # by a migration that has failed, or has come from here
             await self.stop_serving(job)
             await self.names.take_back(job)
         self._opened.discard(job)
@@ -229,7 +225,7 @@ class Receiver:
         async with self.exclusive(job):
             self._running(job)
             secure = self._tls(job) is not None
-            return await self.sessions.open(await self._replica(job), point, self._address(), secure=secure)
+            return await self.sessions.open(await self.replica(job), point, self._address(), secure=secure)
 
     async def resume_session(self, request: Request, last: str) -> session_nodes.Endpoint:
         """Like ``open_session``, for disks that equal the session ``last``, or else the request's base."""
@@ -238,7 +234,7 @@ class Receiver:
             await self._check_new_run(request)
             await self.sessions.stop(job)
             await replicas.check(job)
-            replica, config = await self._replica(job), Registry(self._store).find_file(request.vmid)
+            replica, config = await self.replica(job), Registry(self._store).find_file(request.vmid)
             point, is_same = replica.newest, replica.base == request.base and not replica.session
             if point is None or config is None or not (replica.last_session == last if last else is_same):
                 raise ReplicationError(f"the replica of job {job} has changed since the VM has stopped")
@@ -251,9 +247,7 @@ class Receiver:
                 )
             await replicas.reset_unknown(job)
             self._runs[job], secure = request, self._tls(job) is not None
-            return await self.sessions.open(
-                await self._replica(job), point.id, self._address(), secure=secure
-            )
+            return await self.sessions.open(await self.replica(job), point.id, self._address(), secure=secure)
 
     async def open_turned_session(
         self, job: str, volumes: Mapping[str, VolumeId], active: Collection[str], key: str
@@ -264,16 +258,16 @@ class Receiver:
 
     async def confirm_session(self, job: str, session: str) -> None:
         """Note that a session's volumes have caught up. Raises ``KvorumError``."""
-        async with self._locks[job]:
+        async with self.locks[job]:
             self._running(job)
             await self.sessions.confirm(job, session)
 
     async def capture(self, job: str, point: str) -> None:
         """Take the snapshots of a session's volumes for the present run. Raises ``KvorumError``."""
-        async with self._locks[job]:
+        async with self.locks[job]:
             if (request := self._running(job)).run != point:
                 raise ReplicationError(f"replication job {job}: another run has begun")
-            await self.sessions.capture(await self._replica(job), request.session, PREFIX + point)
+            await self.sessions.capture(await self.replica(job), request.session, PREFIX + point)
 
     async def _prepare(self, blank: Replica, request: Request) -> Ready:
         """Give each disk a volume on which the run can build."""
@@ -308,38 +302,14 @@ class Receiver:
     async def give_up(self, job: str) -> None:
         """End a run that does not fit, and free the space of what it has written. Raises ``KvorumError``."""
         async with self.exclusive(job):
-            await self._replica(job)
+            await self.replica(job)
             await self.replicas.give_up(job)
 
-    async def watch_points(self, checked: asyncio.Event) -> None:
-        """Check that the volumes still have their restore points, at once and then every ``CHECK_S``.
-
-        ``checked`` is set after the first round. Runs until it is cancelled.
-        """
-        waiting: dict[str, float] = {}
-        while True:
-            waiting = await self._check_points(waiting)
-            checked.set()
-            await asyncio.sleep(WATCH_S)
-
-    async def _check_points(self, waiting: dict[str, float]) -> dict[str, float]:
-        """Check the jobs that are due. ``waiting`` and the result have the time of each next check."""
-        replicas = await asyncio.to_thread(self.replicas.all)
-        waiting = {replica.job: waiting.get(replica.job, 0.0) for replica in replicas}
-        for job in self._runs.keys() - waiting.keys() - jobs(self._store).keys():
+    def forget_runs(self, keeping: Collection[str]) -> None:
+        """Forget the runs of deleted jobs, except for those in ``keeping``."""
+        for job in self._runs.keys() - keeping - jobs(self._store).keys():
             del self._runs[job]
             self._completed_at.pop(job, None)
-        for job in list(waiting):
-            if time.monotonic() < waiting[job]:
-                continue
-            with contextlib.suppress(KvorumError, TimeoutError):
-                async with asyncio.timeout(WATCH_S), self._locks[job]:
-                    replica = await self._replica(job)
-                    if not replica.lent and await self.replicas.check(job):
-                        await self.stop_serving(job)
-                    if not ((await self._replica(job)).before_loss or await self.replicas.find_vanished(job)):
-                        waiting[job] = time.monotonic() + CHECK_S
-        return waiting
 
     async def _check_new_run(self, request: Request) -> None:
         if request.state is None or not primary.history(self._store, request.vmid).since(request.state):
@@ -408,12 +378,12 @@ class Receiver:
 
     async def change(self, job: str, change: Change) -> Endpoint | None:
         """Get a volume ready for the next state of the guest's history. Raises ``KvorumError``."""
-        async with self._locks[job]:
+        async with self.locks[job]:
             if self._running(job).run != change.run:
                 raise ReplicationError(f"replication job {job}: another run has begun")
             self._cancel_delayed_close(job)
             await self.stop_serving(job)
-            await self._replica(job)
+            await self.replica(job)
             name = await self.replicas.change(job, change)
             if not change.serve:
                 return None
@@ -449,7 +419,7 @@ class Receiver:
             new = msgspec.json.decode(draft, type=Draft)
         except msgspec.MsgspecError as error:
             raise ReplicationError(f"replication job {job}: the request is invalid: {error}") from error
-        async with self._locks[job]:
+        async with self.locks[job]:
             if self._running(job).run != new.base:
                 raise ReplicationError(f"replication job {job}: another run has begun")
             await self.replicas.set_draft(job, new)
@@ -466,15 +436,15 @@ class Receiver:
 
     async def digests(self, job: str, key: str, offset: int, length: int) -> str:
         """Answers a source with Kvorum 0.4, like ``block_digests``."""
-        async with self._locks[job]:
+        async with self.locks[job]:
             connect = functools.partial((await self._reading(job)).connect, key)
         return base64.b64encode(await old_digests(connect, offset, length)).decode()
 
     async def _side(self, job: str, key: str) -> LocalSide:
-        async with self._locks[job]:
+        async with self.locks[job]:
             reading, hosted = await self._reading(job), self.sessions.attached().get(job)
             return await reading.side(
-                await self._replica(job), key, hosted.server.endpoint if hosted else None
+                await self.replica(job), key, hosted.server.endpoint if hosted else None
             )
 
     async def _reading(self, job: str) -> Reading:
@@ -483,7 +453,7 @@ class Receiver:
             await self.stop_serving(job)
             stack = self._server_stacks[job] = contextlib.AsyncExitStack()
             reading = Reading(stack, self._storages, self._folder / f"{job}.nbd")
-            await reading.serve(await self._open_volumes(stack, await self._replica(job)))
+            await reading.serve(await self._open_volumes(stack, await self.replica(job)))
             await reading.flush()
             self._readings[job] = reading
         return self._readings[job]
@@ -502,7 +472,7 @@ class Receiver:
             return endpoint
 
     async def _open(self, job: str) -> Served:
-        replica, address, tls = await self._replica(job), self._address(), self._tls(job)
+        replica, address, tls = await self.replica(job), self._address(), self._tls(job)
         served = self._served.get(job)
         if served is not None:
             is_unchanged = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
@@ -569,7 +539,7 @@ class Receiver:
         the removal is done. ``keep_point`` is the id of a restore point that must be kept, even if it is due
         to expire. ``extra`` is as in ``Point``.
         """
-        lock = self._locks[job]
+        lock = self.locks[job]
         await lock.acquire()
         try:
             self._cancel_delayed_close(job)
@@ -588,7 +558,7 @@ class Receiver:
                     # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
                     await self._open(job)
             may_defer = request.is_awaited and legacy.is_over(self._store)
-            if defers := may_defer and await self._is_large(await self._replica(job)):
+            if defers := may_defer and await self.is_large(await self.replica(job)):
                 await self.stop_serving(job)
             configured = jobs(self._store).get(job)
             ended = request.session if request.is_last else ""
@@ -615,10 +585,11 @@ class Receiver:
         self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
         return replica
 
-    async def _is_large(self, replica: Replica) -> bool:
+    async def is_large(self, replica: Replica) -> bool:
+        """Returns whether no guest should wait for the snapshots of a replica."""
         return any([await has_slow_snapshots(self._storages, name) for name, _ in replica.volumes.values()])
 
-    def _is_awaited(self, job: str) -> bool:
+    def is_awaited(self, job: str) -> bool:
         """Returns whether a container's migration is about to use a job's newest restore point."""
         is_recent = time.monotonic() < self._completed_at.get(job, -AWAITED_S) + AWAITED_S
         return is_recent and job in self._runs and self._runs[job].is_awaited
@@ -636,7 +607,7 @@ class Receiver:
         await self._store.transact(())  # this node now knows the migration's epoch, and refuses late runs
         async with self.closed(job, serving=serving):
             warnings: list[str] = []
-            guest = parse_config((await self._replica(job)).vmid, config)
+            guest = parse_config((await self.replica(job)).vmid, config)
             point = (await self.names.lend(job, guest, keys.split(), warnings.append)).newest
             return Lent(volumes=point.disks if point is not None else {}, warnings=tuple(warnings))
 
@@ -687,52 +658,6 @@ class Receiver:
                     if is_left(await self.replicas.current(replica.job)):
                         await self.discard(replica.job)
 
-    async def watch_volumes(self) -> None:
-        """Look for vanished volumes, and for sessions that are over. Runs until it is cancelled."""
-        for job in list(self.sessions.attached()):
-            async with self._locks[job]:  # an interrupted merge may be holding the guest's writes
-                await self.sessions.settle(job)
-        while True:
-            await self._check_volumes()
-            await asyncio.sleep(WATCH_S)
-
-    async def _check_volumes(self) -> None:
-        for replica in await asyncio.to_thread(self.replicas.all):
-            with contextlib.suppress(KvorumError, TimeoutError):
-                if not self._locks[replica.job].locked():
-                    await self.replicas.watch(replica.job, WATCH_S)
-                if (replica.session or replica.owed) and self._store.membership.quorate:
-                    await self._end_session_if_over(replica.job)
-                elif self._is_cut_off(replica) and await self._is_large(replica):
-                    async with self.exclusive(replica.job, while_served=True):
-                        if self._is_cut_off(await self._replica(replica.job)):
-                            await self.stop_serving(replica.job)
-                            await self.replicas.give_up(replica.job)  # so that a failover needs no rollback
-
-    def _is_cut_off(self, replica: Replica) -> bool:
-        """Returns whether a run's source has died, and the next run would repeat all its writes."""
-        membership, job = self._store.membership, replica.job
-        if (
-            not self.replicas.is_receiving(job)
-            or not membership.quorate
-            or membership.is_online(replica.source)
-        ):
-            return False
-        has_progress = replica.draft or replica.unfinished or replica.detoured or replica.recent
-        return not (has_progress or replica.session or self.sessions.keys(job))
-
-    async def _end_session_if_over(self, job: str) -> None:
-        if self._locks[job].locked():
-            return
-        async with self._locks[job]:
-            replica = await self._replica(job)
-            if replica.owed and (self._is_busy(replica.vmid) or self._is_awaited(job)):
-                return  # the guest is waiting
-            if self.sessions.is_over(replica):
-                await self.stop_serving(job)
-                await self.sessions.end(job)
-            await self.sessions.settle(job)
-
     async def watch_reserve(self) -> None:
         """End each session whose storage is down to its reserve. Runs until it is cancelled."""
         await watch_reserve(self.sessions, self._storages.space)
@@ -757,7 +682,7 @@ class Receiver:
         ``while_served``, volumes that are open for the source node's writes stay open. For ``promoting``,
         see ``SessionHost.end``.
         """
-        async with self._locks[job]:
+        async with self.locks[job]:
             self._cancel_delayed_close(job)
             if not (while_served and job in self._served):
                 await self.stop_serving(job)
@@ -768,7 +693,7 @@ class Receiver:
     @contextlib.asynccontextmanager
     async def closed(self, job: str, *, serving: bool) -> AsyncIterator[None]:
         """Like ``exclusive``. With ``serving``, a session goes on, and only its volumes stay open."""
-        async with self.exclusive(job, while_served=serving, promoting=self._is_awaited(job)):
+        async with self.exclusive(job, while_served=serving, promoting=self.is_awaited(job)):
             await self.stop_serving(job)
             await self.sessions.settle(job)
             yield
@@ -786,7 +711,7 @@ class Receiver:
         """
         try:
             await self.replicas.clean_up(job, await self._in_use(job))
-            if not (request := self._runs[job]).session and (await self._replica(job)).owed is None:
+            if not (request := self._runs[job]).session and (await self.replica(job)).owed is None:
                 await self._after_run(request)
             await self.sessions.settle(job)
         except KvorumError as error:
@@ -830,7 +755,8 @@ class Receiver:
             )
         return replica
 
-    async def _replica(self, job: str) -> Replica:
+    async def replica(self, job: str) -> Replica:
+        """Returns a job's replica. Raises ``KvorumError`` if there is none, or if it was promoted."""
         replica = await self._check_replica(job)
         if replica is None:
             raise ReplicationError(f"replication job {job}: this node has no replica")
