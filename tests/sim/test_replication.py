@@ -20,8 +20,9 @@ import pytest
 from depth import SOAK
 
 from kvorum.core import durable
+from kvorum.replication.transfer.messages import Disk
 from kvorum.replication.transfer.replica import Point, Replica, Send, send_mode
-from kvorum.replication.transfer.replicas import Disk, Replicas
+from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.volumes import Volumes
 
 SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if SOAK else "40"))

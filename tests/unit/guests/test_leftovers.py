@@ -18,7 +18,8 @@ from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Leftovers, strays
 from kvorum.guests.volumes.unfinished import Note
-from kvorum.replication.transfer.replicas import KEPT, name_suffix
+from kvorum.replication.transfer.messages import KEPT
+from kvorum.replication.transfer.replicas import name_suffix
 from kvorum.storage import IncompleteVolumes, StorageError, Volume
 from kvorum.storage.images import disk_files
 

@@ -27,8 +27,8 @@ from kvorum.replication.copies.survey import Survey
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import jobs_of
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer.messages import Disk
 from kvorum.replication.transfer.replica import Replica
-from kvorum.replication.transfer.replicas import Disk
 from kvorum.replication.transfer.source import Sender
 
 GIVE_UP_S = 120.0

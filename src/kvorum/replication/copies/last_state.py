@@ -47,8 +47,9 @@ from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
 from kvorum.replication.jobs.config import jobs_of
 from kvorum.replication.transfer import carried
+from kvorum.replication.transfer.messages import KEPT
 from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
-from kvorum.replication.transfer.replicas import KEPT, ReplicationError
+from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, UnreadableImage, names

@@ -13,8 +13,9 @@ from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, W
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.methods.jobs import JobId
 from kvorum.replication.sync.source import Sessions
+from kvorum.replication.transfer.messages import Change
 from kvorum.replication.transfer.replica import Replica, space
-from kvorum.replication.transfer.replicas import Change, ReplicationError
+from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver, Request
 
 _PATH = "/kvorum/nodes/{node}/replica/{id}"

@@ -19,8 +19,9 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig
 from kvorum.guests.volumes.names import claim_name
 from kvorum.replication.transfer.carried import TPM
+from kvorum.replication.transfer.messages import KEPT
 from kvorum.replication.transfer.replica import PREFIX, Replica
-from kvorum.replication.transfer.replicas import KEPT, Replicas, ReplicationError, name_suffix
+from kvorum.replication.transfer.replicas import Replicas, ReplicationError, name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 from kvorum.storage.roles.allocation import Allocation

@@ -33,9 +33,9 @@ from kvorum.interface import TaskLog
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.carried import START
+from kvorum.replication.transfer.messages import KEPT, Change, NewVolume
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replica import PREFIX, Labels
-from kvorum.replication.transfer.replicas import KEPT, Change, NewVolume
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import StorageError, Storages

@@ -58,11 +58,12 @@ from kvorum.replication.transfer.comparison import (
     extents_of,
 )
 from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
+from kvorum.replication.transfer.messages import Disk, Snapshots
 from kvorum.replication.transfer.places import Places
 from kvorum.replication.transfer.progress import Progress, Remainder
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replica import Draft, Replica, Send, send_mode
-from kvorum.replication.transfer.replicas import Disk, ReplicationError, Snapshots
+from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import Ready, Request

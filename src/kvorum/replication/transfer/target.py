@@ -44,16 +44,10 @@ from kvorum.replication.sync.reserve import watch_reserve
 from kvorum.replication.sync.target import SessionHost
 from kvorum.replication.transfer.comparison import LocalSide, old_digests, parse_query
 from kvorum.replication.transfer.disk_names import DiskNames
+from kvorum.replication.transfer.messages import NO_SNAPSHOTS, Change, Disk, Snapshots
 from kvorum.replication.transfer.reading import Reading
 from kvorum.replication.transfer.replica import PREFIX, Draft, Point, Replica, detoured
-from kvorum.replication.transfer.replicas import (
-    NO_SNAPSHOTS,
-    Change,
-    Disk,
-    Replicas,
-    ReplicationError,
-    Snapshots,
-)
+from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.replication.transfer.storages import has_slow_snapshots
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.model import StorageStatus
