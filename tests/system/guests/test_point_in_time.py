@@ -204,7 +204,7 @@ async def test_the_changes_since_a_point_are_reported(point_guest: PointGuest) -
     _, changed = await take()
     assert changed == {(2, 1, 7, 1)}
     records = await running.dirty_bitmaps(point_guest.node.manager.require_running(100).monitor, KEYS)
-    assert all(len(names) == 2 for names in records.values())
+    assert all(len(names) == 3 for names in records.values())  # the tracker has one too
     ids.append("unknown")
     _, changed = await take()
     assert changed == {(0, 4, 7, 1)}

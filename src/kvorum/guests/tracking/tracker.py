@@ -193,6 +193,7 @@ class Tracker:
             await self._save(host.vmid, replace(record, disks=disks))
             for key in sorted(keys):
                 await intent_log.switch(host, key, None)
+            await _remove_leftovers(host, record)
 
     # Stopped guests
 

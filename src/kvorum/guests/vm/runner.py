@@ -12,6 +12,7 @@ import msgspec
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
+from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle import disk_faults, next_start
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.start_turns import turn
@@ -143,7 +144,7 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
 
     async def until_ended(self, guest: RunningGuest) -> Crash | None:
         process = guest.process
-        async with cancelled_on_exit(asyncio.create_task(_end_after_shutdown(guest))):
+        async with cancelled_on_exit(asyncio.create_task(_end_after_shutdown(self._manager, guest))):
             await process.ended.wait()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(5.0):
@@ -208,13 +209,12 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
         )
 
 
-async def _end_after_shutdown(guest: RunningGuest) -> None:
-    """End a QEMU that outlives its guest for its dirty bitmaps, unless the setting ``args`` asks for that."""
+async def _end_after_shutdown(manager: GuestManager, guest: RunningGuest) -> None:
+    """End a QEMU that outlives its guest, unless a live restore or the setting ``args`` still needs it."""
     while "shutdown" not in guest.config.text("args"):
         await guest.has_shut_down.wait()
-        with contextlib.suppress(KvorumError):  # QEMU is ending, or still flushes its disks
-            if await guest.refresh() == "shutdown":
-                await guest.stop("guest-shutdown")
-            guest.has_shut_down.clear()
-        await guest.process.wait(1.0)
-        await asyncio.sleep(0)
+        if (busy := manager.gate.busy(guest.vmid)) is None or busy.kind is not Kind.RESTORE:
+            with contextlib.suppress(KvorumError):  # QEMU is ending, or still flushes its disks
+                if await guest.refresh() == "shutdown":
+                    await guest.stop("guest-shutdown")
+        await asyncio.sleep(1.0)

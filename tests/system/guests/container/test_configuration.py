@@ -118,9 +118,10 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
 def run(world: World, monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
     """Let the container count as running. Returns the runner's ``change``, which knows memory and cards."""
     change = AsyncMock(side_effect=lambda vmid, key, value, log_line: key.startswith(("memory", "net")))
-    guest, manager = SimpleNamespace(config=world.config), world.node.manager
+    guest, manager = SimpleNamespace(config=world.config, hang="", is_incoming=False), world.node.manager
+    volumes = world.node.services.get(ContainerVolumes)
     monkeypatch.setitem(manager._running, CT, guest)
-    monkeypatch.setattr(manager, "runner", lambda type: SimpleNamespace(change=change))
+    monkeypatch.setattr(manager, "runner", lambda type: SimpleNamespace(change=change, volumes=volumes))
     return change
 
 
