@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 
 import pytest
-from guest_copies import cloned, copies, power
+from guest_copies import OFF, cloned, copies, power, recover
+from replica_bytes import image
 from system.together.test_tracked_changes import DATA_MIB, Disk, disk, world  # noqa: F401
 from three_nodes import until
 
@@ -13,6 +15,7 @@ from kvorum.guests import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import jobs
+from kvorum.replication.sync import source
 
 # ruff: noqa: F811
 JOB = "/cluster/replication/100-0"
@@ -104,3 +107,34 @@ async def test_a_doubt_follows_the_guest_to_another_node(disk):
     await disk.replicates_reading(3 * DATA_MIB)
     [kept] = await copies(cluster, ("last-state", "n2"), kind="last-state")
     assert await cloned(cluster, kept, 101) == 7
+
+
+async def test_an_old_image_leaves_the_writes_that_only_a_session_has(world):
+    disk, cluster = Disk(world.cluster), world.cluster
+    cluster.patch.setattr(source, "TIMES_S", 0.1)
+    await disk.create(mode="sync")
+    await cluster.run_replication(100)
+    shutil.copy2(disk.image, saved := cluster.root / "saved")
+    await cluster.write(100, 7)
+    record = cluster["n1"].paths.state / "changes/100/record.json"
+    await until(lambda: str(disk.image.stat().st_mtime_ns) in record.read_text())
+    await cluster["n1"].kill()
+    shutil.copy2(saved, disk.image)
+    await cluster["n1"].boot()
+    await power(cluster, "start")
+    [kept] = await copies(cluster, ("last-state", "n2"), kind="last-state")
+    assert await cloned(cluster, kept, 101) == 7
+
+
+async def test_a_start_in_sync_undoes_a_write_to_the_replica_and_a_failover_leaves_no_snapshot(world):
+    disk, cluster = Disk(world.cluster), world.cluster
+    await disk.create(mode="sync")
+    await power(cluster, "stop")
+    await until(lambda: world.state.is_marked)
+    subprocess.run(["qemu-io", "-c", "write -q -P 9 5M 64k", await image(cluster)], check=True)
+    await power(cluster, "start")
+    await disk.replicates_reading(1)
+    await until(lambda: world.state.session)
+    await cluster["n1"].kill()
+    await recover(cluster, (await copies(cluster, ("replica", "n2"), kind="replica"))[0], **OFF)
+    assert [row["name"] for row in await cluster.call("GET", f"{cluster.vm(100)}/snapshot")] == ["current"]

@@ -181,6 +181,19 @@ class Tracker:
                         disks[key] = await self._next_period(host, key, track)
             await self._save(host.vmid, replace(record, disks=disks), host)
 
+    async def note_times(self, vmid: int) -> None:
+        """Note the times that a running guest's files have reached, so that an older file is noticed."""
+        times = {}
+        for track in (await self.record(vmid)).disks.values():
+            if track.period and track.is_replicated:
+                with contextlib.suppress(*_FAILURES):
+                    times[track.period] = await at_rest.durable_time_ns(self._storages, track)
+
+        def noted(track: Track) -> Track:
+            return replace(track, modified_ns=times.get(track.period, track.modified_ns))
+
+        await self.edit(vmid, lambda r: replace(r, disks={key: noted(each) for key, each in r.disks.items()}))
+
     async def end_logs(self, host: DiskHost) -> None:
         """Take the logs' filters out of QEMU, unless a point in time lies on them. Raises ``GuestError``."""
         async with self._locks[host.vmid]:

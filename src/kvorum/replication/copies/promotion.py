@@ -48,6 +48,7 @@ from kvorum.replication.copies.point_snapshots import (
 from kvorum.replication.copies.primary import Branch, Move
 from kvorum.replication.copies.record import Failover, Promotion, Record
 from kvorum.replication.copies.states import State
+from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.carried import TPM
@@ -132,8 +133,10 @@ class Promoter:
         after = tree.with_volumes_renamed(after, held.volumes)
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
+        job = jobs(store).get(record.job)
+        keeps_history = not record.session or job is None or job.points > 1
         # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
-        if replica is not None and TPM not in copy.disks and not after.template:
+        if replica is not None and keeps_history and TPM not in copy.disks and not after.template:
             after = with_earlier_points(judge, after, replica)
         record, saved_memory = _with_losses(record, before, after, shared)
         async with self._unfinished.operation(

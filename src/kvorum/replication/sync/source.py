@@ -56,6 +56,8 @@ HOLDING_TICK_S = 0.1
 """How soon a withdrawal is tried again while the guest's writes wait for it."""
 STATE_DISKS_S = 5.0
 """How often a guest's EFI disk and TPM are checked for changes."""
+TIMES_S = 15.0
+"""How often the times of a guest's files are noted. Its replica has writes that no restore point has."""
 PAUSE_S = 10.0
 """How long a guest may be paused for a restore point of several disks."""
 EFI = "efidisk0"
@@ -162,6 +164,7 @@ class Sessions(Participant):
             log.warning("VM %d starts without its replica: %s", vmid, str(error) or "no answer in time")
             await self.leave(vmid, _busy(operation))
         followed.needs_point = followed.session.is_in_sync
+        self._woken.set()
         if followed.session.is_in_sync and (task_log := current_log()) is not None:
             task_log.line(f"VM {vmid} is in sync with node {job.target}")
 
@@ -421,7 +424,7 @@ class Sessions(Participant):
         ended = followed.session if followed is not None and guest is None else None
         followed = self._followed[vmid] = _Followed(Session(self._manager, self._sender, vmid, guest), ended)
         if guest is not None:
-            followed.task = keep_running(f"sync of VM {vmid}", partial(self._follow, followed))
+            followed.task = keep_running(f"sync of VM {vmid}", partial(self._attend, followed))
             self._tasks.add(followed.task)
             followed.task.add_done_callback(self._tasks.discard)
         return followed
@@ -468,6 +471,17 @@ class Sessions(Participant):
             elif (followed := self._of(vmid)) is not None:
                 followed.session.changed.set()
         return [job for job in own if not job.removing]
+
+    async def _attend(self, followed: _Followed) -> None:
+        async def note_times() -> None:
+            while True:
+                await asyncio.sleep(TIMES_S)
+                if followed.session.is_in_sync:
+                    with contextlib.suppress(KvorumError):
+                        await self._points.tracker.note_times(followed.session.vmid)
+
+        async with cancelled_on_exit(asyncio.create_task(note_times())):
+            await self._follow(followed)
 
     async def _follow(self, followed: _Followed) -> None:
         """Take a running guest out of sync when that is due, and try until it has succeeded."""

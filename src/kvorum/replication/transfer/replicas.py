@@ -192,7 +192,9 @@ class Replicas:
             return
         self._cache[job] = replica
         await self.take_owed(job)
-        await self.reset(job, [key for key, (name, _) in replica.volumes.items() if name not in self._known])
+        # The rollback of a qcow2 image costs nothing, unless another tool has written to it.
+        known = {name for name in self._known if not name.endswith(".qcow2")}
+        await self.reset(job, [key for key, (name, _) in replica.volumes.items() if name not in known])
 
     async def give_up(self, job: str) -> None:
         """End a run, and free the space of what runs have written since the newest restore point.
