@@ -130,7 +130,8 @@ def _fencing_event(nodes: Sequence[str]) -> Event:
 
 def _error_event(sids: Sequence[str], node: str) -> Event:
     vmids = ", ".join(sid.partition(":")[2] for sid in sids)
-    return Event("ha-error", "error", {"hostname": node}, {"vmid": vmids, "node": node})
+    data = {"vmid": vmids, "guest": ", ".join(map(label_of, sids)), "node": node}
+    return Event("ha-error", "error", {"hostname": node}, data)
 
 
 def _parse(file: File | None) -> ManagerStatus | None:

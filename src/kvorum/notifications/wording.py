@@ -141,9 +141,9 @@ Start the missing nodes. Run "pvecm status" to see which nodes are needed.
 """,
     ),
     "ha-error": (
-        "VM {{vmid}} can't be kept running",
+        "{{guest}} can't be kept running",
         """\
-The HA manager stopped trying to run VM {{vmid}} on node '{{node}}': its state is "error".
+The HA manager stopped trying to run {{guest}} on node '{{node}}': its state is "error".
 
 Fix the cause, then set its requested state to "disabled", and then to "started" again.
 """,
@@ -246,7 +246,7 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "ha-recovered": ("failed-node", "count", "guests"),
     "node-lost": ("node", "online", "nodes"),
     "quorum-lost": ("node", "missing", "reason"),
-    "ha-error": ("vmid", "node"),
+    "ha-error": ("vmid", "guest", "node"),
     "guest-crashed": ("vmid", "guest", "node", "time", "reason", "details", "count"),
     "cluster-update": ("stopped", "message"),
     "storage-full": ("storages",),

@@ -38,7 +38,7 @@ async def test_fenced_nodes_and_failed_guests_are_reported_once() -> None:
     assert [(event.type, event.fields["hostname"]) for event in events] == [("fencing", "n3")]
     await write_manager_record("unknown", "error")
     assert events[1].type == "ha-error"
-    assert events[1].data == {"vmid": "100", "node": "n3"}
+    assert events[1].data == {"vmid": "100", "guest": "VM 100", "node": "n3"}
     await store.write("ha/manager_status", "{")
     await conditions.check("ha-error")
     await write_manager_record("unknown", "error")
@@ -53,7 +53,7 @@ async def test_each_node_gets_its_own_event() -> None:
 
     conditions = Conditions(store, notify)
     notices.register(conditions, store)
-    homes = {"vm:100": "n2", "vm:101": "n3", "vm:102": "n2"}
+    homes = {"vm:100": "n2", "vm:101": "n3", "vm:102": "n2", "ct:103": "n4"}
     status = {
         "node_status": {"n2": "fence", "n3": "fence"},
         "service_status": {sid: {"state": "error", "node": node} for sid, node in homes.items()},
@@ -62,6 +62,9 @@ async def test_each_node_gets_its_own_event() -> None:
     await store.write("ha/manager_status", json.dumps(status))
     for name in ("fencing", "ha-error"):
         await conditions.check(name)
+    [container] = [event for event in events if event.fields["hostname"] == "n4"]
+    events.remove(container)
+    assert wording.notification(container, 0, lambda name: None, {})[0].title.startswith("CT 103 can't")
     assert [(event.fields["hostname"], event.data.get("vmid")) for event in events] == [
         ("n2", None),
         ("n3", None),
