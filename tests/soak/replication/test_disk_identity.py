@@ -131,6 +131,7 @@ async def test_a_failover_keeps_the_names_but_ends_the_other_replicas(three_node
     names = names_of(three_nodes)
     names["scsi1"] = names["scsi1"].replace(".raw", ".qcow2")
 
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")  # only a loss leaves a last state
     await three_nodes["n1"].kill()
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": True})
     assert names_of(three_nodes) == names and not holders(three_nodes)

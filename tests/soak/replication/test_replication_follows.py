@@ -132,7 +132,7 @@ async def test_a_run_gives_way_to_a_start_without_a_failure(three_nodes: ThreeNo
     await cluster.call("PUT", "/cluster/replication/100-0", {"rate": 0.01})
     await cluster.write(100, 1)
     await cluster.run("POST", "/nodes/n1/qemu/100/status/stop")
-    await until(lambda: any("(differences)" in line for line in runner.log("100-0")))
+    await until(lambda: any("0.1 of" in line for line in runner.log("100-0")))
     await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
     await until(lambda: "pid" not in runner.status("100-0"))
     assert runner.status("100-0")["fail_count"] == 0 and not state(cluster).loses_nothing

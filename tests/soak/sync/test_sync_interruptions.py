@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+from large_disks import at_rest
 from sync_world import World, running_world, unanswered_store
 from three_nodes import DEADLINE_S, until
 
@@ -116,6 +117,8 @@ async def test_a_minute_alone_sends_one_notification(world: World, monkeypatch: 
 
 async def test_a_guest_is_paused_if_neither_its_replica_nor_the_store_answers(world: World) -> None:
     await world.start()
+    await world.cluster.run_replication(100)
+    await at_rest(world.cluster)  # a merge of overlays would wait two minutes for the frozen process
     node, session = world.cluster["n1"], world.session
     guest = node.service(GuestManager).require_running(100)
     with unanswered_store(node) as attempts:

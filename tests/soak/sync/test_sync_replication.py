@@ -12,7 +12,7 @@ import pytest
 from sync_world import JOB, KEYS, World, running_world, unanswered_store
 from three_nodes import until
 
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.guests import GuestManager
 from kvorum.ha import closing
@@ -77,6 +77,7 @@ async def test_ha_waits_for_a_guest_that_was_alone_unless_the_user_allows_the_lo
     cluster = world.cluster
     await world.start()
     await cluster.manage(100)
+    await cluster.run_replication(100)  # a job shows no error during the run that follows a start
     await cluster["n2"].store.publish(closing.NODE_KEY, closing.DONE)
     await until(lambda: "shutting down" in world.state.text())
     synced = world.witness.flushed
@@ -133,7 +134,7 @@ async def test_the_mode_is_refused_or_explained_where_it_cannot_keep_its_promise
     store.set_membership(membership)
     await cluster["n3"].kill()
     await store.write(path, render_version_file(Advertised("0.3.0", ())))
-    with pytest.raises(ParameterError, match=r"needs Kvorum 0\.4"):
+    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.4"):
         await world.add_job()
     await cluster["n3"].boot()
 

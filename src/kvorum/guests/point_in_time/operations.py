@@ -55,6 +55,8 @@ class TrackedOperations(Participant):
         self._checked.discard(vmid)
         if operation.kind in (Kind.CONFIGURE, Kind.MOVE_DISK):  # a new volume may get a former one's name
             present = {(key, disk.file) for key, disk in registry.config(vmid).disks.items()}
+            tracks = (await self._tracker.record(vmid)).disks.items()
+            present |= {(key, track.volume) for key, track in tracks if track.period}  # QEMU may have it yet
             await self._tracker.edit(vmid, lambda record: record.only(lambda *disk: disk in present))
         if operation.kind in (Kind.MIGRATE, Kind.DEPART) and not registry.exists(vmid):
             await self._tracker.begin_anew(vmid)

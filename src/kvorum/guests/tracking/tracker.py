@@ -301,9 +301,9 @@ class Tracker:
             record = await (self._settle(vmid) if host is None else self.record(vmid))
             disks, changes = dict(record.disks), dict[str, Changes]()
             for key, volume in volumes.items():
-                if (track := disks.get(key)) is None or track.volume != volume:
-                    track = Track(volume=volume)
                 with _logging_failure(vmid, key):
+                    if (track := await _track_of(host, key, volume, disks.get(key))) is None:
+                        continue
                     if host is not None:
                         track = await self._with_bitmap(host, key, track, reading.old)
                     changes |= {key: track.since[reading.old]} if reading.old in track.since else {}
@@ -383,6 +383,22 @@ def _logging_failure(vmid: int, key: str) -> Iterator[None]:
 async def _node(host: DiskHost, key: str) -> dirty_bitmaps.Node:
     nodes = await block_nodes.query_nodes(host.monitor)
     return nodes[block_nodes.disk_node(nodes, key)]
+
+
+async def _track_of(host: DiskHost | None, key: str, volume: str, track: Track | None) -> Track | None:
+    """Returns the track of the volume that a reader gets, or ``None`` if that volume is unknown.
+
+    After an edit by hand, the configuration names another ``volume`` than the one that QEMU writes to.
+    """
+    if (
+        host is not None
+        and track is not None
+        and track.period in dirty_bitmaps.recording(await _node(host, key))
+    ):
+        return track
+    if host is not None and host.drives.get(key) != volume:
+        return None
+    return track if track is not None and track.volume == volume else Track(volume=volume)
 
 
 async def _remove_leftovers(host: DiskHost, record: Record) -> None:
