@@ -233,9 +233,7 @@ class Tracker:
     ) -> AsyncIterator[dict[str, BlockSet]]:
         """Let the block return closed volumes to a base. Yields where each one may differ, if known."""
         tracks = {k: t for k, t in (await self.settled(vmid)).disks.items() if t.volume in volumes.values()}
-        await self.edit(
-            vmid, lambda r: replace(r, disks={k: t for k, t in r.disks.items() if k not in tracks})
-        )
+        await self.edit(vmid, lambda record: record.only(lambda key, _: key not in tracks))
         known = {
             k: t.since[base] for k, t in tracks.items() if base in t.since and volumes.get(k) == t.volume
         }

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from kvorum.core.features import DISK_STATES
 from kvorum.guests import GuestManager, disk_ids
-from kvorum.replication.copies import primary
+from kvorum.replication.copies import legacy, primary
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.sync.obstacles import session_keys
 from kvorum.replication.sync.session import Base
 from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
-from kvorum.store.node_versions import node_versions
 
 JOIN_S = 5.0
 """How long a start waits for the replica. The VM then boots alone, and catches up."""
@@ -23,7 +21,7 @@ async def base_of(manager: GuestManager, sender: Sender, job: Job, session: str)
     """
     store, config = manager.store, manager.registry.config(job.vmid)
     disks = replicated(config, manager.storages)
-    if not (node_versions(store).all_have(DISK_STATES) and session_keys(config, disks)):
+    if not (legacy.is_over(store) and session_keys(config, disks)):
         return None
     point, record = str(await sender.call(job, "base")), await manager.starter.tracker.record(job.vmid)
     for key in session_keys(config, disks):
