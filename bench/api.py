@@ -72,7 +72,7 @@ async def serve_ours(port: int, root: Path) -> None:
     store continuously for ``EVENTS_S`` seconds. The command ``create VMID`` adds a guest, and prints when.
     """
     from kvorum.access import GeneratedPassword
-    from kvorum.cluster.node_files import ensure_node_files
+    from kvorum.cluster.keys.node_files import ensure_node_files
     from kvorum.core.paths import Paths
     from kvorum.server import pvedaemon, pveproxy
     from kvorum.store import Member, Membership

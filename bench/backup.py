@@ -64,8 +64,8 @@ from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.guests.container.volumes.views import Views
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.container.volumes.views import Views
+from kvorum.operations.restoring import RestoreOptions
 
 MIB, THREADS = 1 << 20, 2
 BLOCK_BYTES = 64 << 10

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import psutil
 
-from kvorum.guests import storage_daemon
-from kvorum.guests.nbd import NbdClient
-from kvorum.guests.transport.serving import serve_locally
+from kvorum.blocks import storage_daemon
+from kvorum.blocks.nbd import NbdClient
+from kvorum.qemu.transport.serving import serve_locally
 from kvorum.replication.transfer.comparison import Comparison, LocalSide, all_blocks
 from kvorum.replication.transfer.reading import READ_BYTES
 from kvorum.storage import Source

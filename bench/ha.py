@@ -36,9 +36,9 @@ import ha_replicas
 from figures import median, show
 
 from kvorum.core.errors import KvorumError
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import Event
-from kvorum.ha.sentences import sentence
-from kvorum.ha.timing import Timing
 from kvorum.lab import Lab
 from kvorum.lab.demo import DemoCluster, Demonstration, prepare
 from kvorum.lab.demo_watch import EchoWatch

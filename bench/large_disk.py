@@ -35,7 +35,8 @@ from guest_copies import OFF, copies, power, recover
 from guests_world import qemu_facts
 from three_nodes import ThreeNodes, running_cluster, until
 
-from kvorum.guests import GuestManager, nbd
+from kvorum.blocks import nbd
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 
 WORKLOADS = {"sequential": (MIB, 2048, 4), "random": (4096, 100_000, 8), "flushed": (4096, 5000, 1)}

@@ -26,14 +26,15 @@ from figures import show, spread
 import kvorum
 from kvorum.backup.jobs import overdue
 from kvorum.core import features
-from kvorum.guests import GuestRecord
 from kvorum.guests.status import statistics
-from kvorum.guests.vm.config import VmConfig
-from kvorum.ha import reports, status_file
-from kvorum.ha.config import RESOURCES
+from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.vm_config import VmConfig
+from kvorum.ha.manager import status_file
 from kvorum.ha.model import ManagerStatus, Mode, State, Status, Usage
-from kvorum.ha.prospects import Prospects
-from kvorum.ha.protection import Gaps
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.outlook.protection import Gaps
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status import reports
 from kvorum.metrics import catalog, exporter, host, prometheus
 from kvorum.metrics.collector import Collector
 from kvorum.node import record

@@ -36,7 +36,7 @@ from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.job import BackupJob
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.ids import VolumeId
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 
 

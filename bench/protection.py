@@ -16,16 +16,17 @@ from figures import show
 
 import kvorum
 from kvorum.backup.jobs import overdue
-from kvorum.cluster.current import stored_shape
+from kvorum.cluster.votes.current import stored_shape
 from kvorum.core import features
-from kvorum.guests import GuestRecord
 from kvorum.guests.status import statistics
-from kvorum.guests.vm.config import VmConfig
-from kvorum.ha import reports, status_file
-from kvorum.ha.config import RESOURCES
+from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.vm_config import VmConfig
+from kvorum.ha.manager import status_file
 from kvorum.ha.model import ManagerStatus, Mode, State, Status, Usage
-from kvorum.ha.prospects import Prospects
-from kvorum.ha.protection import Gaps
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.outlook.protection import Gaps
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status import reports
 from kvorum.interface import plain, to_json
 from kvorum.protection import backup_lists, verdict_reader
 from kvorum.protection.backup_lists import BackupList, Entry

@@ -26,9 +26,9 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 from guests_world import World, qemu_facts
 from replication_world import KEYS, MIB, Replication
 
-from kvorum.guests import storage_daemon
-from kvorum.guests.qemu import secret
-from kvorum.guests.transport.serving import serve
+from kvorum.blocks import storage_daemon
+from kvorum.qemu import secret
+from kvorum.qemu.transport.serving import serve
 from kvorum.storage import Source
 
 DATA_MIB, FIRST, NEXT = 256, 5, 10

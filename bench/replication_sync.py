@@ -43,19 +43,19 @@ from lab_cluster import Cluster
 from lab_sync import Pair, settings
 from three_nodes import ThreeNodes, running_cluster, until
 
-from kvorum.guests import GuestManager
-from kvorum.guests.nbd import NbdClient
-from kvorum.guests.qemu import nbd_server, secret
-from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.synchronous import nodes
-from kvorum.guests.synchronous.server import ReplicaServer
+from kvorum.blocks.nbd import NbdClient
 from kvorum.lab import Lab
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
 from kvorum.lab.quorum_device import add_quorum_device
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.qemu import nbd_server, secret
+from kvorum.qemu import sync_nodes as nodes
+from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.replication.copies import primary
 from kvorum.storage import Source
+from kvorum.vm.synchronous.server import ReplicaServer
 
 MIB, BLOCK, ROUNDS = 1 << 20, 4096, 3
 PLANS = {"three": Plan(3, local_mib=256), "qdevice": Plan(2, plain=1, local_mib=256)}

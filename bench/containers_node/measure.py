@@ -13,9 +13,9 @@ from pathlib import Path
 
 from kvorum.cli.client import Client
 from kvorum.cli.follow import follow
+from kvorum.container.lxc import host
 from kvorum.core.paths import node_paths
-from kvorum.guests.container.config import DEFAULT_ID_MAP
-from kvorum.guests.container.lxc import host
+from kvorum.guests.container_config import DEFAULT_ID_MAP
 from kvorum.lab.templates import BUSYBOX, DEBIAN
 
 FIRST = 9600

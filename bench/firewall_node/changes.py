@@ -21,7 +21,7 @@ from kvorum.firewall import loader as loader_module
 from kvorum.firewall import stored
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.loader import Loader, State
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.store.memory import MemoryStore
 
 ON = "[OPTIONS]\nenable: 1\n"

@@ -32,7 +32,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from kvorum.acme import http_challenge, providers
 from kvorum.acme.authority import new_key
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
 from kvorum.lab import rootfs
 
 TERMS = "data:text/plain,Do%20what%20thou%20wilt"

@@ -15,18 +15,18 @@ from command_lines import FACTS
 
 from kvorum.access import GeneratedPassword
 from kvorum.core.errors import Unreachable
+from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Participant
-from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.vm.machine.accelerator import Accelerator
-from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.interface import Method, Peers, Router, Services
-from kvorum.node.host_files import HostFiles
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.server import packages, pvedaemon
 from kvorum.server.build import Daemon, build
 from kvorum.server.machine import Machine
 from kvorum.store import Store
+from kvorum.vm.machine.accelerator import Accelerator
+from kvorum.vm.machine.commandline import NodeFacts
 
 S = TypeVar("S")
 PASSWORD = "root's password"

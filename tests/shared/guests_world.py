@@ -17,24 +17,24 @@ from skips import require_qemu
 
 from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.clone.template import Templates
-from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration.copies import Copies
-from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.request import Request
-from kvorum.guests.migration.source import Migration, Services
-from kvorum.guests.migration.target import Incoming
-from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.vm.hibernate.hibernation import Hibernator
-from kvorum.guests.vm.machine.capabilities import query_features
-from kvorum.guests.vm.machine.commandline import NodeFacts
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Peers
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.clone.clone import Clones
+from kvorum.operations.clone.template import Templates
+from kvorum.operations.migration.copies import Copies
+from kvorum.operations.migration.options import MigrationOptions
+from kvorum.operations.migration.request import Request
+from kvorum.operations.migration.source import Migration, Services
+from kvorum.operations.migration.target import Incoming
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.operations.vm.hibernate.hibernation import Hibernator
+from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 from kvorum.store import Change, Expect, File, Member, Membership, Operation, Revision, Store
 from kvorum.store.memory import MemoryStore
+from kvorum.vm.machine.capabilities import query_features
+from kvorum.vm.machine.commandline import NodeFacts
 
 QEMU = os.environ.get("KVORUM_TEST_QEMU", "qemu-system-x86_64")
 """The QEMU program for the tests. KVORUM_TEST_QEMU selects another one."""

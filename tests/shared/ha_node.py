@@ -10,14 +10,14 @@ from pathlib import Path
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
-from kvorum.ha.followers import Followers
+from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import State
-from kvorum.ha.timing import Timing
+from kvorum.ha.requests.followers import Followers
+from kvorum.ha.settings.changes import read_status
 from kvorum.interface import TaskLog
 from kvorum.store import Write
 from kvorum.store.memory import MemoryStore

@@ -10,8 +10,8 @@ from guests_world import Lines, MemoryStore, Node
 from stand_ins import Everything
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.vm.methods import imports
 from kvorum.interface import Context, Identity
+from kvorum.operations.vm.methods import imports
 from kvorum.storage.methods import storages
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from guests_world import Lines, MemoryStore, Node
 from stand_ins import Everything
 
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Work
 
 CONF = "nodes/n1/qemu-server/100.conf"

@@ -19,8 +19,8 @@ from aiohttp import web
 from built import daemon_in
 from prometheus_client.parser import text_string_to_metric_families
 
-from kvorum.guests import GuestRecord
 from kvorum.guests.status.statistics import KEY as GUESTS
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.interface import Identity, plain, to_json
 from kvorum.metrics.exporter import Exporter
 from kvorum.node import record

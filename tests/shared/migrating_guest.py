@@ -6,7 +6,7 @@ import asyncio
 
 from guests_world import World
 
-from kvorum.guests.migration.departure import until_gone
+from kvorum.operations.migration.departure import until_gone
 
 
 async def create(world: World, storage: str = "shared", extra: str = "") -> None:

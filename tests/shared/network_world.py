@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from ipaddress import ip_interface
 
-from kvorum.node.network import Address, Link
-from kvorum.node.network_steps import Running
-from kvorum.node.network_tools import Tools
+from kvorum.network.kernel import Address, Link
+from kvorum.network.steps import Running
+from kvorum.network.tools import Tools
 
 MAC = "52:54:00:00:00:02"
 HEAD = """\

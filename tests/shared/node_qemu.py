@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests import storage_daemon
-from kvorum.guests.synchronous.graph import MIN_QEMU
+from kvorum.blocks import storage_daemon
 from kvorum.lab.cache import cache_dir, hold
 from kvorum.lab.guest.tools import unpacked_command
+from kvorum.vm.synchronous.graph import MIN_QEMU
 
 _PROGRAMS = ("qemu-system-x86_64", "qemu-storage-daemon")
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from kvorum.core.host_files import HostFiles
 from kvorum.interface import Context, Identity, Services
-from kvorum.node.host_files import HostFiles
-from kvorum.node.network_apply import NetworkChange
-from kvorum.node.network_host import NetworkHost
-from kvorum.node.network_rollback import Reachability
+from kvorum.network.apply import NetworkChange
+from kvorum.network.host import NetworkHost
+from kvorum.network.rollback import Reachability
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.memory import MemoryStore

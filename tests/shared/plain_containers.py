@@ -18,10 +18,10 @@ import pytest
 from container_files import make_tree
 from three_nodes import ThreeNodes
 
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.runner import ContainerRunner
-from kvorum.guests.container.volumes import ContainerVolumes, Mounted
-from kvorum.guests.lifecycle import next_start
+from kvorum.container.volumes import ContainerVolumes, Mounted
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.lifecycle import next_start
+from kvorum.lifecycle.container_runner import ContainerRunner
 
 needs_mounts = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("nbdfuse"),

@@ -8,7 +8,7 @@ from pathlib import Path
 from three_nodes import ThreeNodes
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replica import Point, Replica

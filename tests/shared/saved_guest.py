@@ -16,8 +16,8 @@ from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.notice import Result
 from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.guests.restoring import RestoreOptions
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.restoring import RestoreOptions
 
 MIB = 1 << 20
 

@@ -15,8 +15,8 @@ from built import only_tasks_in_pvedaemon
 from pydantic import Field
 
 from kvorum.access import Authentication, GeneratedPassword
-from kvorum.cluster.certificates import make_rsa
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.keys.certificates import make_rsa
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import Conflict, HandledBy, PermissionDenied
 from kvorum.core.paths import Paths
 from kvorum.interface import (

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
 
 BASE = "dc=example,dc=com"
 ADMIN = f"cn=admin,{BASE}"

@@ -12,8 +12,9 @@ import fake_subvolumes
 import fake_zfs
 from three_nodes import Task, ThreeNodes, until
 
-from kvorum.guests import GuestManager, config_path
-from kvorum.guests.snapshots import tree
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.registry import config_path
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.target import Receiver

@@ -22,9 +22,8 @@ from write_witness import Witness
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import NoQuorum
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
-from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.interface import Identity
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record
 from kvorum.replication.jobs.freshness import Freshness
@@ -32,6 +31,7 @@ from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.target import Receiver
+from kvorum.vm.synchronous.server import ReplicaServer
 
 JOB = "100-0"
 KEYS = ("scsi0", "scsi1")

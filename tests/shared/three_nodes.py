@@ -42,6 +42,8 @@ from skips import require_qemu
 from stream_server import unix_server
 
 import kvorum
+from kvorum.container.volumes import mounts
+from kvorum.container.volumes.model import Record
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import DeadlineExceeded, HandledBy, KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import (
@@ -53,29 +55,27 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.guests import GuestManager, owners
-from kvorum.guests.container.volumes import mounts
-from kvorum.guests.container.volumes.model import Record
-from kvorum.guests.qemu.process import start_time
-from kvorum.guests.registry import missing_folders
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.commandline import NodeFacts
-from kvorum.ha import reports
-from kvorum.ha.changes import read_status
+from kvorum.guests.registry import missing_folders, owners
+from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.daemons import agent, watchdog_devices
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import sid_in
-from kvorum.ha.sentences import sentence
-from kvorum.ha.timing import Timing
+from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status import reports
 from kvorum.interface import Identity, Page, Peers, Where, plain, to_json
 from kvorum.interface.router import Route
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.qemu.process import start_time
 from kvorum.server.peers import form_fields
 from kvorum.store import Expect, File, Member, Membership, Operation, Write
 from kvorum.store.memory import MemoryStore
 from kvorum.systemd.descriptors import DescriptorStore
 from kvorum.tasks import TaskRunner
+from kvorum.vm.machine.commandline import NodeFacts
 
 log = logging.getLogger(__name__)
 S = TypeVar("S")

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from dummy_packages import PrivateSystem, Repository
 from three_nodes import NAMES, ThreeNodes, until
 
-from kvorum.guests.lifecycle.host_boot import HostGuests
+from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.node.services import ServiceControl
 from kvorum.rolling import driver, stored
 from kvorum.rolling.local import Host, LocalNode

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from ha_shapes import AGENTS, DEVICE, FAST, FIVE, THREE
 
-from kvorum.ha import crm
-from kvorum.ha.ballots import Ballot, Ballots
-from kvorum.ha.fencing import Judge
-from kvorum.ha.liveness import Liveness
-from kvorum.ha.orders import MaintenanceOrder
+from kvorum.ha.fencing.ballots import Ballot, Ballots
+from kvorum.ha.fencing.fencer import Judge
+from kvorum.ha.fencing.liveness import Liveness
+from kvorum.ha.manager import crm
+from kvorum.ha.manager.orders import MaintenanceOrder
 from kvorum.ha.simulate import host
 from kvorum.ha.simulate.walk import Shape, Violation, World
 

@@ -19,7 +19,7 @@ from itertools import combinations
 import pytest
 from depth import SOAK
 
-from kvorum.cluster.config_rollback import (
+from kvorum.cluster.config.rollback import (
     ROLLBACK_AFTER_S,
     CorosyncState,
     Trial,

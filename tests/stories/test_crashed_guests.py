@@ -8,7 +8,8 @@ import signal
 from chat_services import chat_services
 from three_nodes import ThreeNodes, until
 
-from kvorum.guests import GuestManager, read_records
+from kvorum.guests.status.statistics import read_records
+from kvorum.lifecycle.manager import GuestManager
 
 
 async def kill(cluster: ThreeNodes, vmid: int) -> None:

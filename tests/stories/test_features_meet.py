@@ -6,7 +6,7 @@ import pytest
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import PermissionDenied, Unreachable
-from kvorum.guests.fit import offers
+from kvorum.placement import offers
 
 LOCAL = "local:0.01,format=qcow2"
 

@@ -11,7 +11,7 @@ from three_nodes import ThreeNodes, until
 from kvorum.cluster.leave.refusals import _guests_refusal
 from kvorum.cluster.methods.leaving import _leaver
 from kvorum.core.errors import KvorumError
-from kvorum.ha import reports
+from kvorum.ha.status import reports
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.transfer import announcement
 

@@ -9,10 +9,11 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import config_path
-from kvorum.ha import gap_watch, reports
-from kvorum.ha.changes import read_status
-from kvorum.ha.prospects import Prospects
+from kvorum.guests.registry import config_path
+from kvorum.ha.outlook import gap_watch
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status import reports
 from kvorum.interface import Identity
 from kvorum.server.peers import form_fields
 from kvorum.store import ClusterLog

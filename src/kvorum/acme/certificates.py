@@ -24,7 +24,7 @@ from cryptography.x509.oid import NameOID
 from kvorum.acme import accounts, dns_challenge, http_challenge, request
 from kvorum.acme.authority import Authority, connected, new_key
 from kvorum.acme.renewal import Attempt, Installed
-from kvorum.cluster.page_certificate import OWN
+from kvorum.cluster.keys.page_certificate import OWN
 from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError

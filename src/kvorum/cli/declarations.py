@@ -26,7 +26,7 @@ from kvorum.interface import Command, Method, NodeOnly, declared
 from kvorum.interface.openapi import directories
 
 _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
-_TYPES_OF_GUESTS = ("guests.container", "guests.vm")
+_TYPES_OF_GUESTS = ("operations.container", "operations.vm")
 _SKIPPED_PACKAGES = frozenset(("cli", "lab"))
 
 

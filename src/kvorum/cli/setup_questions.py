@@ -9,9 +9,9 @@ from typing import TypeVar
 
 from kvorum.cli.ask import Read, require_yes
 from kvorum.cli.failures import CallRefused
-from kvorum.cluster.join_token import PREFIX
+from kvorum.cluster.join.join_token import PREFIX
 from kvorum.core.errors import KvorumError
-from kvorum.node.network_bridge import DEFAULT_BRIDGE
+from kvorum.network.bridge import DEFAULT_BRIDGE
 from kvorum.node.setup.answers import Answers, ClusterAnswers
 from kvorum.node.setup.plan import check_password, describe, plan
 from kvorum.node.setup.proposal import Proposal

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from kvorum.core.first_use import lazy_getattr
 
 if TYPE_CHECKING:
-    from kvorum.cluster.certificates import fingerprint
-    from kvorum.cluster.node_files import (
+    from kvorum.cluster.keys.certificates import fingerprint
+    from kvorum.cluster.keys.node_files import (
         default_address,
         ensure_node_files,
         local_addresses,
@@ -34,8 +34,8 @@ __all__ = [
 __getattr__ = lazy_getattr(
     __name__,
     {
-        "certificates": "fingerprint",
-        "node_files": "default_address ensure_node_files local_addresses node_fingerprint",
+        "keys.certificates": "fingerprint",
+        "keys.node_files": "default_address ensure_node_files local_addresses node_fingerprint",
         "quorum": "Explanation Voter explain",
         "status": "nodes_text status_text",
     },

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import psutil
 
-from kvorum.cluster.admission import HostFacts
-from kvorum.cluster.node_files import default_address, local_addresses
+from kvorum.cluster.join.admission import HostFacts
+from kvorum.cluster.keys.node_files import default_address, local_addresses
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths

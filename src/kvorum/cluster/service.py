@@ -9,21 +9,21 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 
-from kvorum.cluster.borrowed_votes import BorrowedVotes
-from kvorum.cluster.config_sync import CorosyncConfiguration
-from kvorum.cluster.create_join import Cluster, recover
+from kvorum.cluster.config.sync import CorosyncConfiguration
+from kvorum.cluster.join.create_join import Cluster, recover
+from kvorum.cluster.join.withdrawal import Withdrawal
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.returned import watch_for_removal
 from kvorum.cluster.leave.steps import recover_leave
 from kvorum.cluster.links.changer import Relinker
-from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.qdevice.changer import Changer
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.qdevice.recovery import recover as recover_device
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
+from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.watch.watcher import Watcher
-from kvorum.cluster.withdrawal import Withdrawal
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -139,7 +139,7 @@ async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]
 
 
 async def _send_withdrawal(withdrawal: Withdrawal) -> None:
-    from kvorum.cluster.peer import JournaledPeer  # loads aiohttp, which is rarely needed
+    from kvorum.cluster.join.peer import JournaledPeer  # loads aiohttp, which is rarely needed
 
     await JournaledPeer(withdrawal.node, asdict(withdrawal)).withdraw()
 

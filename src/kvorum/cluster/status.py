@@ -130,13 +130,13 @@ def _read_view_or_explain() -> ClusterView:
 
 
 def _manual_edit_advice(version: int) -> str:
-    from kvorum.cluster.exclusion import manual_edit_advice
+    from kvorum.cluster.votes.exclusion import manual_edit_advice
 
     return manual_edit_advice(Paths.system(), version)
 
 
 def _missing_address() -> str:
-    from kvorum.cluster.exclusion import missing_address
+    from kvorum.cluster.votes.exclusion import missing_address
 
     return missing_address(Paths.system(), socket.gethostname().partition(".")[0])
 
@@ -415,7 +415,7 @@ def _require_cluster() -> None:
         raise KvorumError(
             "Error: Corosync config '/etc/pve/corosync.conf' does not exist - is this node part of a cluster?"
         )
-    from kvorum.cluster.exclusion import removal
+    from kvorum.cluster.votes.exclusion import removal
 
     if reason := removal(Paths.system()):
         raise KvorumError(reason)

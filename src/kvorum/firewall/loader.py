@@ -24,6 +24,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.firewall import connections, needs, nft, stored
@@ -35,9 +36,8 @@ from kvorum.firewall.packet_log import PacketLog
 from kvorum.firewall.parse import parse_cluster
 from kvorum.firewall.plan import Compiler, Plan, running_ports
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.errors import GuestError
-from kvorum.guests.network.filter import Port
 from kvorum.interface import Peers
+from kvorum.network.links.filter import Port
 from kvorum.store import Edit, Store
 
 log = logging.getLogger(__name__)

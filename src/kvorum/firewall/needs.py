@@ -15,7 +15,7 @@ from pathlib import Path
 import psutil
 
 from kvorum.access.files import domains_cfg
-from kvorum.cluster import join_token
+from kvorum.cluster.join import join_token
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
@@ -25,8 +25,8 @@ from kvorum.firewall.chains import Needs, ports
 from kvorum.firewall.model import TCP, UDP, Service, Span
 from kvorum.firewall.steps import single
 from kvorum.firewall.values import merged, network
-from kvorum.guests.migration.transport import cluster_transport
-from kvorum.ha import config as ha_config
+from kvorum.ha.settings import config as ha_config
+from kvorum.operations.migration.transport import cluster_transport
 from kvorum.storage import config as storage_config
 from kvorum.storage.kinds.rbd.settings import monitors
 from kvorum.store import Edit, Store

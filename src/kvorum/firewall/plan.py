@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from kvorum.container.lxc.cards import port as container_port
 from kvorum.core.memo import MemoEach
 from kvorum.firewall import nft
 from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
@@ -15,11 +16,10 @@ from kvorum.firewall.last_good import Files
 from kvorum.firewall.model import ClusterFirewall, Direction, GuestFirewall, HostFirewall, LogLevel
 from kvorum.firewall.steps import Chain, single
 from kvorum.guests.config import GuestConfig, Nic
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.lxc.cards import port as container_port
-from kvorum.guests.network.filter import Port
-from kvorum.guests.network.tap import tap_port
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.network.links.filter import Port
+from kvorum.network.links.tap import tap_port
 
 _INTERFACE = re.compile(r"(?:tap|veth)([0-9]+)i([0-9]+)")
 _Inputs = tuple[ClusterFirewall, HostFirewall, GuestFirewall, Card]

@@ -11,6 +11,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
@@ -18,7 +19,6 @@ from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.pending import SECTION
 from kvorum.guests.config.references import VolumeReference, volume_references
 from kvorum.guests.configs import parse_config
-from kvorum.guests.errors import GuestError
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claim, Claimant, Strength, names_in

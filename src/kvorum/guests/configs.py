@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.vm_config import VmConfig
 
 CLASSES: Mapping[GuestType, type[GuestConfig]] = {
     GuestType.VM: VmConfig,

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core.errors import Failure
-from kvorum.guests.errors import GuestError
+from kvorum.core.guest_errors import GuestError
 
 
 class Obstacle(msgspec.Struct, frozen=True):

@@ -12,18 +12,17 @@ from collections.abc import Collection, Mapping, Sequence
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError, PermissionDenied
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
-from kvorum.guests import disk_ids, firewall
+from kvorum.guests import disk_ids, firewall, windows_passwords
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm import windows_passwords
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.windows_passwords import Passwords
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.windows_passwords import Passwords
 from kvorum.storage import identities, names
 from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest

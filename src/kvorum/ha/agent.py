@@ -10,7 +10,7 @@ record with the guests that really run on its node (``running``). It calls ``pla
 guest changes.
 
 The LRM starts a guest only while it holds a lease, which is the time-limited right to run guests
-(``kvorum.ha.lease``).
+(``kvorum.ha.fencing.lease``).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from kvorum.ha.manager import IN_TRANSITION
+from kvorum.ha.manager.decisions import IN_TRANSITION
 from kvorum.ha.model import MOVING, ManagerStatus, Mode, NodeState, Resource, Result, State, Status
 
 _IDLE_STATES = frozenset({State.STOPPED, State.FREEZE, State.ERROR, State.REQUEST_START})

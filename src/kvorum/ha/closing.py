@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from kvorum.core.errors import Conflict
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import Registry
-from kvorum.ha.ballots import Ballot, Ballots
+from kvorum.ha.fencing.ballots import Ballot, Ballots
 from kvorum.store import Store
 
 CLUSTER_KEY, NODE_KEY = "cluster-shutdown", "node-shutdown"

@@ -11,13 +11,16 @@ from kvorum.core.entry_checks import Named
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import lines
 from kvorum.core.sections import Section, SectionFile
-from kvorum.ha import checks, closing, config, failures, status_file
-from kvorum.ha.changes import COMMANDS
-from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
+from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, records, waivers
 from kvorum.ha.daemons.fence_agents import secret_path
+from kvorum.ha.manager import status_file
+from kvorum.ha.manager.orders import MaintenanceOrder, OffOrder, RecoveredOrder, ResourceOrder, parse_order
 from kvorum.ha.model import Move, sid_of
-from kvorum.ha.orders import MaintenanceOrder, OffOrder, RecoveredOrder, ResourceOrder, parse_order
+from kvorum.ha.settings import checks, config
+from kvorum.ha.settings.changes import COMMANDS
+from kvorum.ha.settings.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
+from kvorum.ha.status import failures
 from kvorum.store.cluster_files import (
     ClusterFile,
     Listed,

@@ -145,7 +145,7 @@ NOTHING = Usage()
 
 @dataclass(frozen=True, slots=True)
 class Fit:
-    """How well a guest fits the other nodes, as ``guests.fit`` judges it. Unknown facts are left out."""
+    """How well a guest fits the other nodes, as ``placement`` judges it. Unknown facts are left out."""
 
     obstacles: Mapping[str, str] = field(default_factory=dict)
     """The nodes on which the guest can't start, each with a sentence that says why."""

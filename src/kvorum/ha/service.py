@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.ha.failures import FailureHistory
-from kvorum.ha.gap_watch import GapWatch
+from kvorum.ha.outlook.gap_watch import GapWatch
+from kvorum.ha.status.failures import FailureHistory
 
 
 @asynccontextmanager

@@ -6,7 +6,7 @@ no device there, so that nodes with an older version of Kvorum emulate too.
 
 from __future__ import annotations
 
-from kvorum.guests.qemu import kvm_host
+from kvorum.qemu import kvm_host
 
 DEVICE = str(kvm_host.DEVICE)
 

@@ -24,11 +24,11 @@ from types import TracebackType
 from typing import IO, Any, Self
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.errors import AgentAbsent, GuestError
-from kvorum.guests.vm.machine.agent import DEADLINE_S, AgentChannel
+from kvorum.core.guest_errors import AgentAbsent, GuestError
 from kvorum.lab import vm_image
 from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.vm_image import VmImage
+from kvorum.vm.machine.agent import DEADLINE_S, AgentChannel
 
 PROGRAM = "qemu-system-x86_64"
 PYTHON = "/usr/lib/kvorum/bin/python"

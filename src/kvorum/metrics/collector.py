@@ -14,13 +14,14 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
-from kvorum.cluster.current import configuration_of, present_shape, stored_shape
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.quorum import Shape, explain
+from kvorum.cluster.votes.current import configuration_of, present_shape, stored_shape
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.memo import Memo
-from kvorum.guests import GuestRecord, owners
-from kvorum.guests import read_records as read_guests
+from kvorum.guests.registry import owners
+from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.status.statistics import read_records as read_guests
 from kvorum.metrics import catalog, host, tables
 from kvorum.metrics.catalog import Reading, Table
 from kvorum.metrics.rationed import Rationed

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Literal, TypedDict
 
-from kvorum.guests import GuestRecord
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage import StorageRecord
 

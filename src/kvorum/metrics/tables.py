@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests import GuestRecord
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.metrics import catalog
 from kvorum.metrics.catalog import Row, Table
 from kvorum.node.record import NodeRecord

@@ -5,25 +5,25 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 
+from kvorum.container.lxc import raw_lines
 from kvorum.core import ids
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import lines
 from kvorum.guests import firewall
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.lxc import raw_lines
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import SUSPENDED
-from kvorum.guests.vm.cloudinit import secured
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.config.layout import moved_in
-from kvorum.guests.vm.machine import layout, substitutes
-from kvorum.guests.vm.machine.commandline import refuse_unsupported
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.vm_config.layout import moved_in
 from kvorum.moving import provenance
 from kvorum.moving.plan import Move, Part
 from kvorum.moving.subvolumes import subvolumes
 from kvorum.storage import StorageConfig
 from kvorum.storage.claims import names_in
 from kvorum.storage.config import FILE as STORAGES
+from kvorum.vm.cloudinit import secured
+from kvorum.vm.machine import layout, substitutes
+from kvorum.vm.machine.commandline import refuse_unsupported
 
 _PATH = re.compile(r"nodes/(?P<node>[^/]+)/(?P<folder>qemu-server|lxc)/(?P<vmid>[1-9][0-9]*)\.conf")
 _WITH_VOLUME = re.compile(

@@ -13,8 +13,8 @@ from kvorum.backup.jobs import JOB_TYPE, checks
 from kvorum.core.entry_checks import words
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
-from kvorum.ha import config as ha
 from kvorum.ha.model import sid_of, vmid_of
+from kvorum.ha.settings import config as ha
 from kvorum.moving.plan import Move, Part, free_name, joined, renamed
 from kvorum.replication.jobs import config as replication
 from kvorum.tasks import scheduler

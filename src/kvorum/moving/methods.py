@@ -10,11 +10,7 @@ from pydantic import Field
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import MOVING_IN
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.lifecycle.next_start import with_instance_id
-from kvorum.guests.parameters import ContainerPath
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
     Command,
@@ -28,11 +24,15 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.next_start import with_instance_id
 from kvorum.moving import adoption, archive, hold, snippets
 from kvorum.moving.archive import Archive
 from kvorum.moving.before_move import Saved
 from kvorum.moving.plan import Move, Part
 from kvorum.moving.subvolumes import Conversion
+from kvorum.operations.parameters import ContainerPath
+from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.cluster_files import ClusterFiles

@@ -9,14 +9,14 @@ from kvorum.acme import transfer as acme
 from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import Section, SectionFile
-from kvorum.guests.vm.config import cpu_models
-from kvorum.guests.vm.passthrough import mappings, removed
+from kvorum.guests.vm_config import cpu_models
 from kvorum.metrics import configuration as metrics
 from kvorum.moving.plan import Move, Part
 from kvorum.node import acme_domains, datacenter, node_config
 from kvorum.notifications import configuration as notifications
 from kvorum.notifications import wording
 from kvorum.store.cluster_files import ClusterFiles
+from kvorum.vm.passthrough import mappings, removed
 
 _CLUSTER_OPTIONS = (
     "bwlimit", "consent-text", "console", "crs", "email_from", "ha", "keyboard", "language", "mac_prefix",

@@ -11,18 +11,19 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.container import inside
+from kvorum.container.volumes import ContainerVolumes
+from kvorum.container.volumes.model import is_shifted
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestError, GuestManager
 from kvorum.guests.config.devices import render_size
-from kvorum.guests.container import inside
-from kvorum.guests.container.config import ContainerConfig, Mount
-from kvorum.guests.container.config.mounts import ROOT
-from kvorum.guests.container.volumes import ContainerVolumes
-from kvorum.guests.container.volumes.model import is_shifted
+from kvorum.guests.container_config import ContainerConfig, Mount
+from kvorum.guests.container_config.mounts import ROOT
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Context, TaskLog
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.moving.before_move import size_of
+from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages, names
 from kvorum.storage.host import mount_table
 from kvorum.storage.kinds.directory.storage import DirectoryStorage

@@ -15,14 +15,13 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import named
-from kvorum.guests import owners
 from kvorum.guests.config.values import Startup
 from kvorum.guests.configs import parse_config
-from kvorum.guests.lifecycle.start_order import backwards
-from kvorum.guests.registry import config_file, containers
+from kvorum.guests.registry import config_file, containers, owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing
 from kvorum.interface import Peers, TaskLog
+from kvorum.lifecycle.start_order import backwards
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.store import Store

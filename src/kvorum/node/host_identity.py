@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from kvorum.core.errors import KvorumError
-from kvorum.node.host_files import HostFiles
+from kvorum.core.host_files import HostFiles
 from kvorum.storage.host.probe import Probe
 
 LOOKUP_S = 5.0

@@ -8,18 +8,18 @@ from collections.abc import Collection, Iterator, Mapping
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.host_files import HostFiles
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests import Registry
-from kvorum.node.host_files import HostFiles
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Link, is_guest_interface
-from kvorum.node.network_apply import CURRENT, NetworkChange
-from kvorum.node.network_host import NetworkHost
-from kvorum.node.network_rules import member_devices, options_of
-from kvorum.node.network_sources import with_sourced
-from kvorum.node.network_steps import Running
-from kvorum.node.network_taps import has_tag
-from kvorum.node.network_tools import Tools, lacks
+from kvorum.guests.registry import Registry
+from kvorum.network.apply import CURRENT, NetworkChange
+from kvorum.network.host import NetworkHost
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.kernel import Link, is_guest_interface
+from kvorum.network.rules import member_devices, options_of
+from kvorum.network.sources import with_sourced
+from kvorum.network.steps import Running
+from kvorum.network.taps import has_tag
+from kvorum.network.tools import Tools, lacks
 
 CHECK = "network"
 

@@ -19,13 +19,13 @@ from kvorum.access import Pool, UserConfig
 from kvorum.access.files import user_cfg
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
-from kvorum.guests import GuestRecord, owners
-from kvorum.guests.lifecycle.stray_qemus import KEY as STRAYS
+from kvorum.guests.registry import owners
 from kvorum.guests.status.labels import configured_labels
 from kvorum.guests.status.statistics import KEY as GUESTS
-from kvorum.guests.status.statistics import decode_records
-from kvorum.ha.managed import GuestStates
+from kvorum.guests.status.statistics import GuestRecord, decode_records
+from kvorum.ha.requests.managed import GuestStates
 from kvorum.interface import plain, to_json
+from kvorum.lifecycle.stray_qemus import KEY as STRAYS
 from kvorum.node import record, resources
 from kvorum.node.pools import pool_of_guest
 from kvorum.node.record import NodeRecord

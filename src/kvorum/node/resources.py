@@ -19,7 +19,7 @@ from msgspec import UNSET, UnsetType
 
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VMID_MIN
-from kvorum.guests import GuestRecord
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage import StorageEntry, StorageRecord
 from kvorum.store import Membership

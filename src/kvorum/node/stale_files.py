@@ -11,7 +11,7 @@ from collections.abc import Container, Iterator
 from pathlib import Path
 
 from kvorum.core.paths import Paths
-from kvorum.guests import GuestManager
+from kvorum.lifecycle.manager import GuestManager
 
 INTERVAL_S = 3600.0
 GUEST_LOG_S = 86400.0

@@ -8,8 +8,8 @@ import time
 from collections.abc import Awaitable, Callable
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.guests import GuestManager
 from kvorum.guests.status.crashes import CrashRecord
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications.conditions import INTERVAL_S
 from kvorum.notifications.model import Event
 

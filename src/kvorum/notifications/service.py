@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.guests import GuestManager
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications import cluster_state, crashes
 from kvorum.notifications.conditions import INTERVAL_S, Conditions
 from kvorum.notifications.delivery import Deliveries

@@ -8,7 +8,7 @@ from functools import cache
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import owners
+from kvorum.guests.registry import owners
 from kvorum.problems import cluster
 from kvorum.problems.causes import Surroundings
 from kvorum.problems.cluster import Finding

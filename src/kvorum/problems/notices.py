@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from kvorum.core.problems import ObjectType, Problem, Severity
-from kvorum.guests import read_records
+from kvorum.guests.status.statistics import read_records
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
 from kvorum.problems import acknowledgements, report

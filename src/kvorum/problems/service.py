@@ -12,10 +12,10 @@ from functools import partial
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
+from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
-from kvorum.guests import GuestManager
-from kvorum.node.host_files import HostFiles
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.problems import acknowledgements, report
 from kvorum.problems.causes import by_cause
 from kvorum.problems.checks import (

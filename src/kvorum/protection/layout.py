@@ -7,7 +7,7 @@ from typing import NamedTuple
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.container.config import ContainerConfig
+from kvorum.guests.container_config import ContainerConfig
 
 
 class Layout(NamedTuple):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests import owners
+from kvorum.guests.registry import owners
 from kvorum.protection.verdict import Code
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.store import Store

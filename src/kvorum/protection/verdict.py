@@ -21,7 +21,7 @@ import msgspec
 from kvorum.backup.jobs.overdue import BackupState, overdue_at
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
-from kvorum.ha.node_loss import Consequence
+from kvorum.ha.outlook.node_loss import Consequence
 from kvorum.protection.backup_lists import Entry, Place, Silence, Stock
 from kvorum.protection.layout import Layout
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable

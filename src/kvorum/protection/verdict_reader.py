@@ -22,12 +22,12 @@ from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import version_key
 from kvorum.core.memo import Memo, MemoEach
-from kvorum.guests import owners
 from kvorum.guests.configs import parse_config
-from kvorum.ha.admission import Outlook
+from kvorum.guests.registry import owners
 from kvorum.ha.model import Request, vmid_of
-from kvorum.ha.node_loss import Situation, node_loss, survivors
-from kvorum.ha.prospects import Prospects
+from kvorum.ha.outlook.admission import Outlook
+from kvorum.ha.outlook.node_loss import Situation, node_loss, survivors
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import Nodes, Published, Stock
 from kvorum.protection.layout import Layout, layout_of

@@ -14,8 +14,8 @@ import time
 
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.waiting import until_first
-from kvorum.ha.changes import COMMANDS
-from kvorum.ha.orders import MaintenanceOrder, render_order
+from kvorum.ha.manager.orders import MaintenanceOrder, render_order
+from kvorum.ha.settings.changes import COMMANDS
 from kvorum.rolling import stored
 from kvorum.rolling.record import FILE, Record, encode
 from kvorum.rolling.steps import Outcome, needs_driver, step, without_facts

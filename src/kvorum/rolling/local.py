@@ -9,14 +9,14 @@ from pathlib import Path
 
 import psutil
 
-from kvorum.cluster.current import configuration_of, present_shape
+from kvorum.cluster.votes.current import configuration_of, present_shape
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import GuestManager
-from kvorum.guests.fit.model import local_disks
-from kvorum.guests.migration.fit import verdicts
+from kvorum.guests.fit import local_disks
 from kvorum.ha.closing import Closing
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.node.services import HA, ServiceControl
+from kvorum.operations.migration.fit import verdicts
 from kvorum.rolling.facts import GuestReport, NodeReport
 from kvorum.rolling.packages import NodePackages
 from kvorum.storage import Storages, statistics

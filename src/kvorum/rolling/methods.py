@@ -14,7 +14,7 @@ from pydantic import Field
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.core.features import CLUSTER_UPDATES
-from kvorum.guests import owners
+from kvorum.guests.registry import owners
 from kvorum.interface import (
     Boolean,
     Command,

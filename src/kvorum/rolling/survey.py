@@ -8,12 +8,10 @@ from collections.abc import Collection, Iterator
 
 import msgspec
 
-from kvorum.cluster.current import present_shape
 from kvorum.cluster.quorum import Shape, Voter
+from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import KvorumError
-from kvorum.ha import changes, closing, config, reports
-from kvorum.ha.admission import Outlook
-from kvorum.ha.managed import is_ha_managed
+from kvorum.ha import closing
 from kvorum.ha.model import (
     MOVE_ATTEMPTS,
     MOVING,
@@ -26,7 +24,11 @@ from kvorum.ha.model import (
     names_other_type,
     vmid_of,
 )
-from kvorum.ha.prospects import Prospects
+from kvorum.ha.outlook.admission import Outlook
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.requests.managed import is_ha_managed
+from kvorum.ha.settings import changes, config
+from kvorum.ha.status import reports
 from kvorum.interface import Peers
 from kvorum.rolling.facts import Cluster, Ha, HaGuest, NodeReport
 from kvorum.storage import Storages

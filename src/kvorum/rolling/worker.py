@@ -11,10 +11,10 @@ import asyncio
 import logging
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.lifecycle import power
-from kvorum.guests.migration.migrations import MigrationRequest, Migrations
+from kvorum.lifecycle import power
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.rolling import control, stored
 from kvorum.rolling.local import LocalNode
 from kvorum.rolling.record import Action, Order, Record, Result

@@ -47,14 +47,12 @@ from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.cluster import service as cluster_service
-from kvorum.cluster import set_aside_files
-from kvorum.cluster.borrowed_votes import BorrowedVotes
-from kvorum.cluster.config_followed import wait_until_applied
-from kvorum.cluster.config_sync import CorosyncConfiguration
-from kvorum.cluster.create_join import Cluster, cluster_on
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.config.local_corosync import running_version
+from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.fencing import Fencing
+from kvorum.cluster.join.create_join import Cluster, cluster_on
 from kvorum.cluster.links.changer import Relinker
-from kvorum.cluster.local_corosync import running_version
 from kvorum.cluster.qdevice.changer import Changer
 from kvorum.cluster.qdevice.corosync import CorosyncVote
 from kvorum.cluster.qdevice.follower import DeviceFollower
@@ -62,10 +60,18 @@ from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import Journal
+from kvorum.cluster.votes import set_aside_files
+from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.watch.watcher import Watcher
+from kvorum.container.mounted import MountedContainers
+from kvorum.container.templates.catalogue import Catalogue
+from kvorum.container.volumes import ContainerVolumes
+from kvorum.container.volumes import problems as volume_problems
+from kvorum.container.volumes.views import Views
 from kvorum.core import durable
 from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
+from kvorum.core.host_files import HostFiles
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
@@ -74,90 +80,52 @@ from kvorum.firewall import load_problems
 from kvorum.firewall import loader as firewall_loader
 from kvorum.firewall import upkeep as firewall_upkeep
 from kvorum.firewall.kernel import Kernel
-from kvorum.guests import disk_failures, start_problems
-from kvorum.guests import service as guests_service
 from kvorum.guests.claims import ConfigurationClaims
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.clone.template import Templates
-from kvorum.guests.container.mounted import MountedContainers
-from kvorum.guests.container.restore import BlockBackups, RemoteBackups
-from kvorum.guests.container.runner import ContainerRunner
-from kvorum.guests.container.templates.catalogue import Catalogue
-from kvorum.guests.container.volumes import ContainerVolumes
-from kvorum.guests.container.volumes import problems as volume_problems
-from kvorum.guests.container.volumes.views import Views
-from kvorum.guests.destroy import Removal
-from kvorum.guests.disk_failures import DiskFailures
-from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.gate import Participant
-from kvorum.guests.leftovers import Keeper, Leftovers
-from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.lifecycle.stray_qemus import StrayQemus
-from kvorum.guests.migration.copies import Copies
-from kvorum.guests.migration.migrations import Migrations
-from kvorum.guests.migration.recovery import stopped_finisher
-from kvorum.guests.migration.restarts import Restarts
-from kvorum.guests.migration.session import IncomingClaims
-from kvorum.guests.migration.source import Services as MigrationServices
-from kvorum.guests.migration.target import Arrivals, Incoming
-from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.point_in_time.operations import TrackedOperations
-from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.registry import Registry
-from kvorum.guests.restoring import Restoring
 from kvorum.guests.running import Runner as GuestRunner
-from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.status import crashes
-from kvorum.guests.tracking.tracker import Tracker
-from kvorum.guests.vm import device_problems, emulation, paused
-from kvorum.guests.vm.change import Changes
-from kvorum.guests.vm.config import VmConfig, cpu_models
-from kvorum.guests.vm.console import SerialPorts
-from kvorum.guests.vm.console.spice import SpiceSessions
-from kvorum.guests.vm.efi_disks import EfiDisks
-from kvorum.guests.vm.found_running import FoundRunning
-from kvorum.guests.vm.hibernate.hibernation import Hibernator
-from kvorum.guests.vm.images.downloads import Downloads
-from kvorum.guests.vm.images.launch import Launcher
-from kvorum.guests.vm.importing.imports import Imports
-from kvorum.guests.vm.importing.partial import PartialCopies, PartialCopyClaims
-from kvorum.guests.vm.late_removals import LateRemovals
-from kvorum.guests.vm.machine.starter import QemuStarter
-from kvorum.guests.vm.passthrough.host_devices import HostDevices
-from kvorum.guests.vm.runner import VmRunner
-from kvorum.guests.vm.tpm_states import TpmStates
-from kvorum.guests.volumes.unfinished import DepartureClaims, ReassignmentClaims, Unfinished
-from kvorum.ha import notices as ha_notices
-from kvorum.ha import problems as ha_problems
-from kvorum.ha import replica_age
+from kvorum.guests.vm_config import VmConfig, cpu_models
 from kvorum.ha import service as ha_service
 from kvorum.ha.closing import Closing, waits_to_go_off
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.ha.failures import FailureHistory
-from kvorum.ha.followers import Followers
-from kvorum.ha.gap_watch import GapWatch
-from kvorum.ha.managed import ManagedGuests
-from kvorum.ha.prospects import Prospects
-from kvorum.ha.protection import Gaps
-from kvorum.ha.rescues import Rescues
+from kvorum.ha.outlook import replica_age
+from kvorum.ha.outlook.gap_watch import GapWatch
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.outlook.protection import Gaps
+from kvorum.ha.requests.followers import Followers
+from kvorum.ha.requests.managed import ManagedGuests
+from kvorum.ha.status import notices as ha_notices
+from kvorum.ha.status import problems as ha_problems
+from kvorum.ha.status.failures import FailureHistory
+from kvorum.ha.status.rescues import Rescues
 from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services, TaskLog
+from kvorum.lifecycle import disk_failures, start_problems
+from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.lifecycle.disk_failures import DiskFailures
+from kvorum.lifecycle.host_boot import HostGuests
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.stray_qemus import StrayQemus
+from kvorum.lifecycle.vm import device_problems, emulation, paused
+from kvorum.lifecycle.vm.console import SerialPorts
+from kvorum.lifecycle.vm.console.spice import SpiceSessions
+from kvorum.lifecycle.vm.runner import VmRunner
 from kvorum.metrics import exporter as metrics_exporter
 from kvorum.metrics.collector import Collector
 from kvorum.moving import hold as moving_hold
-from kvorum.node import edited_files, free_ids, network_probe, network_problems, realm_sync, stale_files
+from kvorum.network import probe as network_probe
+from kvorum.network.apply import NetworkChange
+from kvorum.network.host import NetworkHost
+from kvorum.node import edited_files, free_ids, network_problems, realm_sync, stale_files
 from kvorum.node import service as node_service
 from kvorum.node.disks import changes as disk_changes
 from kvorum.node.disks import health as disk_health
 from kvorum.node.disks.tools import Tools
 from kvorum.node.facts import Sampler
 from kvorum.node.history import Databases, Recorder
-from kvorum.node.host_files import HostFiles
-from kvorum.node.network_apply import NetworkChange
-from kvorum.node.network_host import NetworkHost
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.node.services import ServiceControl
 from kvorum.node.setup import survey as setup_survey
@@ -174,6 +142,35 @@ from kvorum.notifications.problems import undelivered
 from kvorum.notifications.root_mail.spool import RootMail
 from kvorum.notifications.senders import Senders
 from kvorum.notifications.states import TargetStates
+from kvorum.operations import service as guests_service
+from kvorum.operations.clone.clone import Clones
+from kvorum.operations.clone.template import Templates
+from kvorum.operations.container.restore import BlockBackups, RemoteBackups
+from kvorum.operations.destroy import Removal
+from kvorum.operations.disk_move.reconcile import DiskReconciler
+from kvorum.operations.leftovers import Keeper, Leftovers
+from kvorum.operations.migration.copies import Copies
+from kvorum.operations.migration.migrations import Migrations
+from kvorum.operations.migration.recovery import stopped_finisher
+from kvorum.operations.migration.restarts import Restarts
+from kvorum.operations.migration.session import IncomingClaims
+from kvorum.operations.migration.source import Services as MigrationServices
+from kvorum.operations.migration.target import Arrivals, Incoming
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.point_in_time.operations import TrackedOperations
+from kvorum.operations.restoring import Restoring
+from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.operations.vm.change import Changes
+from kvorum.operations.vm.efi_disks import EfiDisks
+from kvorum.operations.vm.found_running import FoundRunning
+from kvorum.operations.vm.hibernate.hibernation import Hibernator
+from kvorum.operations.vm.images.downloads import Downloads
+from kvorum.operations.vm.images.launch import Launcher
+from kvorum.operations.vm.importing.imports import Imports
+from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopyClaims
+from kvorum.operations.vm.late_removals import LateRemovals
+from kvorum.operations.volumes.tpm_states import TpmStates
+from kvorum.operations.volumes.unfinished import DepartureClaims, ReassignmentClaims, Unfinished
 from kvorum.problems import notices as problem_notices
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
@@ -182,6 +179,8 @@ from kvorum.protection import problems as backup_problems
 from kvorum.protection.backup_lister import BackupLister
 from kvorum.protection.setup.steps import Steps
 from kvorum.protection.verdict_reader import Verdicts
+from kvorum.qemu.runtime import RunFiles
+from kvorum.qemu.tracking.tracker import Tracker
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies import problems as copy_problems
 from kvorum.replication.copies.deletion import Deletion
@@ -246,6 +245,8 @@ from kvorum.tasks import TaskRunner
 from kvorum.tasks import service as tasks_service
 from kvorum.tasks.archive import Archive
 from kvorum.tasks.consoles import Consoles
+from kvorum.vm.machine.starter import QemuStarter
+from kvorum.vm.passthrough.host_devices import HostDevices
 
 ROOT = "root@pam"
 Part = AbstractAsyncContextManager[None]

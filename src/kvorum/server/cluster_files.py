@@ -7,13 +7,13 @@ from kvorum.acme import cluster_files as acme
 from kvorum.backup import cluster_files as backup
 from kvorum.cluster import cluster_files as cluster
 from kvorum.firewall import cluster_files as firewall
-from kvorum.guests import cluster_files as guests
 from kvorum.ha import cluster_files as ha
 from kvorum.interface import Services, file_entries
 from kvorum.metrics import cluster_files as metrics
 from kvorum.moving import cluster_files as moving
 from kvorum.node import cluster_files as node
 from kvorum.notifications import cluster_files as notifications
+from kvorum.operations import cluster_files as guests
 from kvorum.problems import cluster_files as problems
 from kvorum.replication import cluster_files as replication
 from kvorum.rolling import cluster_files as rolling

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from kvorum.core.paths import Paths
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
-from kvorum.ha.sentences import sentence
+from kvorum.ha.manager.sentences import sentence
 from kvorum.server.daemon import main
 from kvorum.store import Store
 

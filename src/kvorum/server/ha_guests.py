@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.guests import GuestManager
-from kvorum.guests.disk_failures import DiskFailures
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.lifecycle import power
-from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.guests.migration.departure import until_gone
-from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.registry import SUSPENDED
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.ha.model import FailedDisk
 from kvorum.interface import TaskLog
+from kvorum.lifecycle import power
+from kvorum.lifecycle.disk_failures import DiskFailures
+from kvorum.lifecycle.host_boot import HostGuests
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration.departure import until_gone
+from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.replication.copies.failover_runner import Failovers
 
 STOP_S = 60

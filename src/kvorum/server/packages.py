@@ -8,9 +8,9 @@ import pkgutil
 from kvorum.interface import Method, declared
 
 METHODS = (
-    "access", "tasks", "storage", "guests", "guests.vm", "guests.container", "notifications", "replication",
-    "backup", "cluster", "ha", "node", "rolling", "protection", "problems", "metrics", "moving", "server",
-    "firewall", "acme",
+    "access", "tasks", "storage", "operations", "operations.vm", "operations.container", "notifications",
+    "replication", "backup", "cluster", "ha", "node", "rolling", "protection", "problems", "metrics",
+    "moving", "server", "firewall", "acme",
 )  # fmt: skip
 """The packages that declare methods."""
 

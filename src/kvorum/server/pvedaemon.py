@@ -16,7 +16,7 @@ from kvorum.access import (
     PamRealm,
     Realm,
 )
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import NoQuorum, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.interface import Services

@@ -17,7 +17,7 @@ from kvorum.access import AccessAuthority, Authentication, Keys, PamRealm, PveRe
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.ha.prospects import Prospects
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.interface import Caller, NoAudit, NoTasks, Router, Services
 from kvorum.metrics.collector import Collector
 from kvorum.node.resource_rows import ResourceRows

@@ -4,7 +4,7 @@ Before an allocation, a copy, an upload or a download begins, a record is writte
 record is deleted when the operation succeeds. So a record that remains after a failure or a restart of the
 daemon marks an incomplete volume or file, which is then removed.
 
-This module does not track volumes that are created for a guest's configuration. ``guests.volumes`` tracks
+This module does not track volumes that are created for a guest's configuration. ``operations.volumes`` tracks
 those, and uses the configuration to decide whether to keep them.
 """
 

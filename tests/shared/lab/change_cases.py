@@ -10,7 +10,7 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from kvorum.cluster.create_join import CREATE, JOIN
+from kvorum.cluster.join.create_join import CREATE, JOIN
 from kvorum.cluster.leave.steps import LEAVE
 
 STORE_POINTS = ("before the store has it", "after the store has it")

@@ -91,7 +91,7 @@ class FollowedRing:
 
     def version(self, number: int) -> int:
         """Returns the config_version that the node's Corosync runs, or 0 if it is not running."""
-        from kvorum.cluster.local_corosync import running_version
+        from kvorum.cluster.config.local_corosync import running_version
 
         with self.ring.inside(number):
             return running_version() or 0

@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from kvorum.cluster.config_sync import CorosyncConfiguration
+from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.host import Host
 from kvorum.cluster.links.pending_change import FILE
 from kvorum.cluster.saga import Journal, State

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from lab_cluster import Cluster
 
-from kvorum.ha.timing import Timing
+from kvorum.ha.fencing.timing import Timing
 from kvorum.lab import LabError
 
 VMID = 890

@@ -19,8 +19,8 @@ from urllib.parse import quote
 import three_nodes
 from three_nodes import ThreeNodes, running_cluster, until
 
-from kvorum.guests import GuestManager
-from kvorum.guests.migration import arrival, preparation, transfer
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration import arrival, preparation, transfer
 from kvorum.storage import Storages, space, statistics, stray_ids
 from kvorum.storage import storages as storages_module
 from kvorum.storage.kinds.lvm import group as lvm_group

@@ -24,24 +24,23 @@ import msgspec
 from kvorum.core import features
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config.changes import ConfigChange
-from kvorum.guests.disk_move.move import Mover
-from kvorum.guests.disk_move.options import DiskMoveOptions
-from kvorum.guests.fit import Verdict
-from kvorum.guests.lifecycle.recalls import Recalls
-from kvorum.guests.migration.copies import Copies
-from kvorum.guests.migration.departure import until_gone
-from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.source import Migration, Services
-from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.qemu.process import Identity
 from kvorum.guests.registry import config_path
 from kvorum.guests.status import statistics
-from kvorum.guests.vm.change import Changes
-from kvorum.guests.vm.machine import starter
 from kvorum.ha.daemons import takeover
-from kvorum.ha.round import Lock, Takeover
+from kvorum.ha.manager.round import Lock, Takeover
+from kvorum.lifecycle.recalls import Recalls
+from kvorum.operations.clone.plan import CloneOptions
+from kvorum.operations.disk_move.move import Mover
+from kvorum.operations.disk_move.options import DiskMoveOptions
+from kvorum.operations.migration.copies import Copies
+from kvorum.operations.migration.departure import until_gone
+from kvorum.operations.migration.options import MigrationOptions
+from kvorum.operations.migration.source import Migration, Services
+from kvorum.operations.vm.change import Changes
+from kvorum.placement import Verdict
+from kvorum.qemu.host_resources import PlainHostResources
+from kvorum.qemu.process import Identity
 from kvorum.storage import Storages, inspect, mounts, opened
 from kvorum.storage.host import programs
 from kvorum.storage.images import image_locks
@@ -50,6 +49,7 @@ from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.store import File, Member, Membership, Rename
 from kvorum.store.memory import MemoryStore
+from kvorum.vm.machine import starter
 
 PROTOCOL = sys.argv[1]
 IS_SMB = PROTOCOL == "smb"

@@ -14,14 +14,14 @@ import guests_world
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.qemu import inquiry
-from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.qemu.process import Identity
-from kvorum.guests.vm import usb_watch
-from kvorum.guests.vm.attach import attach_all
-from kvorum.guests.vm.machine import plug, starter
-from kvorum.guests.vm.passthrough import host_devices, sysfs
+from kvorum.lifecycle.vm import usb_watch
+from kvorum.lifecycle.vm.attach import attach_all
+from kvorum.qemu import inquiry
+from kvorum.qemu.host_resources import PlainHostResources
+from kvorum.qemu.process import Identity
 from kvorum.store.memory import MemoryStore
+from kvorum.vm.machine import plug, starter
+from kvorum.vm.passthrough import host_devices, sysfs
 
 EDU, NVME, CARD, SPARE_CARD, PAIR = (f"0000:00:{slot}.0" for slot in ("10", "11", "12", "13", "15"))
 SLOW_S = 300.0  # an emulated processor is slow

@@ -15,8 +15,8 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from kvorum.cluster.config_sync import CorosyncConfiguration
-from kvorum.cluster.create_join import cluster_on
+from kvorum.cluster.config.sync import CorosyncConfiguration
+from kvorum.cluster.join.create_join import cluster_on
 from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
 from kvorum.interface import Peers

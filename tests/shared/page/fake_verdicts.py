@@ -14,7 +14,7 @@ from kvorum.backup.jobs.overdue import BackupState
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.sections import Section
 from kvorum.guests.configs import parse_config
-from kvorum.ha.node_loss import Consequence
+from kvorum.ha.outlook.node_loss import Consequence
 from kvorum.protection.backup_lists import Entry, Place, Stock, owner_of
 from kvorum.protection.layout import layout_of
 from kvorum.protection.methods.verdicts import VerdictRow, row_of

@@ -12,7 +12,7 @@ from fake_cluster import guest_row
 from fake_guests import TICKET, GuestDetails
 from fake_world import WORLD, Json, Refused, data, refuse
 
-from kvorum.guests.vm.console.preview import shrink
+from kvorum.lifecycle.vm.console.preview import shrink
 
 
 def guest_of(request: web.Request) -> tuple[int, Json]:

@@ -20,7 +20,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.worker import client
 from kvorum.core.ids import VolumeId
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.operations.restoring import RestoreOptions
 
 pytestmark = [needs_qemu, needs_restic]
 

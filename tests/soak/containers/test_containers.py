@@ -129,8 +129,8 @@ def test_lxc_reads_what_real_configurations_compile_to(cluster: Cluster) -> None
     script = """
 import json, subprocess, sys, tempfile
 from pathlib import Path
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.lxc import compiler, files, limits
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.container.lxc import compiler, files, limits
 
 node = limits.Node(frozenset(limits.FILES), (0, 1), True)
 with tempfile.TemporaryDirectory() as folder:

@@ -23,12 +23,12 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.containers import isolated
+from kvorum.container.volumes import devices
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
-from kvorum.guests import GuestManager
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.volumes import devices
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.interface import Identity
+from kvorum.lifecycle.manager import GuestManager
 
 pytestmark = needs_mounts
 CT, CONFIG, DUMP = "/nodes/n1/lxc/200", "nodes/n1/lxc/200.conf", "/nodes/n1/vzdump"
@@ -218,9 +218,9 @@ _DAEMON = """
 import asyncio, sys
 from pathlib import Path
 from kvorum.guests import storage_daemon
-from kvorum.guests.container import inside
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.volumes.views import Export, Views
+from kvorum.container import inside
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.container.volumes.views import Export, Views
 
 async def main(root):
     config = ContainerConfig.parse(200, "rootfs: local:200/vm-200-disk-0.raw\\n")

@@ -37,8 +37,8 @@ import asyncio, subprocess, sys
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.lxc import cards, compiler, files, host, log, staging, unit
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.container.lxc import cards, compiler, files, host, log, staging, unit
 
 async def boot():
     config, own = ContainerConfig.parse(100, sys.argv[1]), files.Files(100)

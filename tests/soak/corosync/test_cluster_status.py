@@ -12,8 +12,8 @@ import corosync_ring as rings
 import pytest
 from built import Nobody
 
-from kvorum.cluster.config_sync import CorosyncConfiguration
-from kvorum.cluster.create_join import cluster_on
+from kvorum.cluster.config.sync import CorosyncConfiguration
+from kvorum.cluster.join.create_join import cluster_on
 from kvorum.cluster.status import explain_view, nodes_block, read_cluster_view, status_block
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration

@@ -31,10 +31,10 @@ from guests_world import qemu_facts
 from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes, running_cluster
 
 from kvorum.core.errors import HandledBy
-from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.interface import Identity
 from kvorum.replication.copies import failover
 from kvorum.store import Rename
+from kvorum.vm.synchronous.server import ReplicaServer
 
 ROOT = Identity("root@pam")
 SEED = os.environ.get("KVORUM_WALK_SEED")

@@ -32,7 +32,7 @@ from depth import SOAK
 from lab_cluster import SHARED, address
 
 from kvorum.core.errors import KvorumError, Unreachable
-from kvorum.ha.timing import Timing
+from kvorum.ha.fencing.timing import Timing
 from kvorum.lab import Lab, LabError
 from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
 from kvorum.lab.plan import Plan

@@ -20,17 +20,17 @@ from skips import needs_qemu
 from stand_ins import Everything
 
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.recovery import Recovery
-from kvorum.guests.clone import clone as clone_room
-from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.cloudinit.drive import allocate_drive
-from kvorum.guests.vm.methods import configuration
-from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.interface import Context, Identity
+from kvorum.operations.clone import clone as clone_room
+from kvorum.operations.clone.plan import CloneOptions
+from kvorum.operations.vm.methods import configuration
+from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Member, Membership
+from kvorum.vm.cloudinit.drive import allocate_drive
 
 pytestmark = needs_qemu
 DISKS = ("qcow2", "raw")

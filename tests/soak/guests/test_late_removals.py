@@ -15,11 +15,11 @@ from guests_world import MemoryStore, Node
 from skips import needs_qemu
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.qemu import block_nodes
-from kvorum.guests.vm.attach import attach_all
-from kvorum.guests.vm.change import Changes, ConfigChange
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.late_removals import LateRemovals
+from kvorum.guests.vm_config import VmConfig
+from kvorum.lifecycle.vm.attach import attach_all
+from kvorum.operations.vm.change import Changes, ConfigChange
+from kvorum.operations.vm.late_removals import LateRemovals
+from kvorum.qemu import block_nodes
 from kvorum.store import MakeDirectory, Rename
 
 pytestmark = needs_qemu
@@ -82,7 +82,7 @@ class Guest:
 
 @pytest.fixture
 async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Guest]:
-    monkeypatch.setattr("kvorum.guests.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)
+    monkeypatch.setattr("kvorum.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)
     node = Node("n1", tmp_path, MemoryStore("n1"), await guests_world.qemu_facts())
     guest = Guest(node)
     kind, text = node.storages.get("local"), BASE
@@ -173,7 +173,7 @@ async def test_a_device_that_has_gone_is_removed_at_once(guest: Guest) -> None:
 async def test_a_guest_that_is_still_another_nodes_is_followed_without_a_warning(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("kvorum.guests.vm.late_removals.RETRY_S", 0.01)
+    monkeypatch.setattr("kvorum.operations.vm.late_removals.RETRY_S", 0.01)
     await guest.late_removals.close()
     with pytest.raises(ParameterError):
         await guest.change({}, "net0")

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _PROBE = """
 import asyncio
 from pathlib import Path
-from kvorum.guests.vm.machine.accelerator import KvmTest
+from kvorum.vm.machine.accelerator import KvmTest
 print(asyncio.run(KvmTest("qemu-system-x86_64", Path("/tmp/accelerator.json")).find()).reason)
 """
 

@@ -20,13 +20,13 @@ from images_world import ImagesWorld, copy_of, fails_at, image_io, moments_of, o
 from skips import needs_qemu
 
 from kvorum.core.errors import Conflict, OutcomeUnknown
+from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.ids import VolumeId
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.errors import GuestError, GuestLocked
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.volumes.unfinished import VolumeOperation
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
 

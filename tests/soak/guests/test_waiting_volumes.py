@@ -11,12 +11,12 @@ from guests_world import World
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config import Disk
 from kvorum.guests.config.references import own_volumes, renamed
-from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
-from kvorum.guests.vm.change import Changes
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.clone.plan import CloneOptions
+from kvorum.operations.disk_move.move import DiskMoveOptions, Mover
+from kvorum.operations.vm.change import Changes
 
 pytestmark = needs_qemu
 MIB = 1 << 20

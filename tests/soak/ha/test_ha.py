@@ -23,7 +23,7 @@ DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
 EXPIRE_REPORTS = """
 import asyncio
 from kvorum.core.paths import Paths
-from kvorum.ha.reports import CRM, LRM
+from kvorum.ha.status.reports import CRM, LRM
 from kvorum.store import StoreClient
 
 async def main():
@@ -36,7 +36,7 @@ asyncio.run(main())
 """A script that removes the status reports of a node's stopped HA daemons, which would stay for 30 s."""
 RENEW_HEARTBEAT_KEY = """
 import asyncio
-from kvorum.cluster.heartbeat_key import renew_heartbeat_key
+from kvorum.cluster.keys.heartbeat_key import renew_heartbeat_key
 from kvorum.core.paths import Paths
 from kvorum.store import StoreClient
 

@@ -12,13 +12,15 @@ from three_nodes import NAMES, Node, Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
-from kvorum.guests import GuestManager
-from kvorum.guests.migration.target import Incoming
-from kvorum.ha import closing, departure, reports
+from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import lrm, node_shutdown, waivers
+from kvorum.ha.fencing import departure
+from kvorum.ha.status import reports
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.node import cluster_shutdown
 from kvorum.node.services import ServiceControl
+from kvorum.operations.migration.target import Incoming
 from kvorum.tasks import TaskRunner
 
 DISK = "local:0.01,format=qcow2"

@@ -16,18 +16,18 @@ import pytest
 from lab_cluster import SCRIPTS, roots_of
 from soak.lvm.test_lvm import copy_test_helpers
 
-from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu.process import Process
-from kvorum.guests.vm.attach import attach_all
-from kvorum.guests.vm.config.passthrough import Virtiofs
-from kvorum.guests.vm.machine.devices import virtiofs
-from kvorum.guests.vm.passthrough.host_devices import VIRTIOFSD
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests.vm_config.passthrough import Virtiofs
 from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.guest.packages import Apt
 from kvorum.lab.plan import Plan
 from kvorum.lab.vm import PYTHON, Vm, image_of
 from kvorum.lab.vm_image import VmImage
+from kvorum.lifecycle.vm.attach import attach_all
+from kvorum.qemu.process import Process
 from kvorum.store.memory import MemoryStore
+from kvorum.vm.machine.devices import virtiofs
+from kvorum.vm.passthrough.host_devices import VIRTIOFSD
 
 pytestmark = pytest.mark.timeout(3600)
 WALK = SCRIPTS / "passthrough_walk.py"

@@ -27,7 +27,7 @@ from types import SimpleNamespace
 from kvorum.ha.daemons.guard import Guard
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
-from kvorum.ha.timing import Timing
+from kvorum.ha.fencing.timing import Timing
 from kvorum.systemd.descriptors import DescriptorStore
 
 def start(store):

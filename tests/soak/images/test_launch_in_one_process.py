@@ -22,10 +22,10 @@ from stand_ins import Everything
 from tenants import Rights
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.leftovers import Leftovers
-from kvorum.guests.vm.images import downloads
-from kvorum.guests.vm.images.launch import Launcher
 from kvorum.interface import Context, Identity, Work
+from kvorum.operations.leftovers import Leftovers
+from kvorum.operations.vm.images import downloads
+from kvorum.operations.vm.images.launch import Launcher
 from kvorum.server import packages
 from kvorum.storage import NoSpace, StorageStatus
 from kvorum.storage.kinds.zfspool import storage as zfspool

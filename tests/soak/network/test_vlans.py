@@ -37,9 +37,9 @@ ip link set eno1 master vmbr1
 PLUG = """
 import asyncio, json, os, select, subprocess, sys, time
 from pathlib import Path
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine import announce, cards as arguments
-from kvorum.guests.network import tap
+from kvorum.guests.vm_config import VmConfig
+from kvorum.vm.machine import announce, cards as arguments
+from kvorum.network.links import tap
 
 FORWARDING = "3\\n"
 tap.DEADLINE_S = 100.0  # an emulated processor is slow

@@ -20,7 +20,7 @@ from sample_appliance import write_ova
 from served_node import Served
 from skips import needs_qemu
 
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
 
 pytestmark = pytest.mark.timeout(180)
 Api = Callable[..., Any]

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 from lab_cluster import SHARED, Cluster
 
-from kvorum.ha.timing import Timing
+from kvorum.ha.fencing.timing import Timing
 from kvorum.lab import Lab
 from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan

@@ -13,7 +13,7 @@ from msgspec import structs
 from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.snapshots import tree
+from kvorum.guests import snapshot_tree as tree
 from kvorum.replication.copies import failover
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.config import jobs

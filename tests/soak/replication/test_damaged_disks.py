@@ -16,10 +16,10 @@ from guest_copies import OFF, copies, power, recover
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.features import Feature
-from kvorum.guests import GuestManager
-from kvorum.ha.changes import read_status
 from kvorum.ha.daemons import facts
-from kvorum.ha.reports import crm_reports
+from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status.reports import crm_reports
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover, failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter

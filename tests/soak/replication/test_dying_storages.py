@@ -19,15 +19,15 @@ from sync_world import JOB, World
 from system.together.test_dying_disks import fail_writes, problem, start_asynchronous, world  # noqa: F401
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.guests import GuestManager
-from kvorum.guests.disk_failures import DiskFailures
-from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle import disk_probe
-from kvorum.guests.synchronous import graph
-from kvorum.ha.changes import read_status
-from kvorum.ha.notices import _Recoveries
+from kvorum.core.guest_errors import GuestError
+from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status.notices import _Recoveries
+from kvorum.lifecycle import disk_probe
+from kvorum.lifecycle.disk_failures import DiskFailures
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.vm.synchronous import graph
 
 # ruff: noqa: F811
 

@@ -11,8 +11,8 @@ import pytest
 from replica_bytes import MIB, content, image, pattern, start, write
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
-from kvorum.guests.rate import RateLimiter
 from kvorum.interface import Identity
+from kvorum.operations.rate import RateLimiter
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.statistics import read_records
@@ -84,7 +84,7 @@ async def test_a_storage_that_fills_during_a_run_gets_its_space_back(
             may_send.wait()
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.guests.copier.FLUSH_S", 0.0)
+        patch.setattr("kvorum.blocks.copier.FLUSH_S", 0.0)
         patch.setattr(RateLimiter, "wait", wait)
         if is_first:
             await cluster.call("POST", "/cluster/replication", JOB)

@@ -14,11 +14,11 @@ import pytest
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.ha.reports import crm_reports
-from kvorum.ha.waits import Cause
+from kvorum.ha.manager.waits import Cause
+from kvorum.ha.status.reports import crm_reports
 from kvorum.interface import Identity
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable, mark_path
 from kvorum.replication.jobs.freshness_reader import FreshnessReader

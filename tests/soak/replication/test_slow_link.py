@@ -11,11 +11,11 @@ import msgspec
 import pytest
 from skips import require_qemu
 
-from kvorum.guests import nbd, storage_daemon
-from kvorum.guests.point_in_time import Extent, PointDisk
-from kvorum.guests.rate import RateLimiter
-from kvorum.guests.transport.remote import connect_nbd
-from kvorum.guests.transport.serving import serve, serve_locally
+from kvorum.blocks import nbd, storage_daemon
+from kvorum.operations.point_in_time import Extent, PointDisk
+from kvorum.operations.rate import RateLimiter
+from kvorum.qemu.transport.remote import connect_nbd
+from kvorum.qemu.transport.serving import serve, serve_locally
 from kvorum.replication.transfer.ranges import copy
 from kvorum.storage import Source
 

@@ -11,8 +11,8 @@ from replica_bytes import image
 from system.together.test_tracked_changes import DATA_MIB, Disk, disk, world  # noqa: F401
 from three_nodes import until
 
-from kvorum.guests import GuestManager
-from kvorum.guests.qemu import block_nodes
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.qemu import block_nodes
 from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.sync import source

@@ -22,18 +22,20 @@ from ha_shapes import (
     WATCHDOGS,
 )
 
-from kvorum.ha import agent, crm, departure, watchdogs
-from kvorum.ha.heartbeat import Beat, Echoes
-from kvorum.ha.lease import Lease
-from kvorum.ha.liveness import Liveness
+from kvorum.ha import agent
+from kvorum.ha.fencing import departure, watchdogs
+from kvorum.ha.fencing.heartbeat import Beat, Echoes
+from kvorum.ha.fencing.lease import Lease
+from kvorum.ha.fencing.liveness import Liveness
+from kvorum.ha.fencing.power import Power
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager import crm
+from kvorum.ha.manager.placement import Board
+from kvorum.ha.manager.round import Round
 from kvorum.ha.model import Fit, NodeState, Status
-from kvorum.ha.placement import Board
-from kvorum.ha.power import Power
-from kvorum.ha.round import Round
 from kvorum.ha.simulate import host
 from kvorum.ha.simulate.faults import walk
 from kvorum.ha.simulate.walk import Shape, Violation
-from kvorum.ha.timing import Timing
 from kvorum.replication.transfer import contents
 
 Patch = pytest.MonkeyPatch

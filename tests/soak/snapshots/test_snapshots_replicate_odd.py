@@ -7,8 +7,8 @@ from snapshot_histories import BLOCK, MIB, Guest, add_kinds, tool
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import config_path
-from kvorum.guests.snapshots import tree
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.registry import config_path
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.storages import StorageVolumes

@@ -9,7 +9,7 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import config_path
+from kvorum.guests.registry import config_path
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool

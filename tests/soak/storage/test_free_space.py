@@ -15,8 +15,8 @@ from restic_repository import PASSWORD as RESTIC_PASSWORD
 from restic_repository import create_repository
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.guests.migration.history_sender import HistorySender
-from kvorum.guests.qemu import seeding
+from kvorum.operations.migration.history_sender import HistorySender
+from kvorum.qemu import seeding
 from kvorum.storage import Source, StorageStatus
 from kvorum.storage.storages import STATUS_DEADLINE_S
 

@@ -11,8 +11,8 @@ from fake_lvm import FakeLvm
 from three_nodes import NAMES, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
-from kvorum.guests.point_in_time import NbdClient
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import NbdClient
 from kvorum.replication.jobs.config import jobs
 from kvorum.storage.kinds.lvm import erasing
 

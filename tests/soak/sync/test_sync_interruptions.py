@@ -16,12 +16,12 @@ from three_nodes import DEADLINE_S, until
 from kvorum.cli.output import ha as ha_output
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
-from kvorum.guests.synchronous import graph
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications.delivery import Deliveries
 from kvorum.replication.copies import failover
 from kvorum.replication.sync import problems, source
 from kvorum.replication.sync.reports import SyncState
+from kvorum.vm.synchronous import graph
 
 
 @pytest.fixture

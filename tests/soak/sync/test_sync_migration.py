@@ -16,11 +16,11 @@ import pytest
 from sync_world import JOB, KEYS, World, running_world
 from three_nodes import TaskFailed, until
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.errors import GuestError
-from kvorum.guests.migration import target as incoming
-from kvorum.guests.migration.sequence import Do
-from kvorum.guests.migration.source import Migration
+from kvorum.operations.migration import target as incoming
+from kvorum.operations.migration.sequence import Do
+from kvorum.operations.migration.source import Migration
 from kvorum.replication.copies import failover
 from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer.target import Receiver
@@ -234,7 +234,7 @@ async def test_a_daemon_restarts_in_the_middle(
             if node == "n1":
                 patch.setattr(Migration, "_attempt", nothing)
                 patch.setattr(SyncTurn, "undo", nothing)
-                patch.setattr("kvorum.guests.volumes.unfinished.Unfinished._clean_up", nothing)
+                patch.setattr("kvorum.operations.volumes.unfinished.Unfinished._clean_up", nothing)
                 goes_on.set()
                 await cluster[node]._stop_daemon()
         await (cluster[node]._start_daemon() if node == "n1" else cluster[node].restart_daemon())

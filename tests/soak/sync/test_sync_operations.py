@@ -11,7 +11,7 @@ import pytest
 from sync_world import JOB, KEYS, World, running_world
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.transfer.target import Receiver
 
 

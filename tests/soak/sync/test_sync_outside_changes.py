@@ -13,7 +13,7 @@ from three_nodes import until
 
 from kvorum.cluster.methods import votes
 from kvorum.core.ids import VolumeId
-from kvorum.guests import config_path
+from kvorum.guests.registry import config_path
 from kvorum.ha import closing
 from kvorum.replication.copies import primary
 from kvorum.replication.sync.reports import SyncState

@@ -14,9 +14,9 @@ from three_nodes import until
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
-from kvorum.guests import GuestManager
 from kvorum.ha import closing
 from kvorum.interface import Identity
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.sync import problems, source

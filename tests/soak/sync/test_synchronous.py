@@ -28,15 +28,16 @@ from guests_world import QEMU, Lines, World
 from skips import needs_qemu
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.guests.errors import GuestError, QmpLost
+from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.guests.gate import Origin
-from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.synchronous import graph, nodes
-from kvorum.guests.synchronous.graph import Graph, Phase, State
-from kvorum.guests.synchronous.server import ReplicaServer
+from kvorum.qemu import block_nodes
+from kvorum.qemu import sync_nodes as nodes
+from kvorum.qemu.guest import RunningGuest
+from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.storage import Source
+from kvorum.vm.synchronous import graph
+from kvorum.vm.synchronous.graph import Graph, Phase, State
+from kvorum.vm.synchronous.server import ReplicaServer
 
 MIB = 1 << 20
 FORMATS = {"scsi0": "qcow2", "virtio1": "raw"}

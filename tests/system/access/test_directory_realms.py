@@ -21,7 +21,7 @@ from kvorum.access import sessions
 from kvorum.access.directory import client, link, realm
 from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmEntry
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
 from kvorum.store.memory import MemoryStore
 

@@ -25,10 +25,10 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore import live
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError
-from kvorum.guests.disk_move import mirror
-from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.core.guest_errors import GuestError
+from kvorum.operations.disk_move import mirror
+from kvorum.operations.restoring import RestoreOptions
+from kvorum.qemu.guest import RunningGuest
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = needs_qemu

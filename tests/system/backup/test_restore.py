@@ -25,13 +25,13 @@ from kvorum.backup.restore.remote import RemoteArchives
 from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.errors import GuestError
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.guests.restoring import RestoreOptions
-from kvorum.guests.vm.methods.configuration import create
-from kvorum.guests.vm.methods.settings import CreateParameters
-from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.interface import Context, Identity, Work
+from kvorum.operations.restoring import RestoreOptions
+from kvorum.operations.vm.methods.configuration import create
+from kvorum.operations.vm.methods.settings import CreateParameters
+from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage.images import operations
 
 NO_OTHER_NODES = RemoteArchives(Nobody(), Path("/nonexistent"))

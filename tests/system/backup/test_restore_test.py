@@ -26,14 +26,15 @@ from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.worker import client
+from kvorum.blocks.nbd import NbdError
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
-from kvorum.guests import GuestError, GuestManager
-from kvorum.guests.destroy import Removal
-from kvorum.guests.nbd import NbdError
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Authority, Services, Work
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.destroy import Removal
 from kvorum.storage import NoSpace, Storages, StorageStatus, Verification, Volume
 from kvorum.tasks import TaskRunner
 

@@ -37,9 +37,9 @@ from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError
 from kvorum.core.sections import Section
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Operation
 from kvorum.interface import Authority, Services, Work
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.kinds.network import directory
 from kvorum.storage.model import StorageStatus
@@ -108,7 +108,7 @@ async def test_a_backup_names_the_cause_when_qemu_gives_up_the_point_in_time(
         return await pack(*arguments)
 
     pack = client.pack
-    monkeypatch.setattr("kvorum.guests.point_in_time.running._scratch_file", unwritable)
+    monkeypatch.setattr("kvorum.operations.point_in_time.running._scratch_file", unwritable)
     monkeypatch.setattr(client, "pack", pack_after_a_write)
     await saved.node.manager.start(100)
     with pytest.raises(BackupError):

@@ -14,8 +14,8 @@ from skips import needs_qemu
 
 from kvorum.backup.worker import archives, writeback
 from kvorum.backup.worker.jobs import Disk, Extract, RawDisk
-from kvorum.guests import storage_daemon
-from kvorum.guests.nbd import NbdError
+from kvorum.blocks import storage_daemon
+from kvorum.blocks.nbd import NbdError
 from kvorum.storage import Source
 
 MIB = 1 << 20

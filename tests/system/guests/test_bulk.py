@@ -13,8 +13,8 @@ from skips import needs_qemu
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.config.values import Startup
 from kvorum.guests.gate import Operation, Participant
-from kvorum.guests.lifecycle.start_order import Group, backwards, groups
 from kvorum.interface import Caller, Identity, NoAudit, Router, Work
+from kvorum.lifecycle.start_order import Group, backwards, groups
 from kvorum.server import packages
 
 pytestmark = needs_qemu

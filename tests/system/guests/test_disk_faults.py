@@ -13,8 +13,8 @@ from guests_world import World
 from skips import needs_qemu
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.guests.errors import DiskDamaged, GuestError, StartFailed
-from kvorum.guests.lifecycle.disk_faults import explaining
+from kvorum.core.guest_errors import DiskDamaged, GuestError, StartFailed
+from kvorum.lifecycle.disk_faults import explaining
 from kvorum.storage import NotADiskImage, StorageError
 from kvorum.storage.images.inspection import check_importable
 from kvorum.storage.model import Part

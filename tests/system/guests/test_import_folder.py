@@ -27,13 +27,13 @@ from sample_vmware import (
 )
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.leftovers import Leftovers
-from kvorum.guests.vm.methods import configuration, imports
-from kvorum.guests.vm.vmware import transfer
 from kvorum.interface import Identity
+from kvorum.operations.leftovers import Leftovers
+from kvorum.operations.vm.methods import configuration, imports
 from kvorum.storage import NoSpace
 from kvorum.storage.images import operations
 from kvorum.storage.methods import appliance
+from kvorum.vm.vmware import transfer
 
 SOURCE = "local:import/my web/web.vmx"
 

@@ -13,7 +13,7 @@ import pytest
 from guests_world import World
 from skips import needs_qemu
 
-from kvorum.guests.migration import target
+from kvorum.operations.migration import target
 from kvorum.store import Membership
 
 pytestmark = needs_qemu

@@ -16,18 +16,18 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 from skips import needs_qemu
 
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, Unreachable
+from kvorum.core.guest_errors import GuestLocked, MigrationFailed
 from kvorum.core.recovery import Recovery
-from kvorum.guests.errors import GuestLocked, MigrationFailed
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.migration import recovery
-from kvorum.guests.migration import target as target_module
-from kvorum.guests.migration.copies import Copies
-from kvorum.guests.migration.recovery import recover_source, stopped_finisher
-from kvorum.guests.migration.source import Migration
-from kvorum.guests.qemu import block_nodes
-from kvorum.guests.snapshots.quiesce import resume_if_left_paused
-from kvorum.guests.vm.attach import attach_all
-from kvorum.guests.vm.found_running import FoundRunning
+from kvorum.lifecycle.vm.attach import attach_all
+from kvorum.operations.migration import recovery
+from kvorum.operations.migration import target as target_module
+from kvorum.operations.migration.copies import Copies
+from kvorum.operations.migration.recovery import recover_source, stopped_finisher
+from kvorum.operations.migration.source import Migration
+from kvorum.operations.snapshots.quiesce import resume_if_left_paused
+from kvorum.operations.vm.found_running import FoundRunning
+from kvorum.qemu import block_nodes
 from kvorum.storage.renames import Renames
 from kvorum.store import MakeDirectory, Rename
 from kvorum.store.edits import ATTEMPTS

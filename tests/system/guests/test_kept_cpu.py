@@ -19,16 +19,16 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 from skips import needs_qemu
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.guests import GuestManager
-from kvorum.guests.errors import MigrationFailed, StartFailed
-from kvorum.guests.fit import offers
-from kvorum.guests.migration import fit
+from kvorum.core.guest_errors import MigrationFailed, StartFailed
 from kvorum.guests.processor import Processor
-from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.snapshots.state_volume import start_incoming_qemu
-from kvorum.guests.vm import emulation
-from kvorum.guests.vm.methods.migrate import PreconditionParameters, preconditions
 from kvorum.interface import Context, Services
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.vm import emulation
+from kvorum.operations.migration import fit
+from kvorum.operations.snapshots.state_volume import start_incoming_qemu
+from kvorum.operations.vm.methods.migrate import PreconditionParameters, preconditions
+from kvorum.placement import offers
+from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages
 
 pytestmark = needs_qemu

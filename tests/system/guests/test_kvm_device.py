@@ -11,7 +11,7 @@ from unit.guests.test_kvm_host import (
     obstacle_text,
 )
 
-from kvorum.guests.qemu import kvm_host
+from kvorum.qemu import kvm_host
 
 # ruff: noqa: F811
 

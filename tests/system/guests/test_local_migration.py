@@ -18,14 +18,14 @@ from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 from skips import needs_qemu
 
+from kvorum.core.guest_errors import AgentAbsent, GuestError, MigrationFailed
 from kvorum.core.ids import VolumeId
-from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.errors import AgentAbsent, GuestError, MigrationFailed
-from kvorum.guests.migration import network
-from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.qmp import Monitor
-from kvorum.guests.snapshots import quiesce
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.clone.plan import CloneOptions
+from kvorum.operations.migration import network
+from kvorum.operations.snapshots import quiesce
+from kvorum.qemu import block_nodes
+from kvorum.qemu.qmp import Monitor
 
 pytestmark = needs_qemu
 

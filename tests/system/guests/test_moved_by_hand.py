@@ -18,11 +18,11 @@ from guests_world import World
 from msgspec.structs import replace
 from skips import needs_qemu
 
+from kvorum.core.guest_errors import MigrationFailed
 from kvorum.core.ids import VolumeId
-from kvorum.guests.errors import MigrationFailed
-from kvorum.guests.migration import target
-from kvorum.guests.migration.recovery import recover_source
-from kvorum.guests.vm.attach import attach_all
+from kvorum.lifecycle.vm.attach import attach_all
+from kvorum.operations.migration import target
+from kvorum.operations.migration.recovery import recover_source
 from kvorum.storage import StorageError
 from kvorum.store import MakeDirectory, Rename
 

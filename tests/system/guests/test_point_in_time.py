@@ -21,11 +21,11 @@ import pytest
 from guests_world import Lines, Node, World
 from skips import needs_qemu
 
-from kvorum.guests.errors import GuestError, GuestLocked
+from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin, gate
-from kvorum.guests.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, points, running
-from kvorum.guests.qemu import block_nodes
-from kvorum.guests.vm.machine import firmware
+from kvorum.operations.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, points, running
+from kvorum.qemu import block_nodes
+from kvorum.vm.machine import firmware
 
 MIB = 1 << 20
 KEYS = ("scsi0", "virtio1")

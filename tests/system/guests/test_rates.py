@@ -10,14 +10,14 @@ from typing import Any
 import guests_world
 import pytest
 
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.disk_move.move import Mover
-from kvorum.guests.migration import source
-from kvorum.guests.vm.machine.commandline import NodeFacts
-from kvorum.guests.volumes.creation import with_generated_values
 from kvorum.interface import Caller, Identity, NoAudit, Router, Work
+from kvorum.operations.clone.clone import Clones
+from kvorum.operations.disk_move.move import Mover
+from kvorum.operations.migration import source
+from kvorum.operations.volumes.creation import with_generated_values
 from kvorum.server import packages
 from kvorum.storage.images import operations
+from kvorum.vm.machine.commandline import NodeFacts
 
 ROUTER = Router(packages.methods())
 ROOT, USER = Identity("root@pam"), Identity("kim@pve")

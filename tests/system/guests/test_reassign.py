@@ -10,13 +10,13 @@ from guests_world import Lines, MemoryStore, Node
 from skips import needs_qemu
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.disk_move.reassign import Reassigner, Reassignment, check
-from kvorum.guests.disk_move.rescan import Rescan, rescanned
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.change import Changes, ConfigChange
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.disk_move.reassign import Reassigner, Reassignment, check
+from kvorum.operations.disk_move.rescan import Rescan, rescanned
+from kvorum.operations.vm.change import Changes, ConfigChange
+from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import IncompleteVolumes, StorageError, Volume
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 

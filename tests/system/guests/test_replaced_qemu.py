@@ -9,7 +9,7 @@ from pathlib import Path
 from built import daemon_in
 from command_lines import FACTS
 
-from kvorum.guests import GuestManager
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.store.memory import MemoryStore
 
 

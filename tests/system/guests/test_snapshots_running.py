@@ -16,14 +16,15 @@ from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
 
 from kvorum.core.errors import Conflict
+from kvorum.core.guest_errors import AgentAbsent, GuestError, QmpError, QmpLost
 from kvorum.core.ids import VolumeId
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
 from kvorum.guests.gate import Operation
-from kvorum.guests.qemu.runtime import decode_record
-from kvorum.guests.snapshots import memory, quiesce, tree
-from kvorum.guests.snapshots.quiesce import resume_if_left_paused
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.snapshots import memory, quiesce
+from kvorum.operations.snapshots.quiesce import resume_if_left_paused
+from kvorum.qemu.runtime import decode_record
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.directory import copied_snapshots
 from kvorum.storage.kinds.directory import storage as directory

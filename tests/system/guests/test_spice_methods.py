@@ -16,12 +16,12 @@ from spice_client import Client
 from stand_ins import Lines
 
 from kvorum.access import AccessAuthority, Authentication, Keys, SpiceTicket
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.console import spice_link
-from kvorum.guests.vm.methods import spice
+from kvorum.core.guest_errors import GuestError
 from kvorum.interface import Context, Identity, WebSocket
+from kvorum.lifecycle.vm.console import spice_link
+from kvorum.operations.vm.methods import spice
 from kvorum.tasks import TaskRunner
 
 ANNA = Identity("anna@pve")

@@ -12,15 +12,15 @@ import pytest
 from child_processes import children_with
 from skips import needs_qemu
 
+from kvorum.blocks import storage_daemon
+from kvorum.blocks.nbd import NbdClient
 from kvorum.core.sandbox_launcher import SERVERS, may_confine
-from kvorum.guests import storage_daemon
-from kvorum.guests.nbd import NbdClient
 from kvorum.storage import Source
 
 SCRIPT = """
 import asyncio, os, signal, sys
 from pathlib import Path
-from kvorum.guests.point_in_time import NbdClient
+from kvorum.operations.point_in_time import NbdClient
 from kvorum.guests import storage_daemon
 from kvorum.storage import Source
 

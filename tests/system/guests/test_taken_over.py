@@ -18,9 +18,9 @@ from guests_world import World
 from skips import needs_qemu
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.change import Changes, ConfigChange
-from kvorum.guests.vm.preconditions import check_drives
+from kvorum.core.guest_errors import GuestError
+from kvorum.operations.vm.change import Changes, ConfigChange
+from kvorum.operations.volumes.preconditions import check_drives
 from kvorum.storage import NotADiskImage
 
 pytestmark = needs_qemu

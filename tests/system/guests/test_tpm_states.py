@@ -18,9 +18,9 @@ from guests_world import World
 from three_nodes import ThreeNodes
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.clone.plan import CloneOptions
-from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
-from kvorum.guests.vm.change import Changes, ConfigChange
+from kvorum.operations.clone.plan import CloneOptions
+from kvorum.operations.disk_move.move import DiskMoveOptions, Mover
+from kvorum.operations.vm.change import Changes, ConfigChange
 
 pytestmark = pytest.mark.skipif(not shutil.which("swtpm"), reason="no swtpm here")
 

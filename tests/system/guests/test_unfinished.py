@@ -18,14 +18,14 @@ from skips import needs_qemu
 
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, OutcomeUnknown
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.recovery import Recovery
 from kvorum.guests.claims import guests_naming
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.methods import configuration, disks
-from kvorum.guests.volumes.unfinished import Note, VolumeOperation
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.vm.methods import configuration, disks
+from kvorum.operations.volumes.unfinished import Note, VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Membership

@@ -14,8 +14,8 @@ from sample_archives import write_archive
 from tenants import MINE, THEIRS, Rights, Tenants
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.interface import Context, Identity
+from kvorum.operations.restoring import RestoreOptions, Restoring
 from kvorum.store import Delete
 
 _VM = "/nodes/{node}/qemu/{vmid}"

@@ -14,13 +14,13 @@ from built import daemon_in, substitute
 from known_api import Facts, allowed_values, known_methods, needs_schema
 
 from kvorum.access import AccessAuthority
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
+from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
-from kvorum.guests.vm.config import options
+from kvorum.guests.vm_config import options
 from kvorum.interface import Caller, Identity, Method, NoAudit, NoTasks, Route, Router, success, to_json
 from kvorum.node.facts import Sampler
-from kvorum.node.host_files import HostFiles
 from kvorum.server import packages
 from kvorum.store import MakeDirectory
 from kvorum.store.memory import MemoryStore

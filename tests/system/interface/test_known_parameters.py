@@ -11,11 +11,11 @@ from known_api import allowed_values, known_methods, needs_schema, schema_cases
 
 from kvorum.core.errors import ParameterError
 from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.vm.config import options
-from kvorum.guests.vm.methods.disks import ResizeParameters
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.vm_config import options
 from kvorum.interface import Method
 from kvorum.interface.decode import Decoder
+from kvorum.operations.vm.methods.disks import ResizeParameters
 from kvorum.server import packages
 
 PATH = {"node": "n1", "vmid": "100", "storage": "local"}

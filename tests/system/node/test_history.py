@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestRecord
 from kvorum.guests.status.statistics import KEY as GUESTS
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.facts import Sampler
 from kvorum.node.history import GUEST, NODE, STORAGE, TIMEFRAMES, Databases, Recorder, Schema
 from kvorum.node.history.recorder import pause_s

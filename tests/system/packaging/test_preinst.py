@@ -13,10 +13,10 @@ import pytest
 
 from kvorum.core.features import OLDEST_PEER, Advertised, render_version_file, version_file_path
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.ha import status_file
-from kvorum.ha.changes import COMMANDS
-from kvorum.ha.config import RESOURCES
+from kvorum.ha.manager import status_file
 from kvorum.ha.model import Disarm, ManagerStatus
+from kvorum.ha.settings.changes import COMMANDS
+from kvorum.ha.settings.config import RESOURCES
 
 PREINST = (Path(__file__).parents[3] / "packaging/debian/preinst").read_text()
 pytestmark = pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")

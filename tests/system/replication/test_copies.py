@@ -14,12 +14,12 @@ from replication_world import KEYS, MIB, DirectPeers, Replication
 from skips import require_qemu
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.errors import GuestError, GuestLocked, MigrationFailed
+from kvorum.core.guest_errors import GuestError, GuestLocked, MigrationFailed
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.migration.copies import Copy
-from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.source import Migration, Services
 from kvorum.interface import TaskLog
+from kvorum.operations.migration.copies import Copy
+from kvorum.operations.migration.options import MigrationOptions
+from kvorum.operations.migration.source import Migration, Services
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs.config import jobs

@@ -14,10 +14,10 @@ from replication_world import MIB, Replication
 from skips import require_qemu
 from three_nodes import until
 
+from kvorum.blocks import copier
+from kvorum.blocks.block_set import BlockSet
 from kvorum.core.errors import KvorumError
-from kvorum.guests import copier
-from kvorum.guests.block_set import BlockSet
-from kvorum.guests.rate import RateLimiter
+from kvorum.operations.rate import RateLimiter
 from kvorum.replication.transfer import comparison, progress, ranges
 from kvorum.replication.transfer.comparison import Comparison
 

@@ -14,10 +14,10 @@ from skips import needs_qemu
 from kvorum.access import AccessAuthority
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.guests import GuestManager
-from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Peers
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import PointsInTime
 from kvorum.replication.copies import failover, legacy, primary
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.record import Failover, Record

@@ -14,7 +14,7 @@ from skips import require_qemu
 
 from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.errors import KvorumError
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import rollback as rollbacks

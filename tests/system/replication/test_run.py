@@ -24,9 +24,9 @@ from skips import require_qemu
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.rate import RateLimiter
-from kvorum.guests.transport import remote
-from kvorum.guests.vm.change import Changes
+from kvorum.operations.rate import RateLimiter
+from kvorum.operations.vm.change import Changes
+from kvorum.qemu.transport import remote
 from kvorum.replication.transfer import target
 from kvorum.replication.transfer.target import Request
 from kvorum.storage.kinds.zfspool import storage as zfspool

@@ -20,10 +20,10 @@ from skips import needs_qemu
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import MigrationFailed
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_foreign, owned
-from kvorum.guests.errors import MigrationFailed
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Work
 from kvorum.server import packages
 from kvorum.storage.names import owner

@@ -28,13 +28,15 @@ from kvorum.backup.restore_test import boot, isolation
 from kvorum.backup.worker import client
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.guests.snapshots import memory, quiesce
-from kvorum.guests.vm import runner as vm_runner
-from kvorum.guests.vm.usb_watch import UsbWatch
+from kvorum.guests.registry import config_path
 from kvorum.interface import Work
+from kvorum.lifecycle.host_boot import HostGuests
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.vm import runner as vm_runner
+from kvorum.lifecycle.vm.usb_watch import UsbWatch
+from kvorum.operations.snapshots import memory, quiesce
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import Rename

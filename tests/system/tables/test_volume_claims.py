@@ -24,13 +24,13 @@ from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import config_path
-from kvorum.guests.migration.request import Request
-from kvorum.guests.migration.target import Incoming
+from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
-from kvorum.guests.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
-from kvorum.guests.volumes.unfinished import Note, Unfinished
 from kvorum.moving import hold
+from kvorum.operations.migration.request import Request
+from kvorum.operations.migration.target import Incoming
+from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
+from kvorum.operations.volumes.unfinished import Note, Unfinished
 from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.last_state import LastState
@@ -258,20 +258,20 @@ Command = Callable[[Case], Awaitable[None]]
 COMMANDS: dict[str, list[Command]] = {
     "storage/methods/volumes.py": [Case.free],
     "storage/half_made.py": [remove_incomplete],
-    "guests/volumes/unfinished.py": [recover_operation],
-    "guests/destroy.py": [destroy, destroy_unreferenced, destroy_container],
-    "guests/container/change.py": [delete_unused_volume],
-    "guests/container/creation.py": [restore_over_container],
-    "guests/vm/change.py": [unlink],
-    "guests/disk_move/move.py": [move, move_volume],
-    "guests/snapshots/snapshots.py": [delete_snapshot],
-    "guests/vm/hibernate/hibernation.py": [discard_saved_memory],
+    "operations/volumes/unfinished.py": [recover_operation],
+    "operations/destroy.py": [destroy, destroy_unreferenced, destroy_container],
+    "operations/container/change.py": [delete_unused_volume],
+    "operations/container/creation.py": [restore_over_container],
+    "operations/vm/change.py": [unlink],
+    "operations/disk_move/move.py": [move, move_volume],
+    "operations/snapshots/snapshots.py": [delete_snapshot],
+    "operations/vm/hibernate/hibernation.py": [discard_saved_memory],
     "backup/restore/restore.py": [restore_over],
-    "guests/vm/importing/partial.py": [discard_import],
-    "guests/leftovers.py": [remove_orphans],
-    "guests/lifecycle/next_start.py": [start_with_pending_removal],
-    "guests/migration/source.py": [migrate, migrate_container],
-    "guests/migration/target.py": [abort_incoming_migration],
+    "operations/vm/importing/partial.py": [discard_import],
+    "operations/leftovers.py": [remove_orphans],
+    "lifecycle/next_start.py": [start_with_pending_removal],
+    "operations/migration/source.py": [migrate, migrate_container],
+    "operations/migration/target.py": [abort_incoming_migration],
     "replication/transfer/storages.py": [remove_replica],
     "replication/copies/deletion.py": [delete_left_disks],
     "replication/copies/last_state.py": [remove_last_state],
@@ -280,13 +280,13 @@ COMMANDS: dict[str, list[Command]] = {
 SAMPLED = () if SOAK else (move_volume, migrate_container, restore_over_container)
 """These slow commands meet only every fifth claim."""
 ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py", "backup/vzdump/targets.py"}
-ONLY_TEMPLATES = {"guests/container/methods/templates.py"}
+ONLY_TEMPLATES = {"operations/container/methods/templates.py"}
 """This module refuses every disk, and has a test of its own."""
-ONLY_NEW = {"guests/migration/preparation.py"}
+ONLY_NEW = {"operations/migration/preparation.py"}
 """This module removes only a volume that it has just created."""
 ONLY_SHARED = {"replication/copies/promotion.py"}
 """The table's disks are local, so this module has a test of its own."""
-ONLY_BASES = {"guests/vm/images/bases.py"}
+ONLY_BASES = {"operations/vm/images/bases.py"}
 """This module removes only images' bases, which guests/test_launch.py tries with and without clones."""
 
 

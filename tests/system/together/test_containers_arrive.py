@@ -12,9 +12,9 @@ from old_server import SYSTEM, run_script
 from old_server import make_tree as make_server
 from three_nodes import ThreeNodes
 
+from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import Registry
 
 pytestmark = [

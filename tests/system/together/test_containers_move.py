@@ -14,15 +14,15 @@ from guests_world import Lines
 from plain_containers import cluster, create, held_elsewhere, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes, until
 
+from kvorum.container.volumes import ContainerVolumes, attachment, freezer
+from kvorum.container.volumes.attachment import Attachment
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests import GuestManager
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.volumes import ContainerVolumes, attachment, freezer
-from kvorum.guests.container.volumes.attachment import Attachment
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Origin
-from kvorum.guests.migration.restarts import Restarts
-from kvorum.guests.point_in_time import PointDisk, PointsInTime
 from kvorum.guests.registry import Registry
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration.restarts import Restarts
+from kvorum.operations.point_in_time import PointDisk, PointsInTime
 from kvorum.replication.transfer.migration import ReplicaCopies
 
 # ruff: noqa: F811
@@ -218,7 +218,7 @@ async def test_a_container_that_cannot_migrate_keeps_running_or_starts_again(
     await cluster.run("POST", f"{CT}/status/stop")
     await cluster.call("PUT", f"{CT}/config", {"mp0": "/srv,mp=/media,shared=1"})
     await cluster.run("POST", f"{CT}/status/start")
-    monkeypatch.setattr("kvorum.guests.migration.source.copy_disks", failing)
+    monkeypatch.setattr("kvorum.operations.migration.source.copy_disks", failing)
     with pytest.raises(KvorumError, match="CT 200 was not migrated: the disk is broken"):
         await cluster.run("POST", f"{CT}/migrate", request)
     assert manager.running(200) and not config(cluster).lock
@@ -247,7 +247,7 @@ async def test_a_container_starts_again_if_the_daemon_ends_during_its_migration(
     copying = asyncio.Event()
     await create(cluster, start=1)
     await write(cluster, "kept")
-    monkeypatch.setattr("kvorum.guests.migration.source.copy_disks", endless)
+    monkeypatch.setattr("kvorum.operations.migration.source.copy_disks", endless)
     await cluster.call("POST", f"{CT}/migrate", {"target": "n2", "restart": 1})
     await until(copying.is_set)
     assert not cluster.runs_on(200)

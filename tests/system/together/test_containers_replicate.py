@@ -13,12 +13,14 @@ from three_nodes import ThreeNodes, until
 from updating_nodes import PATH, ended, machines_of
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, GuestManager, read_records
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
-from kvorum.guests.qemu.qmp import Monitor
-from kvorum.ha.changes import read_status
-from kvorum.ha.prospects import Prospects
+from kvorum.guests.status.statistics import read_records
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.settings.changes import read_status
 from kvorum.interface import Identity
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.qemu.qmp import Monitor
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.storage.images import operations

@@ -13,7 +13,7 @@ from guest_copies import power
 from sync_world import JOB, World, running_world
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
-from kvorum.guests import GuestManager
+from kvorum.lifecycle.manager import GuestManager
 
 
 @pytest.fixture

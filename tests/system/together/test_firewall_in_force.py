@@ -13,9 +13,9 @@ from kvorum.cli import firewall as command
 from kvorum.cli.output.firewall import decision
 from kvorum.cli.output.firewall import status as status_text
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
+from kvorum.core.guest_errors import GuestError
 from kvorum.firewall import load_problems
 from kvorum.firewall.loader import Loader
-from kvorum.guests.errors import GuestError
 from kvorum.interface import Identity
 
 ON = "[OPTIONS]\nenable: 1\n"

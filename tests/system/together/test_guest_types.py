@@ -12,8 +12,9 @@ from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager, start_problems
-from kvorum.guests.fit import Code, Guest, Node, Offer, Way, judge
+from kvorum.lifecycle import start_problems
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.placement import Code, Guest, Node, Offer, Way, judge
 from kvorum.server import packages
 
 PATH = "nodes/n1/lxc/200.conf"

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from three_nodes import NAMES, TaskFailed, ThreeNodes, until
 
-from kvorum.guests import GuestManager
-from kvorum.guests.fit import offers
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.placement import offers
 
 SHARED, ISO, HOOK = "shared:0.01", "iso/a.iso", "snippets/hook"
 

@@ -10,8 +10,8 @@ from guest_copies import LOCAL, OFF, advice, copies, mv, power, reconcile, recov
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests import config_path
-from kvorum.ha import reports
+from kvorum.guests.registry import config_path
+from kvorum.ha.status import reports
 from kvorum.replication.copies import clone, failover, off_nodes
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates

@@ -9,8 +9,8 @@ from replica_bytes import MIB, content, pattern, record, start, write
 from sync_world import running_world
 from three_nodes import ThreeNodes, until
 
-from kvorum.guests import copier
-from kvorum.guests.rate import RateLimiter
+from kvorum.blocks import copier
+from kvorum.operations.rate import RateLimiter
 from kvorum.replication.jobs import runner
 from kvorum.replication.transfer import progress
 from kvorum.replication.transfer.comparison import Comparison

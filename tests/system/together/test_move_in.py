@@ -14,9 +14,10 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions
-from kvorum.guests import GuestManager, start_problems
-from kvorum.guests.volumes.unfinished import Note, Unfinished
+from kvorum.lifecycle import start_problems
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.moving.hold import RECORD, Hold, Waiting, encode
+from kvorum.operations.volumes.unfinished import Note, Unfinished
 from kvorum.store import node_versions
 
 MOVE, VMIDS = "/kvorum/move-in", range(100, 120)

@@ -13,7 +13,9 @@ from guest_copies import OFF, cloned, copies, delete, power, recover, replicated
 from sync_world import World, running_world
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.guests import GuestManager, config_path, disk_ids
+from kvorum.guests import disk_ids
+from kvorum.guests.registry import config_path
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.problems import find_problems

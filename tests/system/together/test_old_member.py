@@ -42,7 +42,7 @@ async def test_ha_migration_and_replication_wait_for_an_old_node_that_is_off(
     # An old source doesn't know the rule, so the target refuses too.
     with monkeypatch.context() as patch:
         patch.setattr(source, "check_peers", lambda store, activity: None)
-        patch.setattr("kvorum.guests.migration.migrations.check_peers", lambda store, activity: None)
+        patch.setattr("kvorum.operations.migration.migrations.check_peers", lambda store, activity: None)
         with pytest.raises(KvorumError, match=named):
             await cluster.run_replication(100)
         with pytest.raises(KvorumError, match=named):

@@ -13,8 +13,8 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import protect as printer
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
-from kvorum.ha.changes import read_file
-from kvorum.ha.config import RESOURCES
+from kvorum.ha.settings.changes import read_file
+from kvorum.ha.settings.config import RESOURCES
 from kvorum.node.services import ServiceControl
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.tasks import TaskRunner

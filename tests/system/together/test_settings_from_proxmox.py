@@ -10,12 +10,12 @@ import pytest
 from three_nodes import Task, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests import GuestManager
-from kvorum.guests.fit import offers
 from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
-from kvorum.guests.vm.config import cpu_models
+from kvorum.guests.vm_config import cpu_models
 from kvorum.interface import Identity
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.placement import offers
 
 VM, LOCAL = "/nodes/n1/qemu/100", "local:0.01,format=qcow2"
 MOVE = {"online": 1, "with-local-disks": 1}

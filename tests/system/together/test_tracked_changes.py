@@ -14,8 +14,9 @@ from replica_bytes import MIB
 from sync_world import World, running_world
 from three_nodes import DEADLINE_S, ThreeNodes, until
 
+from kvorum.blocks import nbd
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager, nbd
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.sync import starts
 from kvorum.replication.transfer.target import Receiver

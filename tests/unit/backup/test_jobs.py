@@ -14,7 +14,7 @@ from kvorum.backup.methods import jobs
 from kvorum.backup.methods.jobs import CreateParameters, JobId, UpdateParameters
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.guests import config_path
+from kvorum.guests.registry import config_path
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.server.cluster_files import add_file_checks
 

@@ -18,7 +18,7 @@ from kvorum.backup.vzdump.throttle import (
     Writes,
     regulate,
 )
-from kvorum.guests.errors import QmpLost
+from kvorum.core.guest_errors import QmpLost
 
 
 def backup(loss, busy=1.0, work_s=100, scratch=0):

@@ -6,9 +6,9 @@ import pytest
 from built import services_in
 from stand_ins import Everything
 
-from kvorum.cluster.config_sync import VERSION_KEY
-from kvorum.cluster.create_join import Cluster
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.config.sync import VERSION_KEY
+from kvorum.cluster.join.create_join import Cluster
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.interface import Context, Identity

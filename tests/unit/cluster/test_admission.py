@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.cluster.admission import (
+from kvorum.cluster.join.admission import (
     Admission,
     HostFacts,
     admit,
@@ -10,7 +10,7 @@ from kvorum.cluster.admission import (
     format_refusals,
     join_refusals,
 )
-from kvorum.cluster.link_options import Link, addresses, priorities
+from kvorum.cluster.join.link_options import Link, addresses, priorities
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 
 CLEAN = HostFacts("n2", ("10.0.0.2", "10.1.0.2"), False, False, False)

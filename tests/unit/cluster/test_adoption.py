@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 from stand_ins import Everything, Lines
 
-from kvorum.cluster import set_aside_files
 from kvorum.cluster.methods import adoption
 from kvorum.cluster.methods.adoption import Adopt
+from kvorum.cluster.votes import set_aside_files
 from kvorum.core.errors import Conflict, DeadlineExceeded, OutcomeUnknown, ParameterError
 from kvorum.core.features import Advertised, own_advertised, render_version_file
 from kvorum.interface import Context, Identity, NoParameters, RootOnly, Services, declared

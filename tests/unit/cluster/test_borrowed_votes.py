@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from kvorum.cluster import borrowed_votes
-from kvorum.cluster.borrowed_votes import Action, decide, lacking, stranded
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.quorum import Device, Shape, Voter
+from kvorum.cluster.votes import borrowed_votes
+from kvorum.cluster.votes.borrowed_votes import Action, decide, lacking, stranded
 from kvorum.core.errors import Conflict
 from kvorum.problems.checks import qdevice
 from kvorum.store.memory import MemoryStore

@@ -10,9 +10,9 @@ from built import Nobody, daemon_in
 from stand_ins import Everything
 
 import kvorum
-from kvorum.cluster.config_sync import CorosyncConfiguration
-from kvorum.cluster.create_join import Cluster
-from kvorum.cluster.local_corosync import LocalCorosync
+from kvorum.cluster.config.local_corosync import LocalCorosync
+from kvorum.cluster.config.sync import CorosyncConfiguration
+from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.methods import admitting, information, withdrawing
 from kvorum.cluster.methods.models import AddNode, JoinInfoOf, NoCluster, OneNode
 from kvorum.core import background
@@ -253,7 +253,7 @@ async def test_the_service_follows_the_store(
 ) -> None:
     paths, reloaded, loop = Paths.under(tmp_path), asyncio.Event(), asyncio.get_running_loop()
     corosync = Corosync(ctx, 1, lambda: loop.call_soon_threadsafe(reloaded.set))
-    monkeypatch.setattr("kvorum.cluster.config_sync.LocalCorosync", lambda: corosync)
+    monkeypatch.setattr("kvorum.cluster.config.sync.LocalCorosync", lambda: corosync)
     daemon = daemon_in(paths.run.parent, ctx.store)
     services = daemon.services
     async with daemon.parts["cluster"]:

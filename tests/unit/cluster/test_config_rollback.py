@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.cluster.config_rollback import (
+from kvorum.cluster.config.rollback import (
     ROLLBACK_AFTER_S,
     SETTLE_S,
     CorosyncState,

@@ -12,17 +12,19 @@ import pytest
 from built import Nobody
 from stand_ins import Everything, Lines
 
-from kvorum.cluster import config_catch_up, config_sync, local_corosync
-from kvorum.cluster.config_adoption import MAX_IN_A_ROW
-from kvorum.cluster.config_manual_edits import RUNS_KEY
-from kvorum.cluster.config_rollback import ROLLBACK_AFTER_S, SETTLE_S, CorosyncState
-from kvorum.cluster.config_sync import STAGED_KEY, VERSION_KEY, CorosyncConfiguration
-from kvorum.cluster.create_join import Cluster, cluster_on
+from kvorum.cluster.config import catch_up as config_catch_up
+from kvorum.cluster.config import local_corosync
+from kvorum.cluster.config import sync as config_sync
+from kvorum.cluster.config.adoption import MAX_IN_A_ROW
+from kvorum.cluster.config.local_corosync import LocalCorosync
+from kvorum.cluster.config.manual_edits import RUNS_KEY
+from kvorum.cluster.config.rollback import ROLLBACK_AFTER_S, SETTLE_S, CorosyncState
+from kvorum.cluster.config.sync import STAGED_KEY, VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.host import Host
+from kvorum.cluster.join.create_join import Cluster, cluster_on
 from kvorum.cluster.leave import removed
 from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress
-from kvorum.cluster.local_corosync import LocalCorosync
 from kvorum.cluster.methods import votes
 from kvorum.cluster.methods.votes import NewVotes, Votes
 from kvorum.cluster.qdevice.device import Device, with_device

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.corosync_key import KEY, copy_key, renew_corosync_key
 from kvorum.cluster.host import Host
+from kvorum.cluster.keys.corosync_key import KEY, copy_key, renew_corosync_key
 from kvorum.core.errors import KvorumError, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, judge

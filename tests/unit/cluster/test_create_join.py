@@ -8,12 +8,12 @@ import pytest
 from built import Nobody
 
 from kvorum.cluster import ensure_node_files, node_fingerprint, service
-from kvorum.cluster.create_join import CREATE, JOIN, Cluster, changing, cluster_on, create, join, recover
 from kvorum.cluster.host import Host
+from kvorum.cluster.join.create_join import CREATE, JOIN, Cluster, changing, cluster_on, create, join, recover
+from kvorum.cluster.join.withdrawal import Withdrawal
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import SequenceFailed, Unfinished
-from kvorum.cluster.withdrawal import Withdrawal
 from kvorum.core.errors import Conflict, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster import exclusion, status
+from kvorum.cluster import status
+from kvorum.cluster.votes import exclusion
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, CorosyncGone, new_cluster

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.cluster.guest_import import (
+from kvorum.cluster.join.guest_import import (
     GuestImport,
     clashes,
     lost_settings_warnings,

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from kvorum.cluster import peer
-from kvorum.cluster.peer import check_cluster, cluster_guests
+from kvorum.cluster.join import peer
+from kvorum.cluster.join.peer import check_cluster, cluster_guests
 from kvorum.core.errors import Conflict, KvorumError
 
 

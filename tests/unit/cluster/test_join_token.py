@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.cluster.join_token import (
+from kvorum.cluster.join.join_token import (
     KEEP_EXPIRED_S,
     MAX_TOKENS,
     PREFIX,

@@ -10,8 +10,10 @@ from msgspec.structs import replace
 from stand_ins import Everything
 
 from kvorum.access import Keys
-from kvorum.cluster import certificates, ensure_node_files, node_files, node_fingerprint
-from kvorum.cluster.certificates import (
+from kvorum.cluster import ensure_node_files, node_fingerprint
+from kvorum.cluster.join.create_join import Cluster, cluster_on
+from kvorum.cluster.keys import certificates, node_files
+from kvorum.cluster.keys.certificates import (
     CertificateError,
     Pair,
     fingerprint,
@@ -19,7 +21,6 @@ from kvorum.cluster.certificates import (
     make_authority,
     make_node,
 )
-from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.service import renew
 from kvorum.core.errors import NoQuorum

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.certificates import NODE_DAYS, RENEW_DAYS, Pair, make_authority, make_node
-from kvorum.cluster.methods import page_certificates
-from kvorum.cluster.methods.models import OneNode
-from kvorum.cluster.node_files import ensure_node_files, node_fingerprint
-from kvorum.cluster.page_certificate import (
+from kvorum.cluster.keys.certificates import NODE_DAYS, RENEW_DAYS, Pair, make_authority, make_node
+from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
+from kvorum.cluster.keys.page_certificate import (
     active_certificate_name,
     delete_former,
     keep_page_certificate,
     page_certificate,
 )
+from kvorum.cluster.methods import page_certificates
+from kvorum.cluster.methods.models import OneNode
 from kvorum.core.paths import Paths
 from kvorum.interface import Context
 from kvorum.server.certificates import Certificates

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from kvorum.cluster.reachability import reach_refusals, silent_links
+from kvorum.cluster.join.reachability import reach_refusals, silent_links
 
 OWN = {0: "10.0.0.3", 1: "10.1.0.3"}
 NODES = {"n1": {0: "10.0.0.1", 1: "10.1.0.1"}, "n2": {0: "10.0.0.2", 1: "10.1.0.2"}}

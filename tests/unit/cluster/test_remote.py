@@ -11,9 +11,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from kvorum.cluster.certificates import Pair, fingerprint, make_authority, make_node
-from kvorum.cluster.peer import RemotePeer
-from kvorum.cluster.remote import PEER_TIMEOUT_S, RemoteNode, _keepalive_socket, peer_fingerprint
+from kvorum.cluster.join.peer import RemotePeer
+from kvorum.cluster.join.remote import PEER_TIMEOUT_S, RemoteNode, _keepalive_socket, peer_fingerprint
+from kvorum.cluster.keys.certificates import Pair, fingerprint, make_authority, make_node
 from kvorum.core.errors import AuthenticationError, KvorumError, Unreachable
 
 

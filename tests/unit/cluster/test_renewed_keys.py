@@ -10,10 +10,10 @@ import pytest
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import render, result_warnings
 from kvorum.cli.table import Table
-from kvorum.cluster import certificates
-from kvorum.cluster.certificates import Pair
+from kvorum.cluster.keys import certificates
+from kvorum.cluster.keys.certificates import Pair
+from kvorum.cluster.keys.node_files import ensure_node_files, new_node_certificate
 from kvorum.cluster.methods.keys import renew
-from kvorum.cluster.node_files import ensure_node_files, new_node_certificate
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, NoParameters
 from kvorum.store import Write
@@ -80,7 +80,7 @@ async def test_a_custom_certificate_stays_and_causes_a_warning(ctx: Context) -> 
 async def test_the_heartbeat_key_stays_if_a_node_does_not_confirm_the_next_key(ctx: Context) -> None:
     await ctx.store.write("priv/ha.key", bytes(32))
     await ctx.store.publish("ha-next-key", b"the digest from an earlier renewal")
-    with patch("kvorum.cluster.heartbeat_key.CONFIRM_S", 0.0):
+    with patch("kvorum.cluster.keys.heartbeat_key.CONFIRM_S", 0.0):
         (warning,) = (await renew(ctx, NoParameters()))["warnings"]
     assert "pve-ha-lrm on n1" in warning
     key = ctx.store.read("priv/ha.key")

@@ -9,8 +9,8 @@ from built import daemon_in
 
 from kvorum.access import AccessAuthority, Authentication, Keys, sessions
 from kvorum.cluster import ensure_node_files
-from kvorum.cluster.create_join import Cluster, join
 from kvorum.cluster.host import Host
+from kvorum.cluster.join.create_join import Cluster, join
 from kvorum.cluster.leave.steps import leave
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster

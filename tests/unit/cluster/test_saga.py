@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.create_join import CREATE, JOIN
+from kvorum.cluster.join.create_join import CREATE, JOIN
 from kvorum.cluster.leave.steps import LEAVE
 from kvorum.cluster.qdevice.removal import REMOVE
 from kvorum.cluster.qdevice.setup import SETUP

@@ -14,11 +14,11 @@ from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
 from kvorum.access.files.user_cfg import UserConfig
 from kvorum.core import plain_text
+from kvorum.core.host_files import HostFiles
 from kvorum.core.options_file import OptionsFile
 from kvorum.corosync import Configuration
-from kvorum.node.host_files import HostFiles
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network_config import change
+from kvorum.network.config import change
+from kvorum.network.interfaces import Interfaces
 from kvorum.storage import StorageConfig
 
 SECTIONS = (

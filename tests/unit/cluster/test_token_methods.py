@@ -6,8 +6,8 @@ import pytest
 from built import substitute
 
 from kvorum.access import Throttle
-from kvorum.cluster.guest_import import GuestImport
-from kvorum.cluster.join_token import FILE, Tokens, parse_token
+from kvorum.cluster.join.guest_import import GuestImport
+from kvorum.cluster.join.join_token import FILE, Tokens, parse_token
 from kvorum.cluster.methods import tokens
 from kvorum.cluster.methods.admitting import add_node
 from kvorum.cluster.methods.models import AddNode

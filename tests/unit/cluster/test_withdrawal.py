@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.withdrawal import MAX_QUEUED_S, RETRY_FOR_S, Withdrawal, Withdrawals
+from kvorum.cluster.join.withdrawal import MAX_QUEUED_S, RETRY_FOR_S, Withdrawal, Withdrawals
 from kvorum.core.errors import AuthenticationError, Unreachable
 from kvorum.corosync import ConfiguredNode, new_cluster
 

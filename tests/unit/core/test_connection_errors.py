@@ -20,7 +20,7 @@ import aiohttp
 import pytest
 
 import kvorum
-from kvorum.cluster.remote import RemoteNode, peer_fingerprint
+from kvorum.cluster.join.remote import RemoteNode, peer_fingerprint
 from kvorum.core.connection_errors import describe, describe_unexpected, excerpt, url_secrets
 from kvorum.core.errors import Unreachable
 from kvorum.core.journal import SafeFormatter

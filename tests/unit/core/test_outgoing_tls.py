@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
 from kvorum.core import outgoing_tls
 
 BETWEEN_NODES = ("cluster/", "server/", "lab/", "cli/")

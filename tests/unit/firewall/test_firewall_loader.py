@@ -11,16 +11,16 @@ import pytest
 from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError, Unreachable
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.paths import Paths
 from kvorum.firewall import connections, load_problems, stored
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.loader import Loader, State
 from kvorum.firewall.plan import running_ports
 from kvorum.guests.config import Nic
-from kvorum.guests.errors import GuestError
-from kvorum.guests.network.filter import changing
-from kvorum.guests.network.tap import tap_port
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.network.links.filter import changing
+from kvorum.network.links.tap import tap_port
 from kvorum.store.memory import MemoryStore
 
 ON = "[OPTIONS]\nenable: 1\n"

@@ -12,9 +12,9 @@ import pytest
 from skips import needs_qemu
 
 from kvorum.guests.processor import Processor
-from kvorum.guests.qemu import kvm_host
-from kvorum.guests.vm.machine import accelerator
-from kvorum.guests.vm.machine.accelerator import Accelerator, KvmTest
+from kvorum.qemu import kvm_host
+from kvorum.vm.machine import accelerator
+from kvorum.vm.machine.accelerator import Accelerator, KvmTest
 
 QEMU = "qemu-system-x86_64"
 

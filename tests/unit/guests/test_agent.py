@@ -16,13 +16,10 @@ import pytest
 from fake_qemu import Qemu
 from stream_server import ConnectionHandler, unix_server
 
-from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine import agent
-from kvorum.guests.vm.machine.agent import AgentChannel
-from kvorum.guests.vm.machine.power import switch_off
-from kvorum.guests.vm.methods.agent import (
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests.vm_config import VmConfig
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.vm.methods.agent import (
     CommandParameters,
     ReadParameters,
     RunParameters,
@@ -32,6 +29,9 @@ from kvorum.guests.vm.methods.agent import (
     file_write,
     run,
 )
+from kvorum.vm.machine import agent
+from kvorum.vm.machine.agent import AgentChannel
+from kvorum.vm.machine.power import switch_off
 
 Handler = Callable[[str, dict[str, Any]], Any]
 
@@ -156,7 +156,7 @@ async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
     tmp_path: Path, answer: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(agent, "SYNC_S", 0.1)
-    monkeypatch.setattr("kvorum.guests.vm.machine.power.END_S", 0.1)
+    monkeypatch.setattr("kvorum.vm.machine.power.END_S", 0.1)
     qemu = Qemu(VmConfig.parse(100, "agent: 1\n"))
 
     async def delay_answer() -> None:
@@ -284,7 +284,7 @@ async def test_files_are_read_in_pieces_and_written(tmp_path: Path) -> None:
 
 
 async def test_a_program_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.guests.vm.methods.agent._POLL_S", 0.01)
+    monkeypatch.setattr("kvorum.operations.vm.methods.agent._POLL_S", 0.01)
     guest = Files()
     async with fake_agent(tmp_path / "qga", guest) as channel:
         ctx = context(channel)

@@ -12,8 +12,8 @@ from skips import needs_qemu
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.vm.methods import appliance, configuration
 from kvorum.interface import Context, Identity
+from kvorum.operations.vm.methods import appliance, configuration
 from kvorum.storage import NotAnAppliance
 from kvorum.storage.methods import appliance as content
 

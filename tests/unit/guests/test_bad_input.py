@@ -14,10 +14,10 @@ from guests_world import World
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.interface import Context, Identity, Method
 from kvorum.interface.decode import Decoder
 from kvorum.server import packages
+from kvorum.vm.machine.commandline import NodeFacts
 
 TEXTS = (
     "foo.img", "local:0,import-from=foo.img", "local:", ":x", "a=b", "a=b,a=b", "=", ",", ";", "\0", "\n",
@@ -28,10 +28,10 @@ FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 CONF = "nodes/n1/qemu-server/100.conf"
 PATH = {"node": "n1", "vmid": "100"}
 OUTSIDE = (
-    "kvorum.guests.methods.host",
-    "kvorum.guests.vm.methods.console",
-    "kvorum.guests.vm.methods.spice",
-    "kvorum.guests.container.methods.templates",
+    "kvorum.operations.methods.host",
+    "kvorum.operations.vm.methods.console",
+    "kvorum.operations.vm.methods.spice",
+    "kvorum.operations.container.methods.templates",
 )
 METHODS = [
     method

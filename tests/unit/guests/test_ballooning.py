@@ -11,10 +11,10 @@ import pytest
 from guests_world import MemoryStore, Node
 from skips import needs_qemu
 
-from kvorum.guests.vm.ballooning import CALM_ROUNDS, Ballooning
-from kvorum.guests.vm.change import Changes, ConfigChange
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.balloon import Limits, next_sizes
+from kvorum.guests.vm_config import VmConfig
+from kvorum.lifecycle.vm.ballooning import CALM_ROUNDS, Ballooning
+from kvorum.operations.vm.change import Changes, ConfigChange
+from kvorum.vm.machine.balloon import Limits, next_sizes
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests import storage_daemon
+from kvorum.blocks import storage_daemon
 from kvorum.guests.config import Disk
-from kvorum.guests.qemu.disks import Drive, blockdev
+from kvorum.qemu.disks import Drive, blockdev
 from kvorum.storage import Source
 
 

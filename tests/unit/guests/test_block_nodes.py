@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu import block_nodes
+from kvorum.core.guest_errors import GuestError
+from kvorum.qemu import block_nodes
 
 
 class Qemu:

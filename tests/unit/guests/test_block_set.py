@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
+from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 
 
 def numbers(ranges):

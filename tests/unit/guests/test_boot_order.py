@@ -8,9 +8,9 @@ import pytest
 from method_world import World
 from skips import needs_qemu
 
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.config.boot import boot_order_for_new_disk
-from kvorum.guests.vm.methods import configuration, disks
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.vm_config.boot import boot_order_for_new_disk
+from kvorum.operations.vm.methods import configuration, disks
 
 CARD = "net0: virtio=BC:24:11:00:00:01\n"
 DRIVE = "ide2: none,media=cdrom\n"

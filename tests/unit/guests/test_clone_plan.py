@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.clone import plan
-from kvorum.guests.clone.plan import CloneOptions
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.clone import plan
+from kvorum.operations.clone.plan import CloneOptions
 
 UUID = "11111111-1111-1111-1111-111111111111"
 TEXT = f"""#notes of it

@@ -18,20 +18,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from skips import require_qemu
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.resolver import Resolver
 from kvorum.guests import node_dns
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.credentials import is_hash
-from kvorum.guests.errors import GuestError
-from kvorum.guests.vm.change import Changes, ConfigChange
-from kvorum.guests.vm.cloudinit import Cloud, CloudInit, hashed, notices
-from kvorum.guests.vm.cloudinit.disc import Disc, disc, read_disc
-from kvorum.guests.vm.cloudinit.documents import delivered, files, generated, meta_data
-from kvorum.guests.vm.cloudinit.drive import pending_rows
-from kvorum.guests.vm.cloudinit.instance import foreign_id, instance_id
-from kvorum.guests.vm.cloudinit.password import without_plain_passwords
-from kvorum.guests.vm.cloudinit.settings import written_settings
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.vm.change import Changes, ConfigChange
+from kvorum.vm.cloudinit import Cloud, CloudInit, hashed, notices
+from kvorum.vm.cloudinit.disc import Disc, disc, read_disc
+from kvorum.vm.cloudinit.documents import delivered, files, generated, meta_data
+from kvorum.vm.cloudinit.drive import pending_rows
+from kvorum.vm.cloudinit.instance import foreign_id, instance_id
+from kvorum.vm.cloudinit.password import without_plain_passwords
+from kvorum.vm.cloudinit.settings import written_settings
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ7 admin@example.org"
 TEXT = f"""name: web

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from command_lines import build
 
-from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine import firmware
-from kvorum.guests.vm.machine.iothreads import ignored_iothread_warning, threads
-from kvorum.guests.vm.machine.memory import dimms
+from kvorum.core.guest_errors import GuestConfigError
+from kvorum.guests.vm_config import VmConfig
+from kvorum.vm.machine import firmware
+from kvorum.vm.machine.iothreads import ignored_iothread_warning, threads
+from kvorum.vm.machine.memory import dimms
 
 GOLDEN = Path(__file__).with_name("golden")
 

@@ -12,17 +12,17 @@ from method_world import World
 from skips import needs_qemu
 
 from kvorum.core.errors import Conflict, ParameterError
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key, kept_volumes, reattached_unused_keys
-from kvorum.guests.errors import GuestError
-from kvorum.guests.parameters import emptied, settings_of
 from kvorum.guests.registry import Registry
-from kvorum.guests.snapshots import tree
-from kvorum.guests.vm.config import VmConfig, options
-from kvorum.guests.vm.methods import configuration, disks
-from kvorum.guests.vm.methods.configuration import ConfigParameters
-from kvorum.guests.vm.preconditions import check_drives
-from kvorum.guests.volumes.creation import with_generated_values
+from kvorum.guests.vm_config import VmConfig, options
+from kvorum.operations.parameters import emptied, settings_of
+from kvorum.operations.vm.methods import configuration, disks
+from kvorum.operations.vm.methods.configuration import ConfigParameters
+from kvorum.operations.volumes.creation import with_generated_values
+from kvorum.operations.volumes.preconditions import check_drives
 from kvorum.replication.jobs.requirements import Requirements
 
 CONFIG = VmConfig.parse(

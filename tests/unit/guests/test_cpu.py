@@ -6,10 +6,10 @@ import itertools
 
 import pytest
 
-from kvorum.guests.errors import GuestConfigError
+from kvorum.core.guest_errors import GuestConfigError
 from kvorum.guests.processor import Processor
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine import cpu, limits, memory
+from kvorum.guests.vm_config import VmConfig
+from kvorum.vm.machine import cpu, limits, memory
 
 HOTPLUG = "numa: 1\nhotplug: memory\n"
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.fit import Guest, Node, Offer, Way, judge
 from kvorum.guests.processor import Processor
-from kvorum.guests.vm.config import Cpu, VmConfig, cpu_models
+from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models
+from kvorum.placement import Guest, Node, Offer, Way, judge
 
 TEXT = """# ours
 cpu-model: avx

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.qemu.crash import OUTPUT_CHARACTERS, crash_message
+from kvorum.qemu.crash import OUTPUT_CHARACTERS, crash_message
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from kvorum.guests.config import Disk
-from kvorum.guests.qemu import descriptors
-from kvorum.guests.qemu.disks import Drive, blockdev
+from kvorum.qemu import descriptors
+from kvorum.qemu.disks import Drive, blockdev
 
 
 @pytest.mark.parametrize("direct_io", [True, False])

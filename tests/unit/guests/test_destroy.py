@@ -8,9 +8,9 @@ import pytest
 from guests_world import World
 
 from kvorum.core.errors import KvorumError, NoQuorum
-from kvorum.guests.destroy import Removal
-from kvorum.guests.vm.machine.commandline import NodeFacts
+from kvorum.operations.destroy import Removal
 from kvorum.storage.images import marks
+from kvorum.vm.machine.commandline import NodeFacts
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 NAMES = {

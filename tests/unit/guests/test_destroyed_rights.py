@@ -11,8 +11,8 @@ from tenants import MINE, Tenants
 
 from kvorum.access import read_users
 from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
-from kvorum.guests.vm.methods import configuration
 from kvorum.interface import Context, Identity, Work
+from kvorum.operations.vm.methods import configuration
 from kvorum.store import Expect, Operation
 
 USERS = """user:root@pam:1:0::::::

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvorum.guests.obstacles import DeviceNeeds
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.devices import device_for, devices_of
+from kvorum.guests.vm_config import VmConfig
+from kvorum.vm.machine.devices import device_for, devices_of
 
 
 def test_devices_are_acquired_by_kind_and_number() -> None:

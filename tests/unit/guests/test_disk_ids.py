@@ -9,8 +9,9 @@ import msgspec
 import pytest
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.guests import Registry, disk_ids
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests import disk_ids
+from kvorum.guests.registry import Registry
+from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import Delete, Member, Membership, edit_files

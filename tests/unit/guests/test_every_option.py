@@ -14,8 +14,8 @@ import pytest
 from command_lines import build
 from skips import needs_qemu
 
-from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.vm.config import VmConfig, options
+from kvorum.core.guest_errors import GuestConfigError
+from kvorum.guests.vm_config import VmConfig, options
 
 DISK = "local:100/vm-100-disk-0.raw"
 UUID = "11111111-2222-3333-4444-555555555555"
@@ -165,7 +165,7 @@ ELSEWHERE = {
     "affinity": "the threads of QEMU are bound (machine/process.py)",
     "autostart": "nothing: kept for old configurations, onboot decides",
     "balloon": "QMP, and no device with 0 (LEFT_OUT)",
-    "cdrom": "another word for ide2 (guests/volumes/creation.py)",
+    "cdrom": "another word for ide2 (operations/volumes/creation.py)",
     "cicustom": "cloud-init", "cipassword": "cloud-init", "citype": "cloud-init",
     "ciupgrade": "cloud-init", "ciuser": "cloud-init", "ipconfig0": "cloud-init",
     "nameserver": "cloud-init", "searchdomain": "cloud-init", "sshkeys": "cloud-init",

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.vm.config import VmConfig, options
+from kvorum.core.guest_errors import GuestConfigError
+from kvorum.guests.vm_config import VmConfig, options
 from kvorum.store import File, Write
 
 PATH = "nodes/n1/qemu-server/450.conf"

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.guests.fit import Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
 from kvorum.guests.processor import Processor
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.placement import Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import VALUE_BYTES
 

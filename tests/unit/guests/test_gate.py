@@ -8,9 +8,10 @@ import msgspec
 import pytest
 
 from kvorum.core.errors import Failure, NoQuorum
-from kvorum.guests import GuestLocked, Registry, config_path
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.guests.gate import Gate, Kind, Operation
 from kvorum.guests.gate import gate as gate_module
+from kvorum.guests.registry import Registry, config_path
 from kvorum.store.memory import MemoryStore
 
 WITHOUT_DISKS = {

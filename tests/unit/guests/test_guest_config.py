@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.guests.config import Disk, Document, Nic
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.config.hardware import Rng, Watchdog
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.vm_config.hardware import Rng, Watchdog
 
 TEXT = """#notes with 100%25 truth
 #second line

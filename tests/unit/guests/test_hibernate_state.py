@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.errors import GuestError
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.registry import SUSPENDED
-from kvorum.guests.snapshots.tree import awake
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.hibernate import state
-from kvorum.guests.vm.hibernate.state import SUSPENDING, CleanupAction
+from kvorum.guests.snapshot_tree import awake
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.vm.hibernate import state
+from kvorum.operations.vm.hibernate.state import SUSPENDING, CleanupAction
 
 SAVED = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmachine": "pc-i440fx-10.0",
          "runningcpu": "qemu64"}  # fmt: skip

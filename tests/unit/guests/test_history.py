@@ -6,11 +6,11 @@ import random
 
 import pytest
 
-from kvorum.guests.errors import GuestError
-from kvorum.guests.migration import history
-from kvorum.guests.migration.differences import BLOCK_BYTES, runs
-from kvorum.guests.migration.history import EMPTY, PRESENT
-from kvorum.guests.vm.config import VmConfig
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.migration import history
+from kvorum.operations.migration.differences import BLOCK_BYTES, runs
+from kvorum.operations.migration.history import EMPTY, PRESENT
 
 DISK = "local:100/vm-100-disk-0.qcow2"
 

@@ -12,18 +12,18 @@ from built import services_in
 from fake_hardware import Hardware
 from msgspec.structs import replace
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.paths import Paths
-from kvorum.guests.errors import GuestError
 from kvorum.guests.obstacles import Mapped
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.config.hardware import Usb
-from kvorum.guests.vm.config.passthrough import HostPci, Virtiofs
-from kvorum.guests.vm.machine.devices import Extras, devices_of, virtiofs
-from kvorum.guests.vm.passthrough import host_devices, host_use, sysfs
-from kvorum.guests.vm.passthrough.claims import Claim
-from kvorum.guests.vm.passthrough.host_devices import HostDevices
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.vm_config.hardware import Usb
+from kvorum.guests.vm_config.passthrough import HostPci, Virtiofs
 from kvorum.storage.host.mount_table import Mounted
 from kvorum.store.memory import MemoryStore
+from kvorum.vm.machine.devices import Extras, devices_of, virtiofs
+from kvorum.vm.passthrough import host_devices, host_use, sysfs
+from kvorum.vm.passthrough.claims import Claim
+from kvorum.vm.passthrough.host_devices import HostDevices
 
 GPU, SOUND, OTHER = "0000:01:00.0", "0000:01:00.1", "0000:02:00.0"
 

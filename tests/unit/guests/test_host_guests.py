@@ -19,13 +19,13 @@ from guests_world import Lines, MemoryStore, Node
 from kvorum.core.errors import NoQuorum
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.lifecycle import host_boot, ordered
-from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.registry import SUSPENDED
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.starter import QemuStarter
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Work
+from kvorum.lifecycle import host_boot, ordered
+from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.store import MakeDirectory, Rename
+from kvorum.vm.machine.starter import QemuStarter
 
 FACTS: Any = None
 DEADLINE_S = 10.0

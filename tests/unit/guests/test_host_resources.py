@@ -9,10 +9,10 @@ from typing import Any, cast
 import pytest
 from dbus_fast import Message
 
-from kvorum.guests.qemu import host_resources as launchers
-from kvorum.guests.qemu.host_resources import PlainHostResources, SystemHostResources
-from kvorum.guests.qemu.runtime import LONGEST_OUTPUT_BYTES, RunFiles
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.qemu import host_resources as launchers
+from kvorum.qemu.host_resources import PlainHostResources, SystemHostResources
+from kvorum.qemu.runtime import LONGEST_OUTPUT_BYTES, RunFiles
 from kvorum.systemd import Systemd
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kvorum.guests.config import Disk
-from kvorum.guests.qemu.throttle import limited, limits
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.hotplug import ApplyMode, apply_mode
+from kvorum.guests.vm_config import VmConfig
+from kvorum.qemu.throttle import limited, limits
+from kvorum.vm.machine.hotplug import ApplyMode, apply_mode
 
 CONFIG = (
     "scsihw: virtio-scsi-pci\nscsi0: local:100/vm-100-disk-0.qcow2,size=1G\nide2: none,media=cdrom\n"

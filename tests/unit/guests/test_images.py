@@ -10,8 +10,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from kvorum.guests.errors import AgentAbsent, GuestError
-from kvorum.guests.vm.images import addresses, catalogue, plan, releases
+from kvorum.core.guest_errors import AgentAbsent, GuestError
+from kvorum.operations.vm.images import addresses, catalogue, plan, releases
 
 OWN = "image: own\n\turl https://192.0.2.5/own.qcow2\n\tchecksums SHA256SUMS\n"
 SUM = "ab" * 32

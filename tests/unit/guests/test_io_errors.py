@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from kvorum.guests.qemu import io_errors
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.qemu import io_errors
 
 CONFIG = VmConfig.parse(100, "scsi0: one:100/vm-100-disk-0.qcow2\nscsi1: one:100/vm-100-disk-1.raw\n")
 FULL = (

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.qemu import kvm_host
 from kvorum.lab import kvm
+from kvorum.qemu import kvm_host
 
 
 class Host:

@@ -14,10 +14,10 @@ from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
-from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.leftovers import Leftovers, strays
-from kvorum.guests.volumes.unfinished import Note
+from kvorum.operations.disk_move.rescan import Rescan
+from kvorum.operations.leftovers import Leftovers, strays
+from kvorum.operations.volumes.unfinished import Note
 from kvorum.replication.transfer.messages import KEPT
 from kvorum.replication.transfer.replicas import name_suffix
 from kvorum.storage import IncompleteVolumes, StorageError, Volume

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from command_lines import FACTS
 
-from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.commandline import machine_type, machine_warning
-from kvorum.guests.vm.machine.machine_versions import common_types, pin
+from kvorum.core.guest_errors import GuestConfigError
+from kvorum.guests.vm_config import VmConfig
+from kvorum.vm.machine.commandline import machine_type, machine_warning
+from kvorum.vm.machine.machine_versions import common_types, pin
 
 QEMU = replace(FACTS, machine_types=frozenset(FACTS.machines.values()) | {"pc-q35-7.2"})
 TYPES = ["pc-q35-10.0", "pc-i440fx-10.0", "pc-q35-9.2"]

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.vm.config import VmConfig, options
-from kvorum.guests.vm.config.passthrough import HostPci
-from kvorum.guests.vm.passthrough import mappings
-from kvorum.guests.vm.passthrough.mappings import Entry, Kind
+from kvorum.guests.vm_config import VmConfig, options
+from kvorum.guests.vm_config.passthrough import HostPci
+from kvorum.vm.passthrough import mappings
+from kvorum.vm.passthrough.mappings import Entry, Kind
 
 FILE = """# by hand
 gpu

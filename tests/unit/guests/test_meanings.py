@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvorum.guests.vm.config import options
-from kvorum.guests.vm.config.meanings import MEANINGS, meaning
+from kvorum.guests.vm_config import options
+from kvorum.guests.vm_config.meanings import MEANINGS, meaning
 
 
 def test_exactly_the_existing_settings_have_a_description() -> None:

@@ -9,14 +9,14 @@ import pytest
 from guests_world import World
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests.fit import Node
-from kvorum.guests.migration.request import DiskRequest, Request, TargetFacts, problems
-from kvorum.guests.vm.cloudinit import CloudInit
-from kvorum.guests.vm.config import VmConfig, options
-from kvorum.guests.vm.machine.commandline import NodeFacts
-from kvorum.guests.vm.methods.disks import UnlinkParameters
+from kvorum.guests.vm_config import VmConfig, options
 from kvorum.interface.decode import Decoder
+from kvorum.operations.migration.request import DiskRequest, Request, TargetFacts, problems
+from kvorum.operations.vm.methods.disks import UnlinkParameters
+from kvorum.placement import Node
 from kvorum.storage.kinds.registry import entry_of
+from kvorum.vm.cloudinit import CloudInit
+from kvorum.vm.machine.commandline import NodeFacts
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvorum.guests.migration.arrival import Ending, wait_for_ending
+from kvorum.operations.migration.arrival import Ending, wait_for_ending
 from kvorum.store import MakeDirectory, Member, Membership, Operation, Rename, Write
 from kvorum.store.memory import MemoryStore
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.guests.fit import Guest, Node, Offer, Run, Way, judge
-from kvorum.guests.migration import processors
 from kvorum.guests.processor import Processor
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.cpu import cpu_argument
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.migration import processors
+from kvorum.placement import Guest, Node, Offer, Run, Way, judge
+from kvorum.vm.machine.cpu import cpu_argument
 
 V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})
 OLD, NEW = Processor(V2, 39), Processor(V2 | {"avx", "avx2"}, 46)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import stat
 from pathlib import Path
 
-from kvorum.guests.qemu import secret
-from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.qemu import secret
+from kvorum.qemu.host_resources import PlainHostResources
 
 
 def test_a_server_has_the_key_and_need_not_compute_a_group(tmp_path: Path) -> None:

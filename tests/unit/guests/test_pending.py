@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from kvorum.guests.config.changes import ConfigChange, applied_to_stopped, promoted, reverted
 from kvorum.guests.config.pending import rows
-from kvorum.guests.vm.change import staged
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.operations.vm.change import staged
 
 BASE = "#notes\ncores: 1\nmemory: 512\nname: web\nscsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
 TREE = "\n[before]\ncores: 1\nsnaptime: 1\n"

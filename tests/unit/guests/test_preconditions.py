@@ -18,10 +18,10 @@ from guests_world import Node, World
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.errors import DiskDamaged
-from kvorum.guests.vm.machine.commandline import NodeFacts
+from kvorum.core.guest_errors import DiskDamaged
 from kvorum.interface import Context, Identity, Method, Work
 from kvorum.server import packages
+from kvorum.vm.machine.commandline import NodeFacts
 
 DISK = "local:100/vm-100-disk-0.raw"
 TEXT = f"name: web\nmemory: 32\nscsi0: {DISK},size=1M\nide2: none,media=cdrom\n"
@@ -94,7 +94,7 @@ BEGIN_TASKS = {
     f"{method.verb} {method.path}": method
     for method in packages.methods()
     if method.task
-    and method.handler.__module__.startswith(("kvorum.guests.methods", "kvorum.guests.vm"))
+    and method.handler.__module__.startswith(("kvorum.operations.methods", "kvorum.vm"))
     and not any(word in method.path for word in MANY)
 }
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from qmp_server import QmpServer
 
-from kvorum.guests.qemu.qmp import Monitor
+from kvorum.qemu.qmp import Monitor
 
 
 @pytest.mark.parametrize("fate", ["", "refused", "gone"])

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.vm.console import rfb
-from kvorum.guests.vm.console.rfb import BadClient, ByteStream
+from kvorum.lifecycle.vm.console import rfb
+from kvorum.lifecycle.vm.console.rfb import BadClient, ByteStream
 
 
 class FakePeer:

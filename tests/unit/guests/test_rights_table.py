@@ -19,9 +19,9 @@ from tenants import MINE, THEIRS, Rights, Tenants
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.guests.gate import Kind
-from kvorum.guests.rights import CHECKS, Request, check_rights
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Work
+from kvorum.operations.rights import CHECKS, Request, check_rights
 
 NEW = 101
 VM, CREATE = "/nodes/{node}/qemu/{vmid}", "POST /nodes/{node}/qemu"
@@ -185,8 +185,8 @@ async def test_each_way_passes_the_check_of_its_kind(
         return
 
     monkeypatch.setitem(CHECKS, WAYS[name].kind, refuse)
-    monkeypatch.setattr("kvorum.guests.snapshots.disks.Disks.check_rollback", disks_are_fine)
-    monkeypatch.setattr("kvorum.guests.migration.migrations.Migrations.submit", lambda *arguments: None)
+    monkeypatch.setattr("kvorum.operations.snapshots.disks.Disks.check_rollback", disks_are_fine)
+    monkeypatch.setattr("kvorum.operations.migration.migrations.Migrations.submit", lambda *arguments: None)
     await tenants.store.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
     await tenants.store.write(f"nodes/n1/qemu-server/{MINE}.conf", "memory: 16\n\n[one]\nmemory: 32\n")
     with pytest.raises(PermissionDenied, match="the check has run"):

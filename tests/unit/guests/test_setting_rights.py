@@ -10,9 +10,9 @@ from setting_samples import DISC, DISK, IMAGE, NEEDS, ROOT, family, samples
 from tenants import MINE, Rights, Tenants
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests.rights.settings import check_change
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Services
+from kvorum.operations.rights.settings import check_change
 
 _VM = "/nodes/{node}/qemu/{vmid}"
 PRIVILEGES = [privilege for privilege in [DISC, *NEEDS] if privilege != ROOT]

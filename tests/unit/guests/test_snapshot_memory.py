@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.errors import GuestError, QmpLate
-from kvorum.guests.snapshots import memory
+from kvorum.core.guest_errors import GuestError, QmpLate
+from kvorum.operations.snapshots import memory
 
 
 class SilentMonitor:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from work_done import lines_run
 
+from kvorum.core.guest_errors import GuestConfigError, GuestError
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.errors import GuestConfigError, GuestError
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.tree import Step
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.snapshot_tree import Step
+from kvorum.guests.vm_config import VmConfig
 
 TEXT = """#notes of the guest
 boot: order=scsi0

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.guests.vm.console.spice_messages import Messages
+from kvorum.lifecycle.vm.console.spice_messages import Messages
 
 
 def message(size: int, *, mini: bool) -> bytes:

@@ -13,14 +13,14 @@ from guests_world import World
 from skips import needs_qemu
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle.recalls import wards
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.registry import fenced_record
-from kvorum.guests.vm.cloudinit import drive
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.lifecycle.recalls import wards
 from kvorum.storage.host import mount_table
 from kvorum.storage.images import disk_files, image_locks, lock_generations
 from kvorum.store import Write
+from kvorum.vm.cloudinit import drive
 
 CONFIG = "memory: 32\nscsi0: shared:100/vm-100-disk-0.raw\n"
 HERE, THERE = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"

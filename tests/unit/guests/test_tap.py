@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from pyroute2.netlink.exceptions import NetlinkError
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
-from kvorum.guests.errors import GuestError
-from kvorum.guests.network import tap
-from kvorum.guests.network.vlan import Bridge
+from kvorum.network.links import tap
+from kvorum.network.links.vlan import Bridge
 
 LINKS = {"vmbr0": 1, "vmbr1": 2, "tap100i0": 3}
 REFUSED_VLAN, REFUSED_RATE = 13, 13_000_000

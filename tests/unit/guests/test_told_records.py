@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.parameters import LONGEST_SETTING, settings_of
 from kvorum.guests.status.statistics import GuestRecord, decode_records, encode_records
-from kvorum.guests.vm.methods.settings import CONFIG_OWN, ConfigParameters
+from kvorum.operations.parameters import LONGEST_SETTING, settings_of
+from kvorum.operations.vm.methods.settings import CONFIG_OWN, ConfigParameters
 from kvorum.store import VALUE_BYTES
 
 

@@ -7,12 +7,12 @@ import subprocess
 import pytest
 from skips import needs_qemu
 
-from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
-from kvorum.guests.qemu import empty_images
-from kvorum.guests.tracking import log_file
-from kvorum.guests.tracking.log_file import EXTENT_BYTES
-from kvorum.guests.tracking.record import MAX_BASES, Changes, Reading, Record, Track
-from kvorum.guests.tracking.tracker import Tracker
+from kvorum.blocks import empty_images
+from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.qemu.tracking import log_file
+from kvorum.qemu.tracking.log_file import EXTENT_BYTES
+from kvorum.qemu.tracking.record import MAX_BASES, Changes, Reading, Record, Track
+from kvorum.qemu.tracking.tracker import Tracker
 
 JOB = "replication-100-0"
 

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from kvorum.guests.vm.console.viewer_file import spice_config, subject
+from kvorum.lifecycle.vm.console.viewer_file import spice_config, subject
 
 
 def certificate(*names: tuple[x509.ObjectIdentifier, str]) -> str:

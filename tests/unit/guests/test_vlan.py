@@ -12,17 +12,17 @@ from pyroute2.iproute.linux import get_arguments_processor
 from pyroute2.netlink.exceptions import NetlinkError
 from pyroute2.netlink.rtnl.tcmsg.common import get_rate_parameters
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
-from kvorum.guests.errors import GuestError
-from kvorum.guests.network import netlink
-from kvorum.guests.network import netlink as wiring
-from kvorum.guests.network.tap import read_bridge
-from kvorum.guests.network.vlan import Bridge, Cable, Carrier, cable
-from kvorum.guests.qemu.host_resources import Link
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.machine.cards import nic_device
-from kvorum.guests.vm.machine.commandline import Wiring, command_line, socket_names
-from kvorum.guests.vm.machine.devices.plugging import properties
+from kvorum.guests.vm_config import VmConfig
+from kvorum.network.links import netlink
+from kvorum.network.links import netlink as wiring
+from kvorum.network.links.tap import read_bridge
+from kvorum.network.links.vlan import Bridge, Cable, Carrier, cable
+from kvorum.qemu.host_resources import Link
+from kvorum.vm.machine.cards import nic_device
+from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
+from kvorum.vm.machine.devices.plugging import properties
 
 VLAN_AWARE = Bridge("vmbr0", vlan_aware=True, ports=("eno1", "tap100i0"))
 PLAIN = Bridge("vmbr0", ports=("eno1", "tap100i0", "bond0"))

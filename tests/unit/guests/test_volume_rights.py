@@ -13,11 +13,11 @@ from skips import needs_qemu
 from tenants import MINE, Tenants
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Disk
-from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu import descriptors
-from kvorum.guests.qemu.disks import Drive, fd_set
-from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.qemu import descriptors
+from kvorum.qemu.disks import Drive, fd_set
+from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.storage import Capabilities
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 

@@ -10,12 +10,12 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.ha.admission import Cause, Shortage, admission, outlook
-from kvorum.ha.manager import decide
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.placement import Scheduler
+from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Node, Request, Resource, Result, State, Status, Usage
-from kvorum.ha.placement import Scheduler
-from kvorum.ha.round import Facts
-from kvorum.ha.rules import NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.ha.outlook.admission import Cause, Shortage, admission, outlook
+from kvorum.ha.settings.rules import NodeAffinity, ResourceAffinity, Rule, compile_rules
 
 GIB = 1 << 30
 

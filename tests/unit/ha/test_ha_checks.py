@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvorum.corosync import Configuration
+from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.methods.checks import late_qdevice_warnings
-from kvorum.ha.timing import Timing
 
 CONFIGURATION = """
 totem {{

@@ -24,10 +24,8 @@ from stream_server import unix_server
 from kvorum.cluster.methods.keys import renew
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions
-from kvorum.ha import closing, departure, reports, status_file, watchdogs
+from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
-from kvorum.ha.ballots import Ballot
-from kvorum.ha.changes import queue_order, read_status
 from kvorum.ha.daemons import agent as agent_module
 from kvorum.ha.daemons import (
     datagrams,
@@ -43,11 +41,16 @@ from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.cluster import Cluster
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.lrm import Lrm
-from kvorum.ha.heartbeat import Incarnation
-from kvorum.ha.lease import Lease
+from kvorum.ha.fencing import departure, watchdogs
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.heartbeat import Incarnation
+from kvorum.ha.fencing.lease import Lease
+from kvorum.ha.manager import status_file
+from kvorum.ha.manager.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Status, Stop
-from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
-from kvorum.ha.reports import lrm_reports
+from kvorum.ha.settings.changes import queue_order, read_status
+from kvorum.ha.status import reports
+from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import NoParameters, TaskLog
 from kvorum.store import Delete, Expect, Operation, Store, Write, node_versions
 

@@ -8,7 +8,9 @@ from dataclasses import replace
 import pytest
 
 from kvorum.ha.agent import Action, Agent, Job, finish, plan
-from kvorum.ha.manager import decide
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.round import Decisions, Facts, Lock, Takeover
+from kvorum.ha.manager.status_file import parse_status, render_status
 from kvorum.ha.model import (
     FailedDisk,
     ManagerStatus,
@@ -21,8 +23,6 @@ from kvorum.ha.model import (
     State,
     Status,
 )
-from kvorum.ha.round import Decisions, Facts, Lock, Takeover
-from kvorum.ha.status_file import parse_status, render_status
 
 SID = "vm:1"
 

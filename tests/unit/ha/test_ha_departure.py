@@ -8,17 +8,17 @@ import msgspec
 import pytest
 
 from kvorum.ha import agent
-from kvorum.ha.admission import outlook
 from kvorum.ha.agent import Agent, Leaving, Policy
-from kvorum.ha.ballots import Ballot
 from kvorum.ha.closing import BUSY, DONE, must_wait_for
 from kvorum.ha.daemons import wire
-from kvorum.ha.departure import Departures
-from kvorum.ha.heartbeat import Beat, Going, Incarnation
-from kvorum.ha.manager import decide
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.departure import Departures
+from kvorum.ha.fencing.heartbeat import Beat, Going, Incarnation
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import MOVING, ManagerStatus, Mode, Node, NodeState, Resource, State, Status
-from kvorum.ha.round import Facts
-from kvorum.ha.timing import Timing
+from kvorum.ha.outlook.admission import outlook
 
 RUN = Incarnation(1, 1)
 NODES = ("n1", "n2", "n3")

@@ -9,10 +9,11 @@ from contextlib import asynccontextmanager
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import CodedText
 from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
-from kvorum.ha import closing, failures
-from kvorum.ha.failures import BACK, CUT_OFF, HA, LOST, Entry, FailureHistory, parse, with_entries
+from kvorum.ha import closing
+from kvorum.ha.manager.sentences import cause, sentence
 from kvorum.ha.model import Event
-from kvorum.ha.sentences import cause, sentence
+from kvorum.ha.status import failures
+from kvorum.ha.status.failures import BACK, CUT_OFF, HA, LOST, Entry, FailureHistory, parse, with_entries
 from kvorum.store import Edit, Member, Membership
 from kvorum.store.cluster_files import RemovedGuest
 from kvorum.store.memory import MemoryStore

@@ -11,11 +11,9 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.ha.config import FENCING, HaFile, fence_devices, nodes_requiring_agent
-from kvorum.ha.crm import Record
 from kvorum.ha.daemons import fence_agents, power_switch
 from kvorum.ha.daemons.power_switch import PowerSwitch
-from kvorum.ha.fence_devices import (
+from kvorum.ha.fencing.fence_devices import (
     FenceDevice,
     agent_input,
     is_secret,
@@ -23,7 +21,9 @@ from kvorum.ha.fence_devices import (
     parse_options,
     power_switch_obstacle,
 )
+from kvorum.ha.manager.crm import Record
 from kvorum.ha.model import Event
+from kvorum.ha.settings.config import FENCING, HaFile, fence_devices, nodes_requiring_agent
 from kvorum.lab import fence_lab
 from kvorum.lab import power_switch as lab_switch
 from kvorum.store.memory import MemoryStore

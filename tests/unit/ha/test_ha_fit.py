@@ -10,26 +10,26 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from kvorum.guests import config_path
-from kvorum.guests.fit import Demands, Guest, Offer, Verdict, Way, judge, offers
-from kvorum.guests.fit import Node as Target
-from kvorum.guests.migration.request import Request, TargetFacts, problems
 from kvorum.guests.processor import Processor
-from kvorum.guests.vm.config import VmConfig
-from kvorum.ha import changes
-from kvorum.ha.crm import Transaction
+from kvorum.guests.registry import config_path
+from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.daemons import fit
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.ha.manager import decide
+from kvorum.ha.manager.crm import Transaction
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.placement import Board, Prefer, Scheduler
+from kvorum.ha.manager.round import Decisions, Facts
+from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.methods.checks import assess
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, State, Status
-from kvorum.ha.placement import Board, Prefer, Scheduler
-from kvorum.ha.prospects import Prospects
-from kvorum.ha.reports import LRM, LrmReport, encode
-from kvorum.ha.round import Decisions, Facts
-from kvorum.ha.rules import Constraints
-from kvorum.ha.sentences import sentence
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.settings import changes
+from kvorum.ha.settings.rules import Constraints
+from kvorum.ha.status.reports import LRM, LrmReport, encode
+from kvorum.operations.migration.request import Request, TargetFacts, problems
+from kvorum.placement import Demands, Guest, Offer, Verdict, Way, judge, offers
+from kvorum.placement import Node as Target
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import MakeDirectory, Member, Membership

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 from typing import Any
 
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.guests import config_path
+from kvorum.guests.registry import config_path
 from kvorum.ha import closing
-from kvorum.ha.gap_watch import GapWatch
 from kvorum.ha.model import Mode
-from kvorum.ha.prospects import DEVICE_KEY, Prospects
-from kvorum.ha.protection import Gaps
-from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, encode
+from kvorum.ha.outlook.gap_watch import GapWatch
+from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
+from kvorum.ha.outlook.protection import Gaps
+from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, encode
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 

@@ -32,8 +32,8 @@ from kvorum.ha.daemons.early_feeding import EarlyFeeding
 from kvorum.ha.daemons.guard import Guard
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
-from kvorum.ha.timing import Timing
-from kvorum.ha.watchdogs import SOFTDOG
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.fencing.watchdogs import SOFTDOG
 from kvorum.systemd.descriptors import DescriptorStore
 
 Patch = pytest.MonkeyPatch

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from kvorum.ha.ballots import Ballot, Ballots
-from kvorum.ha.crm import Owner, Record, StoredState, observe_node, write
 from kvorum.ha.daemons.cluster import DeviceVote
-from kvorum.ha.heartbeat import Incarnation
-from kvorum.ha.jitter import MAX_S, Jitter
-from kvorum.ha.liveness import Liveness
-from kvorum.ha.manager import decide
+from kvorum.ha.fencing.ballots import Ballot, Ballots
+from kvorum.ha.fencing.heartbeat import Incarnation
+from kvorum.ha.fencing.jitter import MAX_S, Jitter
+from kvorum.ha.fencing.liveness import Liveness
+from kvorum.ha.fencing.timing import FAST, Timing, announced_timing
+from kvorum.ha.manager.crm import Owner, Record, StoredState, observe_node, write
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, NodeState, Resource, State, Status
-from kvorum.ha.round import Facts
-from kvorum.ha.timing import FAST, Timing, announced_timing
 from kvorum.store.api import Member, Membership
 
 VOTES = {"n1": 1, "n2": 1, "n3": 1}

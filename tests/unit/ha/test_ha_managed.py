@@ -16,20 +16,21 @@ from skips import needs_qemu
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.guests import config_path
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.parameters import GuestPath
-from kvorum.guests.vm.methods import clone, configuration, snapshots, status
-from kvorum.guests.vm.methods.settings import ConfigParameters
-from kvorum.ha import managed, model
-from kvorum.ha.followers import Followers
-from kvorum.ha.managed import ManagedGuests
-from kvorum.ha.manager import decide
-from kvorum.ha.orders import parse_order
-from kvorum.ha.reports import CRM, CrmReport, encode
-from kvorum.ha.round import Facts
-from kvorum.ha.status_file import render_status
+from kvorum.guests.registry import config_path
+from kvorum.ha import model
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.orders import parse_order
+from kvorum.ha.manager.round import Facts
+from kvorum.ha.manager.status_file import render_status
+from kvorum.ha.requests import managed
+from kvorum.ha.requests.followers import Followers
+from kvorum.ha.requests.managed import ManagedGuests
+from kvorum.ha.status.reports import CRM, CrmReport, encode
 from kvorum.interface import Context, Identity
+from kvorum.operations.parameters import GuestPath
+from kvorum.operations.vm.methods import clone, configuration, snapshots, status
+from kvorum.operations.vm.methods.settings import ConfigParameters
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 

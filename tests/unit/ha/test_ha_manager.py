@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kvorum.ha.agent import Agent, plan
-from kvorum.ha.manager import decide
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.orders import OffOrder, ResourceOrder
+from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import (
     Disarm,
     ManagerStatus,
@@ -19,9 +21,7 @@ from kvorum.ha.model import (
     Status,
     Stop,
 )
-from kvorum.ha.orders import OffOrder, ResourceOrder
-from kvorum.ha.round import Facts
-from kvorum.ha.rules import NodeAffinity, compile_rules
+from kvorum.ha.settings.rules import NodeAffinity, compile_rules
 
 
 def test_a_guest_whose_move_ended_before_its_node_died_belongs_to_the_target() -> None:

@@ -22,11 +22,11 @@ from kvorum.core.features import (
     version_file_path,
 )
 from kvorum.core.ids import Upid
-from kvorum.guests import config_path
+from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
 from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
-from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
+from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
 from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
 from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.record import Failover

@@ -10,10 +10,11 @@ from built import services_in
 from stand_ins import Lines
 
 from kvorum.backup.vzdump.hold import Holds
-from kvorum.guests import GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.migration import source
+from kvorum.guests.registry import config_path
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration import source
 from kvorum.replication.jobs.runner import Runner
 from kvorum.server import ha_guests
 from kvorum.server.ha_guests import NodeGuests

@@ -10,10 +10,18 @@ from dataclasses import replace
 import pytest
 
 from kvorum.cluster.quorum import Device, Rules, Shape, Voter
-from kvorum.ha.admission import Cause, Outlook, Shortage
 from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status
-from kvorum.ha.node_loss import Consequence, OnShutdown, Reset, Situation, Survivors, node_loss, survivors
+from kvorum.ha.outlook.admission import Cause, Outlook, Shortage
+from kvorum.ha.outlook.node_loss import (
+    Consequence,
+    OnShutdown,
+    Reset,
+    Situation,
+    Survivors,
+    node_loss,
+    survivors,
+)
 
 OUTLOOK = Outlook("n1", {"vm:100": "n2", "vm:101": "n3"}, {"vm:101": Shortage(Cause.MEMORY, "No memory.")})
 NOW = Situation(

@@ -6,7 +6,7 @@ import json
 
 import msgspec
 
-from kvorum.ha import notices
+from kvorum.ha.status import notices
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
 from kvorum.replication.copies import primary

@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 
 from kvorum.guests.config.values import Startup
+from kvorum.ha.manager.waits import Cause, Wait
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
-from kvorum.ha.overview import Facts, Row, overview, shown_state
-from kvorum.ha.reports import CrmReport, Lost, LrmReport
 from kvorum.ha.start_queue import StartQueue, advance
-from kvorum.ha.waits import Cause, Wait
+from kvorum.ha.status.overview import Facts, Row, overview, shown_state
+from kvorum.ha.status.reports import CrmReport, Lost, LrmReport
 
 AT = 1_700_000_000
 WHEN = time.ctime(AT)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvorum.ha.manager.placement import Board, Prefer, Scheduler
 from kvorum.ha.model import Node, Resource, State, Status, Usage
-from kvorum.ha.placement import Board, Prefer, Scheduler
-from kvorum.ha.rules import Constraints, NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.ha.settings.rules import Constraints, NodeAffinity, ResourceAffinity, Rule, compile_rules
 
 GIB = 1 << 30
 

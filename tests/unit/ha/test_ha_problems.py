@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.problems import Object, Severity
-from kvorum.ha.config import FENCING, RESOURCES
 from kvorum.ha.daemons import fence_agents, late_resets
 from kvorum.ha.model import Mode
-from kvorum.ha.problems import fence_problems, watchdog_problems
-from kvorum.ha.reports import LRM, LrmReport, WatchdogReport, encode
+from kvorum.ha.settings.config import FENCING, RESOURCES
+from kvorum.ha.status.problems import fence_problems, watchdog_problems
+from kvorum.ha.status.reports import LRM, LrmReport, WatchdogReport, encode
 from kvorum.store.memory import MemoryStore
 
 SLOW = '{"reset": 10, "reason": "It is slow."}'

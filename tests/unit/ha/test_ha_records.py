@@ -6,9 +6,9 @@ import json
 
 import pytest
 
+from kvorum.ha.manager.orders import parse_order, render_order
+from kvorum.ha.manager.status_file import parse_status, render_status
 from kvorum.ha.model import Disarm, ManagerStatus, Move, NodeState, State, Status, Stop
-from kvorum.ha.orders import parse_order, render_order
-from kvorum.ha.status_file import parse_status, render_status
 
 
 def test_the_record_is_read_as_it_was_written() -> None:

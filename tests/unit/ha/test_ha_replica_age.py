@@ -7,12 +7,13 @@ import time
 import pytest
 
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.ha import config, replica_age
-from kvorum.ha.config import RESOURCES, HaFile
 from kvorum.ha.daemons import records
 from kvorum.ha.daemons.facts import GuestFacts
+from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import Request, Resource
-from kvorum.ha.timing import Timing
+from kvorum.ha.outlook import replica_age
+from kvorum.ha.settings import config
+from kvorum.ha.settings.config import RESOURCES, HaFile
 from kvorum.node import datacenter
 from kvorum.store import Touch
 from kvorum.store.memory import MemoryStore

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 import pytest
 
-from kvorum.ha.admission import Cause, outlook
-from kvorum.ha.manager import decide
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.placement import Scheduler
+from kvorum.ha.manager.round import Decisions, Facts
+from kvorum.ha.manager.waits import Cause as Waits
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status, Usage
-from kvorum.ha.placement import Scheduler
-from kvorum.ha.round import Decisions, Facts
-from kvorum.ha.rules import Constraints, NodeAffinity, ResourceAffinity, compile_rules
-from kvorum.ha.waits import Cause as Waits
+from kvorum.ha.outlook.admission import Cause, outlook
+from kvorum.ha.settings.rules import Constraints, NodeAffinity, ResourceAffinity, compile_rules
 
 NODES = ("n1", "n2", "n3")
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from kvorum import ha
 from kvorum.cli.output.ha import failover_message
+from kvorum.ha.manager.sentences import loss_clause, sentence
 from kvorum.ha.model import Event
-from kvorum.ha.sentences import loss_clause, sentence
 
 
 def test_every_event_has_a_message_that_needs_only_its_fields() -> None:
-    names = ("balance.py", "manager.py", "round.py", "transitions.py")
-    modules = [(Path(ha.__path__[0]) / name).read_text() for name in names]
+    names = ("balance.py", "decisions.py", "round.py", "transitions.py")
+    modules = [(Path(ha.__path__[0]) / "manager" / name).read_text() for name in names]
     calls = re.findall(r'\.log_event\(\s*"([a-z_]+)"((?:[^()]|\([^()]*\))*)\)', "\n".join(modules))
     assert len({kind for kind, _ in calls}) > 20
     for kind, arguments in calls:

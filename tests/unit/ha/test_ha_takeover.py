@@ -10,16 +10,16 @@ import msgspec
 import pytest
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.vm.config import VmConfig
-from kvorum.ha.crm import Transaction
+from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts, replica_used
 from kvorum.ha.daemons.takeover import operations
-from kvorum.ha.manager import decide
+from kvorum.ha.manager.crm import Transaction
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.round import Facts, Lock, Takeover
+from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import Disarm, ManagerStatus, Node, NodeState, Request, Resource, State, Status
-from kvorum.ha.round import Facts, Lock, Takeover
-from kvorum.ha.sentences import sentence
 from kvorum.replication.copies import failover, legacy, primary
 from kvorum.replication.copies.record import Failover
 from kvorum.replication.transfer import announcement, contents

@@ -13,16 +13,16 @@ from unittest.mock import Mock
 import pytest
 from stand_ins import Everything
 
-from kvorum.cluster import current
+from kvorum.cluster.votes import current
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.daemons import measurements
 from kvorum.ha.daemons.measurements import Measurements
+from kvorum.ha.fencing.watchdogs import SOFTDOG, Driver
 from kvorum.ha.methods import watchdogs
 from kvorum.ha.model import Mode
-from kvorum.ha.reports import LRM, LrmReport, WatchdogReport, encode, lrm_reports
-from kvorum.ha.watchdogs import SOFTDOG, Driver
+from kvorum.ha.status.reports import LRM, LrmReport, WatchdogReport, encode, lrm_reports
 from kvorum.interface import Caller, Identity, Match, NoAudit, Router, Services, Work
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.server import packages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

@@ -7,8 +7,8 @@ import pytest
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.ha.agent import Action, Job
 from kvorum.ha.model import Move, Request, State, Status
-from kvorum.ha.reports import FailedJob
-from kvorum.ha.requests import Progress, is_done
+from kvorum.ha.requests.outcome import Progress, is_done
+from kvorum.ha.status.reports import FailedJob
 
 SID = "vm:100"
 FAILED = FailedJob(Failure.NOT_HERE, "no space left")

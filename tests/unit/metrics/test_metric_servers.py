@@ -17,7 +17,7 @@ from aiohttp import web
 from metrics_world import NODE, SERVERS, World, encoded, eventually, free_port, http_server
 from three_nodes import ThreeNodes
 
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
 from kvorum.core import features
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.metrics import catalog, configuration, lines, lookup, transport

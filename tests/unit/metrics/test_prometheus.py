@@ -17,8 +17,8 @@ from three_nodes import ThreeNodes
 
 from kvorum.access import AccessAuthority, Authentication, Keys
 from kvorum.backup.jobs import overdue
-from kvorum.cluster import current
 from kvorum.cluster.quorum import Device, Shape, Voter
+from kvorum.cluster.votes import current
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.corosync import CorosyncGone

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from old_server import STORE, SYSTEM, make_tree, run_script, vm
 
-from kvorum.guests.container.lxc import raw_lines
-from kvorum.guests.vm.config import VmConfig, options
-from kvorum.guests.vm.machine import commandline, substitutes
+from kvorum.container.lxc import raw_lines
+from kvorum.guests.vm_config import VmConfig, options
 from kvorum.moving import before_move
 from kvorum.moving.before_move import BEFORE, DIFFERS, LOST, WONT_START
 from kvorum.storage.kinds.registry import KINDS
 from kvorum.store.tree import MAX_FILE_BYTES
+from kvorum.vm.machine import commandline, substitutes
 
 SCRIPT = Path(before_move.__file__)
 

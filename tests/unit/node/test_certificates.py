@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from node_world import context
 
-from kvorum.cluster.certificates import Pair, make_authority, make_node
-from kvorum.cluster.node_files import ensure_node_files, node_fingerprint
+from kvorum.cluster.keys.certificates import Pair, make_authority, make_node
+from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.paths import Paths
 from kvorum.interface import Context

@@ -12,7 +12,7 @@ from node_world import context
 from pydantic import ValidationError
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.guests import config_path
+from kvorum.guests.registry import config_path
 from kvorum.interface import NoParameters
 from kvorum.node import wake
 from kvorum.node.methods import datacenter, index, jobs, status

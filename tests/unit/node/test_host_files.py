@@ -11,8 +11,8 @@ from node_world import context
 
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
+from kvorum.core.host_files import HostFiles
 from kvorum.interface import Context
-from kvorum.node.host_files import HostFiles
 from kvorum.node.methods import files
 from kvorum.node.methods.files import Dns, Hosts, TimeZone
 from kvorum.node.methods.models import NodePath

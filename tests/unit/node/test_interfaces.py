@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.node.interfaces import Interfaces, InterfacesError
+from kvorum.network.interfaces import Interfaces, InterfacesError
 
 TEXT = """\
 # Made by hand in 2019; ask Anna before you change eno2.

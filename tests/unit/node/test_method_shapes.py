@@ -19,11 +19,12 @@ from built import daemon_in, substitute
 from known_api import shape_faults
 from stand_ins import Everything
 
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
+from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
-from kvorum.guests import GuestRecord
 from kvorum.guests.status.statistics import KEY as GUESTS
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.interface import (
     AllOf,
     AnyOf,
@@ -42,7 +43,6 @@ from kvorum.interface import (
     to_json,
 )
 from kvorum.node.facts import Sampler
-from kvorum.node.host_files import HostFiles
 from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
 

@@ -6,8 +6,8 @@ from ipaddress import ip_interface
 
 from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_PERMANENT, ifaddrmsg
 
-from kvorum.node.network import Address, Link, _address, matches_type, read, rows
-from kvorum.node.network_probe import gateways_of
+from kvorum.network.kernel import Address, Link, _address, matches_type, read, rows
+from kvorum.network.probe import gateways_of
 
 LINKS = [
     Link(1, "lo", loopback=True, addresses=(Address(ip_interface("127.0.0.1/8")),)),

@@ -10,13 +10,15 @@ import pytest
 from stand_ins import Lines
 
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.node import network_apply, network_host, network_rollback
-from kvorum.node.host_files import HostFiles
-from kvorum.node.network_apply import NetworkChange
-from kvorum.node.network_host import NetworkHost
-from kvorum.node.network_rollback import Reachability
-from kvorum.node.network_steps import Running, Start
-from kvorum.node.network_tools import Tools
+from kvorum.core.host_files import HostFiles
+from kvorum.network import apply as network_apply
+from kvorum.network import host as network_host
+from kvorum.network import rollback as network_rollback
+from kvorum.network.apply import NetworkChange
+from kvorum.network.host import NetworkHost
+from kvorum.network.rollback import Reachability
+from kvorum.network.steps import Running, Start
+from kvorum.network.tools import Tools
 
 OLD, NEW = "# old\n", "# new\n"
 RELOAD = [Start(("ifreload", "-a"), ("vmbr0",))]

@@ -24,13 +24,13 @@ from network_world import (
 )
 
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Address, Link
-from kvorum.node.network_bridge import WIRELESS, Facts, FirstBridge, announcement, plan
-from kvorum.node.network_config import change, with_port_identity
-from kvorum.node.network_rules import options_of
-from kvorum.node.network_sources import Sourced
-from kvorum.node.network_tools import lacks
+from kvorum.network.bridge import WIRELESS, Facts, FirstBridge, announcement, plan
+from kvorum.network.config import change, with_port_identity
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.kernel import Address, Link
+from kvorum.network.rules import options_of
+from kvorum.network.sources import Sourced
+from kvorum.network.tools import lacks
 
 BRIDGE_LINES = (
     "\tbridge-ports eno1\n\tbridge-stp off\n\tbridge-fd 0\n\tbridge-ports-condone-regex ^tap[0-9]+i[0-9]+\n"

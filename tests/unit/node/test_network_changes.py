@@ -15,20 +15,20 @@ from stand_ins import Lines
 
 from kvorum.cluster.fencing import Fencing
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.ha.followers import Followers
-from kvorum.ha.managed import ManagedGuests
+from kvorum.core.host_files import HostFiles
+from kvorum.ha.requests.followers import Followers
+from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.interface import Context, Identity, Services
-from kvorum.node import network_config
-from kvorum.node.host_files import HostFiles
-from kvorum.node.interfaces import Interfaces
+from kvorum.network import config as network_config
+from kvorum.network.apply import CURRENT, PENDING, NetworkChange
+from kvorum.network.host import NetworkHost
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.kernel import Address, Link
+from kvorum.network.rollback import Reachability
+from kvorum.network.steps import Attach, Running, Step
+from kvorum.network.tools import Tools
 from kvorum.node.methods import network
 from kvorum.node.methods.network import Apply, Interface, NewBridge
-from kvorum.node.network import Address, Link
-from kvorum.node.network_apply import CURRENT, PENDING, NetworkChange
-from kvorum.node.network_host import NetworkHost
-from kvorum.node.network_rollback import Reachability
-from kvorum.node.network_steps import Attach, Running, Step
-from kvorum.node.network_tools import Tools
 from kvorum.store.api import Member, Membership
 from kvorum.store.memory import MemoryStore
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 import pytest
 from work_done import lines_run
 
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network_config import change, configured_rows
+from kvorum.network.config import change, configured_rows
+from kvorum.network.interfaces import Interfaces
 
 TWO = "iface vmbr0 inet static\n\taddress 192.0.2.10/24\n"
 BOTH = pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from stand_ins import Lines
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.interface import Context, Identity, Page
+from kvorum.network.apply import NetworkChange
 from kvorum.node.methods import network
 from kvorum.node.methods.models import NodePath
 from kvorum.node.methods.network import (
@@ -21,7 +22,6 @@ from kvorum.node.methods.network import (
     InterfacePath,
     NetworkFilter,
 )
-from kvorum.node.network_apply import NetworkChange
 
 TEXT = """\
 auto lo

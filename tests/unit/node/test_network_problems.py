@@ -12,11 +12,11 @@ from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC,
 
 from kvorum.core.problems import Object, Problem
 from kvorum.guests import registry
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Link, _with_vlans
-from kvorum.node.network_host import NetworkHost
+from kvorum.network.host import NetworkHost
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.kernel import Link, _with_vlans
+from kvorum.network.tools import Tools
 from kvorum.node.network_problems import CHECK, problems_of
-from kvorum.node.network_tools import Tools
 from kvorum.store.memory import MemoryStore
 
 LOOSE = replace(PORT, master=None)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.node.network_rollback import CONFIRM_S, SETTLE_S, Reachability, Trial, Verdict
+from kvorum.network.rollback import CONFIRM_S, SETTLE_S, Reachability, Trial, Verdict
 
 ALONE = Reachability()
 AMONG = Reachability(frozenset({"n2", "n3"}), quorate=True, gateway=True)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.errors import ParameterError
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network_config import change
-from kvorum.node.network_rules import Vlan, check, check_unused, vlan_of
+from kvorum.network.config import change
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.rules import Vlan, check, check_unused, vlan_of
 
 TEXT = """\
 auto lo

@@ -8,11 +8,11 @@ import pytest
 from node_world import context
 
 from kvorum.core.errors import ParameterError
-from kvorum.node.host_files import HostFiles
-from kvorum.node.interfaces import Interfaces
+from kvorum.core.host_files import HostFiles
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.sources import sourced
 from kvorum.node.methods import network
 from kvorum.node.methods.network import ChangedInterface, Interface, InterfacePath, NetworkFilter
-from kvorum.node.network_sources import sourced
 
 MAIN = "source /etc/network/interfaces.d/*\nauto lo\niface lo inet loopback\n"
 

@@ -23,10 +23,10 @@ from network_world import (
     running,
 )
 
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Address, Link
-from kvorum.node.network_steps import Ip, MoveLease, Running, Solicit, Start, Step, Stop, StopDhcp, plan
-from kvorum.node.network_tools import Tools, lacks
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.kernel import Address, Link
+from kvorum.network.steps import Ip, MoveLease, Running, Solicit, Start, Step, Stop, StopDhcp, plan
+from kvorum.network.tools import Tools, lacks
 
 BRIDGED_DHCP = "iface eno1 inet manual\nauto vmbr0\niface vmbr0 inet dhcp\n\tbridge-ports eno1\n"
 WITH_GUEST = running(PORT, SPARE, BRIDGE, TAP)

@@ -8,10 +8,10 @@ import pytest
 from network_world import BRIDGE, BRIDGED, PORT, SPARE, TAP, running
 
 from kvorum.core.errors import Conflict
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Link
-from kvorum.node.network_steps import Running
-from kvorum.node.network_taps import check, reconnect
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.kernel import Link
+from kvorum.network.steps import Running
+from kvorum.network.taps import check, reconnect
 
 AWARE = replace(BRIDGE, vlan_aware=True)
 TAGGED = replace(TAP, untagged=20, tagged=((30, 30), (40, 42)))

@@ -9,9 +9,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from kvorum.guests import GuestRecord
 from kvorum.guests.status.statistics import KEY as GUESTS
-from kvorum.ha.reports import CRM
+from kvorum.guests.status.statistics import GuestRecord
+from kvorum.ha.status.reports import CRM
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows

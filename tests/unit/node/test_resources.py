@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvorum.guests import owners
+from kvorum.guests.registry import owners
 from kvorum.node.record import NodeRecord
 from kvorum.node.resources import Snapshot, next_id, node_rows, storage_rows
 from kvorum.storage import StorageRecord

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.join_token import JoinToken
-from kvorum.node.host_files import HostFiles
+from kvorum.cluster.join.join_token import JoinToken
+from kvorum.core.host_files import HostFiles
 from kvorum.node.setup import answers
 from kvorum.node.setup.facts import Disk, Facts, Group, Network, Pool, Storage
 from kvorum.node.setup.hosts import with_address

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from kvorum.ha.manager.sentences import LOGGED, cause
 from kvorum.ha.model import Event
-from kvorum.ha.sentences import LOGGED, cause
 from kvorum.notifications.problems import _problem
 from kvorum.notifications.states import TargetState
 
@@ -21,7 +21,7 @@ def test_each_step_of_ha_that_the_page_translates_exists() -> None:
 
 def test_each_german_cause_of_missing_kvm_exists() -> None:
     causes = re.findall(r'"no-kvm/([\w-]+)"', (ROOT / "ui/src/i18n/deProblems.ts").read_text())
-    folder = ROOT / "src/kvorum/guests"
+    folder = ROOT / "src/kvorum"
     source = (folder / "qemu/kvm_host.py").read_text() + (folder / "vm/machine/accelerator.py").read_text()
     assert causes and [cause for cause in causes if f'"{cause}"' not in source] == []
 

@@ -17,7 +17,7 @@ from guests_world import NodeView
 from kvorum.core import features
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Problem
-from kvorum.guests import Registry
+from kvorum.guests.registry import Registry
 from kvorum.ha import closing
 from kvorum.problems import report
 from kvorum.problems.checks import clock, host_name, packages, port_listener, ports, programs, storages

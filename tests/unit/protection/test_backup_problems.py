@@ -6,7 +6,7 @@ import time
 
 from kvorum.backup.jobs import overdue
 from kvorum.backup.jobs.overdue import BackupState
-from kvorum.ha.prospects import Prospects
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.protection.problems import find_problems

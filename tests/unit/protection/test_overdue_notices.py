@@ -6,7 +6,7 @@ import time
 
 from kvorum.backup.jobs import overdue
 from kvorum.backup.jobs.overdue import BackupState
-from kvorum.ha.prospects import Prospects
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
 from kvorum.protection import backup_lists, overdue_notices

@@ -14,7 +14,7 @@ from kvorum.backup.jobs.overdue import BackupState
 from kvorum.cli.output.protection import SENTENCES
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.guests.configs import parse_config
-from kvorum.ha.node_loss import Consequence
+from kvorum.ha.outlook.node_loss import Consequence
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import BackupList, Entry, Nodes, Stock, owner_of
 from kvorum.protection.layout import Layout, layout_of

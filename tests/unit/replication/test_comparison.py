@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.blocks.nbd import Extent
 from kvorum.core.errors import KvorumError
-from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
-from kvorum.guests.nbd import Extent
 from kvorum.replication.transfer import comparison
 from kvorum.replication.transfer.comparison import Comparison, LocalSide, OldSide, all_blocks, old_digests
 from kvorum.replication.transfer.progress import Progress

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from kvorum.guests import config_path
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.registry import config_path
+from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.copies import failover, legacy
 from kvorum.replication.jobs.age_limit import is_too_old
 from kvorum.replication.jobs.freshness import Freshness, Mark, Neglect, Unusable

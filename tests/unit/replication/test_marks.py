@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown
-from kvorum.guests import config_path
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.gate.kinds import Disks
+from kvorum.guests.registry import config_path
 from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.replication.jobs.marks import Marks
 from kvorum.store.memory import MemoryStore

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 
-from kvorum.guests import config_path
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.registry import config_path
+from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs.problems import NO_REPLICA_S, OutdatedReplicas, find_problems
 from kvorum.replication.transfer import announcement, contents

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.certificates import Pair, make_node
-from kvorum.cluster.node_files import ensure_node_files
+from kvorum.cluster.keys.certificates import Pair, make_node
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.server.certificates import Certificates

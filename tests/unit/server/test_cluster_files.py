@@ -10,14 +10,14 @@ import pytest
 from declared_files import renamed
 from method_world import World
 
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.removal import remove
 from kvorum.cluster.links.pending_change import PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress
-from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.rename.transaction import rename
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.guests.vm.methods import configuration
+from kvorum.operations.vm.methods import configuration
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit, Store
 from kvorum.store.cluster_files import ClusterFile, RemovedGuest, RemovedNode

@@ -12,9 +12,9 @@ from built import services_in
 
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict
-from kvorum.guests.vm.methods import configuration
-from kvorum.guests.vm.methods.configuration import ConfigParameters, ReadParameters
 from kvorum.interface import Context, Identity
+from kvorum.operations.vm.methods import configuration
+from kvorum.operations.vm.methods.configuration import ConfigParameters, ReadParameters
 from kvorum.server import packages
 from kvorum.storage.methods import storages as storage
 from kvorum.storage.methods.storages import StoragePath, UpdateParameters

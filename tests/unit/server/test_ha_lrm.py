@@ -12,7 +12,7 @@ from kvorum.ha.daemons import leaving, watchdog_devices
 from kvorum.ha.daemons.early_feeding import EarlyFeeding
 from kvorum.ha.daemons.lrm import Lrm
 from kvorum.ha.daemons.watchdog import Watchdog
-from kvorum.ha.watchdogs import Driver
+from kvorum.ha.fencing.watchdogs import Driver
 from kvorum.server import ha_lrm
 from kvorum.store.memory import MemoryStore
 from kvorum.systemd.descriptors import DescriptorStore

@@ -18,10 +18,10 @@ from stand_ins import Lines
 
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.leftovers import Leftovers
-from kvorum.guests.snapshots.snapshots import Snapshots
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.leftovers import Leftovers
+from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.server.build import Daemon
 from kvorum.store.memory import MemoryStore
 

@@ -8,12 +8,12 @@ import pytest
 from built import substitute
 
 from kvorum.cluster import node_fingerprint
-from kvorum.cluster.config_sync import VERSION_KEY
-from kvorum.cluster.create_join import Cluster as ClusterService
-from kvorum.cluster.create_join import cluster_on
-from kvorum.cluster.join_token import FILE, Tokens
-from kvorum.cluster.peer import INFORMATION, JournaledPeer, RemotePeer
-from kvorum.cluster.remote import RemoteNode
+from kvorum.cluster.config.sync import VERSION_KEY
+from kvorum.cluster.join.create_join import Cluster as ClusterService
+from kvorum.cluster.join.create_join import cluster_on
+from kvorum.cluster.join.join_token import FILE, Tokens
+from kvorum.cluster.join.peer import INFORMATION, JournaledPeer, RemotePeer
+from kvorum.cluster.join.remote import RemoteNode
 from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 from kvorum.server import packages

@@ -31,16 +31,15 @@ from kvorum.core.sections import SectionFile
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.guests.config import reading
 from kvorum.guests.config.document import Document
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.vm.config import VmConfig, cpu_models
-from kvorum.guests.vm.images import catalogue
-from kvorum.guests.vm.passthrough import mappings
-from kvorum.ha import config as ha
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.vm_config import VmConfig, cpu_models
+from kvorum.ha.settings import config as ha
 from kvorum.interface import Identity, plain
 from kvorum.interface.file_entries import WHOLE_FILE
 from kvorum.interface.result_schema import TROUBLE, result_schema
 from kvorum.metrics import configuration as metric_servers
 from kvorum.notifications.configuration import Configuration
+from kvorum.operations.vm.images import catalogue
 from kvorum.replication.jobs.config import jobs
 from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
@@ -50,6 +49,7 @@ from kvorum.store.file_checks import FileChecks
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import jobs_of_type
+from kvorum.vm.passthrough import mappings
 
 SEED = int(os.environ.get("KVORUM_SEED", "37"))
 GUEST = "nodes/{node}/qemu-server/{vmid}.conf"

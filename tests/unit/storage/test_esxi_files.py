@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.esxi import host as esxi_host
 from kvorum.storage.kinds.esxi import https

@@ -6,7 +6,7 @@ import datetime
 
 import pytest
 
-from kvorum.cluster.guest_import import GuestImport, brought_identities, read_import
+from kvorum.cluster.join.guest_import import GuestImport, brought_identities, read_import
 from kvorum.core.ids import VolumeId
 from kvorum.storage import identities, prune
 from kvorum.storage.kinds.restic.catalog import Record, SnapshotRow, catalog_of, data_tags

@@ -16,8 +16,8 @@ from kvorum.access.methods import groups
 from kvorum.backup.methods import jobs as backup_jobs
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.paths import Paths
-from kvorum.guests import config_path
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.registry import config_path
+from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.methods import groups as ha_groups
 from kvorum.interface import Context, Identity, Services
 from kvorum.node.methods import datacenter, realm_sync

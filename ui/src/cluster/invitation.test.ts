@@ -19,7 +19,7 @@ const ANSWER = {
     },
   ],
 };
-/** Made by kvorum.cluster.join_token.Ticket. */
+/** Made by kvorum.cluster.join.join_token.Ticket. */
 const TOKEN =
   "kvorum-join-lQGrMTk4LjE4LjEwLjHEIKurq6urq6urq6urq6urq6urq6urq6urq6urq6urq6urggCrMTk4LjE4LjEwLjEBqzE5OC4xOC4xMS4xxBAAESIzRFVmd4iZqrvM3e7_";
 

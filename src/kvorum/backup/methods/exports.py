@@ -12,11 +12,11 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.remote import PATH, Examined, Exports
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Content
+from kvorum.container.inside import backups
 from kvorum.core import plain_text
-from kvorum.guests.container.inside import backups
-from kvorum.guests.restoring import RestoreOptions, identity_of_backup, locate_archive
-from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import Context, NodeName, NodeOnly, OnBehalf, Parameters, Vmid, Where, method
+from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
+from kvorum.qemu.transport.serving import Endpoint
 
 ExportId = Annotated[str, Field(pattern=r"^[0-9a-f]{12}$", description="The id that the reader has chosen.")]
 

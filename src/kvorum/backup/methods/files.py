@@ -9,11 +9,11 @@ from pathlib import Path
 from pydantic import Field
 
 from kvorum.backup.errors import BackupError
+from kvorum.container import inside
 from kvorum.core.errors import ParameterError
-from kvorum.guests.container import inside
-from kvorum.guests.container.config import ContainerConfig, Mount
-from kvorum.guests.container.restore import open_backup
+from kvorum.guests.container_config import ContainerConfig, Mount
 from kvorum.interface import Command, Context, NodeName, Parameters, RootOnly, TaskLog, Where, Work, method
+from kvorum.operations.container.restore import open_backup
 
 FILES = "files"
 """The backup decides the mode of the folder that it is unpacked into. So a private folder is above that."""

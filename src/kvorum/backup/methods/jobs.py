@@ -19,11 +19,11 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
-from kvorum.guests import GuestConfig, owners
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
-from kvorum.guests.container.config import Mount
-from kvorum.guests.registry import Registry, config_file
+from kvorum.guests.container_config import Mount
+from kvorum.guests.registry import Registry, config_file, owners
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList

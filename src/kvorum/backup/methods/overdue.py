@@ -7,7 +7,7 @@ from typing import NotRequired, TypedDict
 
 from kvorum.backup.jobs.watch import last_backups, overdue_now
 from kvorum.backup.restore_test.isolation import is_test_vm
-from kvorum.guests import owners
+from kvorum.guests.registry import owners
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Context, LoggedIn, NoParameters, method
 

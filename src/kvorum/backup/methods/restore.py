@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.guests.parameters import GuestPath
-from kvorum.guests.restoring import ARCHIVE_NODE, LIVE_RESTORE, RestoreOptions, Restoring
 from kvorum.interface import Boolean, Command, Context, NodeName, RootOnly, StorageName, Where, Work, method
+from kvorum.operations.parameters import GuestPath
+from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, RestoreOptions, Restoring
 
 
 class RestoreParameters(GuestPath):

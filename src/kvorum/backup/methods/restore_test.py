@@ -10,15 +10,11 @@ from pydantic import Field
 from kvorum.backup.restore.requests import find_archive
 from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.backup.restore_test.runner import RestoreTests
+from kvorum.container.inside.backups import is_tar
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
-from kvorum.guests.container.creation import Creation
-from kvorum.guests.container.inside.backups import is_tar
 from kvorum.guests.gate import Kind
-from kvorum.guests.rate import rate_kib_s
-from kvorum.guests.rights import Request, check_rights
 from kvorum.interface import (
     Command,
     Context,
@@ -32,6 +28,10 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.container.creation import Creation
+from kvorum.operations.rate import rate_kib_s
+from kvorum.operations.rights import Request, check_rights
 from kvorum.storage import Storages
 from kvorum.storage.prune import is_of_container, parse_backup_name
 from kvorum.tasks import TaskRunner

@@ -24,12 +24,11 @@ from kvorum.backup.vzdump.notice import Recipients
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
+from kvorum.container.inside import backups
 from kvorum.core import plain_text
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.sections import Section
-from kvorum.guests import owners
-from kvorum.guests.container.inside import backups
-from kvorum.guests.vm.cloudinit.settings import MASK
+from kvorum.guests.registry import owners
 from kvorum.interface import (
     Authority,
     Boolean,
@@ -51,6 +50,7 @@ from kvorum.storage import Storages
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.log_file import one_line
+from kvorum.vm.cloudinit.settings import MASK
 
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""

@@ -15,7 +15,7 @@ import msgspec
 
 from kvorum.backup.errors import DamagedArchive
 from kvorum.backup.pieces import PIECE_BYTES, is_scrubbed, overlapped_pieces, piece_count, piece_size
-from kvorum.guests.nbd import Extent
+from kvorum.blocks.nbd import Extent
 
 FILE = "manifest.json"
 VERSION = 1

@@ -31,9 +31,9 @@ from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_searc
 from kvorum.backup.worker.jobs import Notice, Packed, Save
 from kvorum.backup.worker.pieced import in_order
 from kvorum.backup.worker.priority import yield_to_guests
+from kvorum.blocks.nbd import NbdClient
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_end
-from kvorum.guests.nbd import NbdClient
 from kvorum.storage.kinds.restic.repository import (
     EXIT_TIMEOUT_S,
     Repository,

@@ -17,14 +17,14 @@ from kvorum.backup.restore.plan import CONFIG
 from kvorum.backup.restore.remote import RemoteArchive, RemoteArchives
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
+from kvorum.container import inside
+from kvorum.container.inside import backups
+from kvorum.container.volumes.views import Export, Views
 from kvorum.core.ids import VolumeId
-from kvorum.guests.container import inside
-from kvorum.guests.container.config import ROOT, ContainerConfig
-from kvorum.guests.container.inside import backups
-from kvorum.guests.container.restore import Backup, BlockBackups, RemoteBackups
-from kvorum.guests.container.volumes.views import Export, Views
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.container_config import ROOT, ContainerConfig
 from kvorum.interface import Context, TaskLog
+from kvorum.operations.container.restore import Backup, BlockBackups, RemoteBackups
+from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage import Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.prune import is_of_container

@@ -24,17 +24,17 @@ from urllib.parse import quote
 from kvorum.backup.restore.plan import ArchiveDisk
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
-from kvorum.guests import GuestManager
+from kvorum.blocks.nbd import NbdClient
 from kvorum.guests.config import Disk
-from kvorum.guests.disk_move import switch
-from kvorum.guests.disk_move.move import mirror_to
-from kvorum.guests.lifecycle import hooks, next_start
-from kvorum.guests.lifecycle.hooks import Phase
-from kvorum.guests.nbd import NbdClient
-from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.volumes.settling import run_to_completion
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
+from kvorum.lifecycle import hooks, next_start
+from kvorum.lifecycle.hooks import Phase
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.disk_move import switch
+from kvorum.operations.disk_move.move import mirror_to
+from kvorum.operations.volumes.settling import run_to_completion
+from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages, convert
 from kvorum.storage.images import operations
 from kvorum.storage.space import Room

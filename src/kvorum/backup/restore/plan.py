@@ -18,15 +18,15 @@ from dataclasses import dataclass, field
 from kvorum.backup.errors import BackupError
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
-from kvorum.guests.vm.cloudinit.instance import NEW_INSTANCE
-from kvorum.guests.vm.cloudinit.password import without_plain_passwords
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.config.cloud import INSTANCE_KEY
-from kvorum.guests.vm.config.layout import moved_in
-from kvorum.guests.vm.machine.firmware import guest_visible_bytes
-from kvorum.guests.vm.machine.layout import uncertain
-from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.vm_config.cloud import INSTANCE_KEY
+from kvorum.guests.vm_config.layout import moved_in
+from kvorum.operations.volumes.creation import MAC_PREFIX, with_generated_values
 from kvorum.storage.names import extension
+from kvorum.vm.cloudinit.instance import NEW_INSTANCE
+from kvorum.vm.cloudinit.password import without_plain_passwords
+from kvorum.vm.machine.firmware import guest_visible_bytes
+from kvorum.vm.machine.layout import uncertain
 
 CONFIG, FIREWALL = "qemu-server.conf", "qemu-server.fw"
 _MAP = re.compile(r"qmdump#map:([a-z]+\d+):([^:\s]+):([^:\s]*):([^:\s]*):")

@@ -21,17 +21,17 @@ import msgspec
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.worker.jobs import Content
+from kvorum.blocks import storage_daemon
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, check_node
-from kvorum.guests import storage_daemon
-from kvorum.guests.migration import network
-from kvorum.guests.migration.transport import transport
-from kvorum.guests.restoring import RestoreOptions
-from kvorum.guests.transport.file import EXPORT, ServedFile
-from kvorum.guests.transport.remote import connect_nbd
-from kvorum.guests.transport.serving import Endpoint, serve
 from kvorum.interface import Context, Peers, on_behalf_of
+from kvorum.operations.migration import network
+from kvorum.operations.migration.transport import transport
+from kvorum.operations.restoring import RestoreOptions
+from kvorum.qemu.transport.file import EXPORT, ServedFile
+from kvorum.qemu.transport.remote import connect_nbd
+from kvorum.qemu.transport.serving import Endpoint, serve
 from kvorum.storage import Source, Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.store import Store

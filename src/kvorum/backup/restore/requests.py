@@ -8,17 +8,17 @@ from pathlib import Path
 from kvorum.backup.restore.remote import RemoteArchives
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.worker.jobs import Archive
+from kvorum.container.inside.backups import is_tar
 from kvorum.core.errors import ParameterError
-from kvorum.guests import GuestManager
-from kvorum.guests.cluster_options import mac_prefix
-from kvorum.guests.container.inside.backups import is_tar
 from kvorum.guests.gate import Kind
-from kvorum.guests.rate import rate_kib_s
-from kvorum.guests.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
-from kvorum.guests.rights import Request, check_rights, check_target, kept_for_root
-from kvorum.guests.same_macs import note_same_macs
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.cluster_options import mac_prefix
+from kvorum.operations.rate import rate_kib_s
+from kvorum.operations.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
+from kvorum.operations.rights import Request, check_rights, check_target, kept_for_root
+from kvorum.operations.same_macs import note_same_macs
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.prune import is_of_container

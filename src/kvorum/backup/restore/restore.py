@@ -25,27 +25,29 @@ from kvorum.backup.restore.remote import RemoteArchive
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Content, Extract, Extracted, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
+from kvorum.blocks import storage_daemon
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestError, GuestManager, firewall, storage_daemon
+from kvorum.guests import firewall, windows_passwords
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.lifecycle import power
-from kvorum.guests.restoring import RestoreOptions
-from kvorum.guests.vm import windows_passwords
-from kvorum.guests.vm.cloudinit import allocate_drive
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.volumes.creation import MAC_PREFIX
-from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
+from kvorum.lifecycle import power
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.destroy import Removal
+from kvorum.operations.restoring import RestoreOptions
+from kvorum.operations.volumes.creation import MAC_PREFIX
+from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storages, has_file
 from kvorum.storage.names import is_own
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
+from kvorum.vm.cloudinit import allocate_drive
 
 
 @dataclass(frozen=True, slots=True)

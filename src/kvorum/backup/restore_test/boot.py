@@ -17,13 +17,14 @@ import psutil
 
 from kvorum.backup.errors import BackupError
 from kvorum.core import durable
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import DaemonLog, Pending
-from kvorum.guests import GuestError, GuestManager
-from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.destroy import Removal
 
 AGENT_DEADLINE_S = 600.0
 READ_DEADLINE_S = 180.0

@@ -6,11 +6,11 @@ import re
 from collections.abc import Collection
 
 from kvorum.backup.restore_test.isolation import has_external_effects
-from kvorum.guests.clone import plan
-from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.vm.config import VmConfig
-from kvorum.guests.vm.config.machine import boot_order
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.vm_config.machine import boot_order
+from kvorum.operations.clone import plan
+from kvorum.operations.clone.plan import CloneOptions
 
 _OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
 

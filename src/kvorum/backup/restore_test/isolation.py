@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from kvorum.backup.restore.plan import Plan
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.vm.config.machine import boot_order
+from kvorum.guests.vm_config.machine import boot_order
 from kvorum.storage import Volume, prune
 
 FIRST_ID, IDS = 999_990_000, 10_000

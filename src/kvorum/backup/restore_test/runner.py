@@ -15,15 +15,16 @@ from kvorum.backup.restore_test import boot, containers
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, memory_shortage
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestError, GuestManager
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.container.creation import Creation, Plan
-from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
-from kvorum.guests.restoring import RestoreOptions
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.container.creation import Creation, Plan
+from kvorum.operations.destroy import Removal
+from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage import Storages, Verification
 from kvorum.storage.roles.backups import Backups
 

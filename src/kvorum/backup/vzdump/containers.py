@@ -8,7 +8,7 @@ from collections.abc import Collection
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog
-from kvorum.guests.container.config import ROOT, ContainerConfig, Source
+from kvorum.guests.container_config import ROOT, ContainerConfig, Source
 
 STANDARD_EXCLUDES = ("/tmp/?*", "/var/tmp/?*", "/var/run/?*.pid")  # noqa: S108
 

@@ -21,21 +21,21 @@ from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
 from kvorum.backup.worker.jobs import Packed, Writing
+from kvorum.blocks.nbd import NbdError
+from kvorum.container.inside import archives, backups
+from kvorum.container.volumes.views import Export, Views
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import FIREWALL_FILE, GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
-from kvorum.guests.container.config import ContainerConfig, Mount
-from kvorum.guests.container.inside import archives, backups
-from kvorum.guests.container.volumes.views import Export, Views
+from kvorum.guests.container_config import ContainerConfig, Mount
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.nbd import NbdError
-from kvorum.guests.point_in_time import PointInTime, PointsInTime
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import StorageError, Storages, identities, prune
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.roles.backups import reclaim

@@ -19,9 +19,9 @@ from kvorum.core.errors import Conflict
 from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import Intent, IntentLog
 from kvorum.core.recovery import DaemonLog, Pending, Urgency
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin
-from kvorum.guests.lifecycle import next_start
+from kvorum.lifecycle import next_start
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.storage import Storages
 from kvorum.storage.host import programs
 

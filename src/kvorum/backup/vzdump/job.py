@@ -23,8 +23,8 @@ from kvorum.backup.vzdump.turns import Turn, Turns
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.storage.host import programs
 
 LOG_DEADLINE_S = 10.0

@@ -18,9 +18,9 @@ import signal
 import time
 from typing import NamedTuple
 
-from kvorum.guests import GuestError
-from kvorum.guests.point_in_time import PointInTime
-from kvorum.guests.qemu.qmp import Monitor
+from kvorum.core.guest_errors import GuestError
+from kvorum.operations.point_in_time import PointInTime
+from kvorum.qemu.qmp import Monitor
 
 WORK_S = 0.2
 """The length of a work period, in seconds.

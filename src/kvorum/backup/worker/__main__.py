@@ -32,8 +32,8 @@ from kvorum.backup.worker.jobs import (
     Send,
     Serve,
 )
+from kvorum.blocks.nbd import NbdError
 from kvorum.core.errors import KvorumError
-from kvorum.guests.nbd import NbdError
 from kvorum.storage.kinds.pbs import catalog as pbs
 from kvorum.storage.kinds.restic.repository import Snapshot
 

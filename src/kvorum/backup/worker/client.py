@@ -31,8 +31,8 @@ from kvorum.backup.worker.jobs import (
     Serving,
     Writing,
 )
+from kvorum.blocks.nbd import NbdError
 from kvorum.core.errors import KvorumError
-from kvorum.guests.nbd import NbdError
 from kvorum.storage.kinds.restic.repository import Snapshot
 
 INSPECT_DEADLINE_S = 30.0

@@ -6,8 +6,8 @@ from typing import Literal
 
 import msgspec
 
-from kvorum.guests.nbd import ALLOCATION, NbdClient
-from kvorum.guests.transport.file import ServedFile
+from kvorum.blocks.nbd import ALLOCATION, NbdClient
+from kvorum.qemu.transport.file import ServedFile
 from kvorum.storage.kinds.pbs import catalog as pbs
 from kvorum.storage.kinds.pbs.keys import Key
 from kvorum.storage.kinds.restic.repository import Repository, Snapshot

@@ -13,9 +13,9 @@ from datetime import UTC, datetime
 
 import aiohttp
 
+from kvorum.cluster.keys.node_files import CA
 from kvorum.cluster.leave.removal import own_fingerprint
 from kvorum.cluster.leave.removed import Removed
-from kvorum.cluster.node_files import CA
 from kvorum.store import Member, Store
 
 PORT = 8006

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from kvorum.cluster.certificates import CertificateError, fingerprint
-from kvorum.cluster.create_join import CONFIGURATION
+from kvorum.cluster.join.create_join import CONFIGURATION
+from kvorum.cluster.keys.certificates import CertificateError, fingerprint
 from kvorum.cluster.leave import removed
 from kvorum.cluster.leave.removed import Removed
 from kvorum.cluster.qdevice.device import mismatch_warning

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from kvorum.cluster.create_join import Cluster
+from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.leave.ask import ask_if_removed, removal_message
 
 RETRY_S = 15.0

@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, replace
 
-from kvorum.cluster.create_join import Cluster, Log, changing
+from kvorum.cluster.join.create_join import Cluster, Log, changing
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.ask import ask_if_removed
 from kvorum.cluster.leave.removal import remove
-from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.saga import Plan, Step, carry_out, committed, interrupted
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, OutcomeUnknown
 

@@ -12,14 +12,14 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 
-from kvorum.cluster.create_join import CONFIGURATION, Log
-from kvorum.cluster.expected_votes import expect_votes
+from kvorum.cluster.join.create_join import CONFIGURATION, Log
 from kvorum.cluster.links import readdress
 from kvorum.cluster.links.change import Change, recovery_change, refusals
 from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.cluster.links.reach import probe_addresses
 from kvorum.cluster.links.readdress import Readdress
-from kvorum.cluster.quorum_wait import wait_quorate
+from kvorum.cluster.votes.expected_votes import expect_votes
+from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.core.recovery import Finisher, Pending
 from kvorum.corosync import Configuration, judge

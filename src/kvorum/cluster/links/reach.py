@@ -10,7 +10,7 @@ import asyncio
 import ssl
 from collections.abc import Mapping
 
-from kvorum.cluster.node_files import local_addresses, trusting_nodes
+from kvorum.cluster.keys.node_files import local_addresses, trusting_nodes
 from kvorum.core.connection_errors import describe
 from kvorum.store import Store
 

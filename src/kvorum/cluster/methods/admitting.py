@@ -11,13 +11,13 @@ import base64
 import time
 from dataclasses import replace
 
-from kvorum.cluster.admission import Admission, admit
-from kvorum.cluster.config_followed import wait_until_applied
-from kvorum.cluster.create_join import CONFIGURATION, Cluster
-from kvorum.cluster.guest_import import clashes, read_import, with_storages
-from kvorum.cluster.join_token import FILE, Tokens
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.join.admission import Admission, admit
+from kvorum.cluster.join.create_join import CONFIGURATION, Cluster
+from kvorum.cluster.join.guest_import import clashes, read_import, with_storages
+from kvorum.cluster.join.join_token import FILE, Tokens
+from kvorum.cluster.join.link_options import addresses
 from kvorum.cluster.leave.removal import own_fingerprint
-from kvorum.cluster.link_options import addresses
 from kvorum.cluster.methods.models import Added, AddNode, configured
 from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.cluster.qdevice.device import mismatch_warning

@@ -13,10 +13,10 @@ import logging
 
 from pydantic import Field
 
-from kvorum.cluster.borrowed_votes import BorrowedVotes, stranded
-from kvorum.cluster.create_join import CONFIGURATION
-from kvorum.cluster.forced_quorum import without_absent_nodes
+from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.quorum import Shape
+from kvorum.cluster.votes.borrowed_votes import BorrowedVotes, stranded
+from kvorum.cluster.votes.forced_quorum import without_absent_nodes
 from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.features import SET_ASIDE_FILES
 from kvorum.interface import (

@@ -15,7 +15,7 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.create_join import CONFIGURATION
+from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
 from kvorum.interface import (
     Command,

@@ -5,11 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Annotated, TypedDict
 
-from kvorum.cluster.admission import (
-    JOIN_API_VERSION,
-)
-from kvorum.cluster.create_join import CONFIGURATION
-from kvorum.cluster.current import configuration_of, present_shape
+from kvorum.cluster.join.admission import JOIN_API_VERSION
+from kvorum.cluster.join.create_join import CONFIGURATION
+from kvorum.cluster.keys.node_files import node_fingerprint
 from kvorum.cluster.methods.models import (
     CautionRow,
     Child,
@@ -20,10 +18,10 @@ from kvorum.cluster.methods.models import (
     StatusRow,
     listed_node,
 )
-from kvorum.cluster.node_files import node_fingerprint
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.quorum import Caution, Explanation, Sets, StoreAccess, explain
 from kvorum.cluster.status import refused_edits
+from kvorum.cluster.votes.current import configuration_of, present_shape
 from kvorum.cluster.watch import report
 from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.interface import (

@@ -1,21 +1,16 @@
 """Implements ``pvecm add`` and ``pvecm create``, which make this node join a cluster or start a new one.
 
-A joining node first asks the cluster whether it can join (``cluster.peer``). Then it runs the steps in
-``cluster.create_join``. One of these steps sends the join request to a member of the cluster. The member
+A joining node first asks the cluster whether it can join (``cluster.join.peer``). Then it runs the steps in
+``cluster.join.create_join``. One of these steps sends the join request to a member of the cluster. The member
 handles the request in the module ``admitting``, or in ``tokens`` if the join uses a token.
 """
 
 from __future__ import annotations
 
 from kvorum.access import Authentication
-from kvorum.cluster.admission import (
-    create_refusals,
-    format_refusals,
-    guests_cause,
-    join_refusals,
-)
-from kvorum.cluster.create_join import Cluster, check_no_cluster_change, create, join
-from kvorum.cluster.guest_import import (
+from kvorum.cluster.join.admission import create_refusals, format_refusals, guests_cause, join_refusals
+from kvorum.cluster.join.create_join import Cluster, check_no_cluster_change, create, join
+from kvorum.cluster.join.guest_import import (
     GuestImport,
     brought_identities,
     brought_rules,
@@ -23,19 +18,19 @@ from kvorum.cluster.guest_import import (
     lost_settings_warnings,
     lost_storage_warnings,
 )
-from kvorum.cluster.join_token import new_secret, parse_token
-from kvorum.cluster.link_options import Link, addresses, priorities
+from kvorum.cluster.join.join_token import new_secret, parse_token
+from kvorum.cluster.join.link_options import Link, addresses, priorities
+from kvorum.cluster.join.peer import RemotePeer, check_cluster, cluster_guests
+from kvorum.cluster.join.remote import RemoteNode, peer_fingerprint
+from kvorum.cluster.join.vmid_remap import Renumbering, draft, own_guests
 from kvorum.cluster.methods.models import (
     Create,
     Join,
     Peer,
     configured,
 )
-from kvorum.cluster.peer import RemotePeer, check_cluster, cluster_guests
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.cluster.qdevice.follower import DeviceFollower
-from kvorum.cluster.remote import RemoteNode, peer_fingerprint
-from kvorum.cluster.vmid_remap import Renumbering, draft, own_guests
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import (
     Conflict,

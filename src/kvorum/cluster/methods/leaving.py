@@ -8,17 +8,17 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.access import Authentication
-from kvorum.cluster.config_followed import wait_until_applied
-from kvorum.cluster.create_join import CONFIGURATION, Cluster, check_no_cluster_change
-from kvorum.cluster.current import configuration_of
-from kvorum.cluster.expected_votes import expect_votes
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.join.create_join import CONFIGURATION, Cluster, check_no_cluster_change
 from kvorum.cluster.leave import removed
 from kvorum.cluster.leave.ask import ask_if_removed
 from kvorum.cluster.leave.refusals import Leaver, leave_refusals, removal_refusals
 from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
 from kvorum.cluster.leave.steps import leave
 from kvorum.cluster.methods.models import configured
-from kvorum.cluster.quorum_wait import wait_quorate
+from kvorum.cluster.votes.current import configuration_of
+from kvorum.cluster.votes.expected_votes import expect_votes
+from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.core.guest_types import GuestType, named
 from kvorum.interface import (

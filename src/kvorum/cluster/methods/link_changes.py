@@ -7,13 +7,13 @@ import ipaddress
 
 from pydantic import Field
 
-from kvorum.cluster.link_options import LINK_NUMBERS, PRIORITY_MAX, Link
+from kvorum.cluster.join.link_options import LINK_NUMBERS, PRIORITY_MAX, Link
+from kvorum.cluster.keys.node_files import local_addresses
 from kvorum.cluster.links.change import Change, added, moved, removed
 from kvorum.cluster.links.changer import ADDRESSES, CHECK, CONNECTED, Relinker
 from kvorum.cluster.links.reach import probe_addresses
 from kvorum.cluster.links.readdress import LINK, Readdress
 from kvorum.cluster.methods.models import Links, configured, listed_node
-from kvorum.cluster.node_files import local_addresses
 from kvorum.cluster.watch.counted import read_link_stats
 from kvorum.core.errors import KvorumError, NoQuorum, ParameterError
 from kvorum.corosync import Configuration, ConfiguredNode

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TypedDict
 
-from kvorum.cluster.current import configuration_of
+from kvorum.cluster.votes.current import configuration_of
 from kvorum.cluster.watch import report
 from kvorum.interface import Anyone, Command, Context, NoParameters, Privilege, method
 

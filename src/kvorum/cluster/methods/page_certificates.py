@@ -6,11 +6,11 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.certificates import fingerprint
-from kvorum.cluster.create_join import Cluster
+from kvorum.cluster.join.create_join import Cluster
+from kvorum.cluster.keys.certificates import fingerprint
+from kvorum.cluster.keys.node_files import ensure_node_files
+from kvorum.cluster.keys.page_certificate import FORMER, NODE, OWN, active_certificate_name, delete_former
 from kvorum.cluster.methods.models import OneNode
-from kvorum.cluster.node_files import ensure_node_files
-from kvorum.cluster.page_certificate import FORMER, NODE, OWN, active_certificate_name, delete_former
 from kvorum.interface import Boolean, Command, Context, Privilege, RootOnly, Where, method
 
 _API_NAMES = {OWN: "custom", FORMER: "former", NODE: "cluster"}

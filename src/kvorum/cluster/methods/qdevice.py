@@ -7,7 +7,7 @@ from typing import Literal, TypedDict
 
 from pydantic import Field, JsonValue
 
-from kvorum.cluster.create_join import Cluster
+from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.methods.models import configured
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.qdevice.by_hand import (

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.cluster.create_join import Cluster, check_no_cluster_change
-from kvorum.cluster.current import configuration_of
 from kvorum.cluster.fencing import Fencing
+from kvorum.cluster.join.create_join import Cluster, check_no_cluster_change
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, rename_node
 from kvorum.cluster.rename.under_way import TASK
+from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.interface import (
     Boolean,

@@ -12,8 +12,8 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.access import Throttle
-from kvorum.cluster.create_join import Cluster
-from kvorum.cluster.join_token import FILE, SECRET_BYTES, JoinToken, TokenRecord, Tokens, states
+from kvorum.cluster.join.create_join import Cluster
+from kvorum.cluster.join.join_token import FILE, SECRET_BYTES, JoinToken, TokenRecord, Tokens, states
 from kvorum.cluster.methods.admitting import admit_node, guest_paths, request_of
 from kvorum.cluster.methods.information import join_rows
 from kvorum.cluster.methods.models import Added, AddNode, configured
@@ -145,7 +145,7 @@ async def revoke(ctx: Context, p: Revoke) -> None:
 @method("POST", "/kvorum/cluster/join/information", permission=Anyone(), protected=True)
 async def join_information(ctx: Context, p: Secret) -> JoinRows:
     """Get the cluster's join protocol version, nodes and guests, for a node that has a join token."""
-    from kvorum.cluster.admission import JOIN_API_VERSION
+    from kvorum.cluster.join.admission import JOIN_API_VERSION
 
     async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
         _tokens(ctx.store).check_allowing_used(p.secret, time.time())

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-from kvorum.cluster.create_join import Cluster
-from kvorum.cluster.expected_votes import expect_votes
+from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
 from kvorum.cluster.methods.models import OneNode, configured
-from kvorum.cluster.quorum_wait import wait_quorate
+from kvorum.cluster.votes.expected_votes import expect_votes
+from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict
 from kvorum.interface import Context, RootOnly, method
 

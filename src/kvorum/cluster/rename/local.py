@@ -7,8 +7,8 @@ import logging
 import socket
 from pathlib import Path
 
+from kvorum.cluster.config.local_corosync import running_version
 from kvorum.cluster.host import Host
-from kvorum.cluster.local_corosync import running_version
 from kvorum.cluster.rename.names import hosts
 from kvorum.core import durable, plain_text
 from kvorum.core.paths import Paths

@@ -18,8 +18,8 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from kvorum.cluster.create_join import CONFIGURATION, Cluster, Log, changing
-from kvorum.cluster.node_files import ensure_node_files, local_addresses
+from kvorum.cluster.join.create_join import CONFIGURATION, Cluster, Log, changing
+from kvorum.cluster.keys.node_files import ensure_node_files, local_addresses
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.transaction import rename
 from kvorum.cluster.saga import Plan, Step, carry_out, committed, interrupted

@@ -8,8 +8,8 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Sequence
 
-from kvorum.cluster.create_join import CONFIGURATION
-from kvorum.cluster.node_files import new_node_certificate
+from kvorum.cluster.join.create_join import CONFIGURATION
+from kvorum.cluster.keys.node_files import new_node_certificate
 from kvorum.cluster.rename.names import FORMER, FormerName, with_former
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration

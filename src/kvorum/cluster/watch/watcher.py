@@ -21,8 +21,8 @@ from collections.abc import Callable
 
 import aiohttp
 
-from kvorum.cluster.create_join import CONFIGURATION
-from kvorum.cluster.node_files import trusting_nodes
+from kvorum.cluster.join.create_join import CONFIGURATION
+from kvorum.cluster.keys.node_files import trusting_nodes
 from kvorum.cluster.watch import clocks, links
 from kvorum.cluster.watch.counted import read_link_stats
 from kvorum.cluster.watch.report import KEY, ClockRow, LinkRow, Report, Warning, encode

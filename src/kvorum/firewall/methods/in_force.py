@@ -16,7 +16,6 @@ from kvorum.firewall.chains import card_chains, node_chains
 from kvorum.firewall.document import Level
 from kvorum.firewall.model import CLUSTER_FILE, ICMP, ICMPV6, PORT_PROTOCOLS, Direction
 from kvorum.firewall.steps import Chain, Origin, Packet
-from kvorum.guests.parameters import GuestPath
 from kvorum.guests.registry import Registry
 from kvorum.interface import (
     Command,
@@ -31,10 +30,11 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.formats import IpAddress
+from kvorum.operations.parameters import GuestPath
 
 if TYPE_CHECKING:
     from kvorum.firewall.loader import Loader
-    from kvorum.guests.network.filter import Port
+    from kvorum.network.links.filter import Port
 
 _NODE = "/kvorum/nodes/{node}/firewall"
 _AUDIT, _MODIFY = Privilege("/nodes/{node}", "Sys.Audit"), Privilege("/nodes/{node}", "Sys.Modify")
@@ -310,7 +310,7 @@ async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
 def _ports(ctx: Context, vmid: int) -> tuple[str, list[Port]]:
     """Returns a guest's label, and its cards as they are now. A pending change does not count."""
     from kvorum.firewall.plan import ports_of
-    from kvorum.guests.lifecycle.manager import GuestManager
+    from kvorum.lifecycle.manager import GuestManager
 
     manager = ctx.service(GuestManager)
     config = running.config if (running := manager.running(vmid)) else manager.registry.config(vmid)

@@ -22,10 +22,10 @@ from kvorum.firewall import changes, stored, values
 from kvorum.firewall.document import Document, Level
 from kvorum.firewall.resolve import Names
 from kvorum.firewall.stored import Target
-from kvorum.guests.parameters import ContainerPath, VmPath
 from kvorum.guests.registry import Registry
 from kvorum.interface import Context, NodeName, NoParameters, Parameters, Privilege, Requirement, method
 from kvorum.interface.signature import read_signature
+from kvorum.operations.parameters import ContainerPath, VmPath
 from kvorum.store.edits import Edit
 
 F = TypeVar("F", bound=Callable[..., Awaitable[object]])

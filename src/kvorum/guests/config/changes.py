@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.devices import Disk
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
 from kvorum.guests.config.model import C, GuestConfig
-from kvorum.guests.errors import GuestError
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,7 @@ from functools import cached_property
 from urllib.parse import quote, unquote
 
 from kvorum.core import comments, plain_text
-from kvorum.guests.errors import GuestConfigError
+from kvorum.core.guest_errors import GuestConfigError
 
 _LINE = re.compile(r"[^\n]*\n|[^\n]+")
 _CR_LINE = re.compile(r"[^\r]*\r|[^\r]+")

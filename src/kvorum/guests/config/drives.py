@@ -9,9 +9,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Mapping
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk, parse_size, render_size
-from kvorum.guests.errors import GuestError
 from kvorum.storage.names import content, is_cloudinit_volume, is_own, owner
 
 _SINGLE_DISKS = (*STATE_DISKS, "rootfs")

@@ -10,6 +10,7 @@ from typing import ClassVar, Self, TypeVar
 
 from kvorum.core import property_string
 from kvorum.core.errors import Failure
+from kvorum.core.guest_errors import GuestConfigError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import reading
 from kvorum.guests.config.devices import Disk
@@ -25,7 +26,6 @@ from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import Fault
 from kvorum.guests.config.schema import Schema
 from kvorum.guests.config.values import Startup
-from kvorum.guests.errors import GuestConfigError
 
 
 @dataclass(frozen=True, slots=True)

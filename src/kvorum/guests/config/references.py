@@ -15,12 +15,12 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, is_foreign, owned
 from kvorum.guests.config.model import C
 from kvorum.guests.config.pending import SECTION
-from kvorum.guests.errors import GuestError
 from kvorum.storage.names import is_own, owner
 
 _MEMORY = "vmstate"

@@ -10,11 +10,11 @@ from dataclasses import dataclass, field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError, NoQuorum
+from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
-from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation, Origin
 from kvorum.guests.registry import MOUNTED, SUSPENDED, Registry
 from kvorum.interface import TaskLog, Work

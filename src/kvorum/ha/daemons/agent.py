@@ -22,17 +22,16 @@ import psutil
 from kvorum.core.error_codes import CodedText
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.features import DAMAGED_DISKS
+from kvorum.core.guest_errors import DiskDamaged, StorageFailed
 from kvorum.core.guest_types import GuestType
 from kvorum.core.waiting import until_first
-from kvorum.guests.errors import DiskDamaged, StorageFailed
 from kvorum.guests.gate import Participant
 from kvorum.ha import agent as decisions
-from kvorum.ha import closing, reports
+from kvorum.ha import closing
 from kvorum.ha.agent import Action, Agent, Job, Leaving
-from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
-from kvorum.ha.followers import Followers, SharedLog
+from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import (
     FailedDisk,
     ManagerStatus,
@@ -46,9 +45,11 @@ from kvorum.ha.model import (
     type_of,
     vmid_of,
 )
-from kvorum.ha.reports import FailedJob, LrmReport
+from kvorum.ha.requests.followers import Followers, SharedLog
+from kvorum.ha.settings.changes import read_status
 from kvorum.ha.start_queue import StartQueue, advance, started
-from kvorum.ha.status_file import FILE as MANAGER_STATUS
+from kvorum.ha.status import reports
+from kvorum.ha.status.reports import FailedJob, LrmReport
 from kvorum.interface import TaskLog, Work
 from kvorum.store import Expect, Severity, Store
 from kvorum.store.node_versions import node_versions

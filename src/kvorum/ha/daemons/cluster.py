@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 
-from kvorum.cluster.heartbeat_key import KEY, KEY_BYTES, stored_key
+from kvorum.cluster.keys.heartbeat_key import KEY, KEY_BYTES, stored_key
 from kvorum.core import property_string
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.corosync import Configuration, DocumentError
-from kvorum.ha.ballots import Ballot, Ballots
+from kvorum.ha.fencing.ballots import Ballot, Ballots
 from kvorum.store import Expect, Membership, Store, Write
 from kvorum.store.options import cluster_option
 

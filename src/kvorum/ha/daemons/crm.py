@@ -21,26 +21,28 @@ from pathlib import Path
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests.registry import missing_folders
-from kvorum.ha import changes, closing, reports
-from kvorum.ha.ballots import Ballots
-from kvorum.ha.changes import COMMANDS, parse_record
-from kvorum.ha.config import FENCING, RESOURCES, nodes_requiring_agent
-from kvorum.ha.crm import Owner, StoredState, Transaction, observe_node, write
+from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, records, takeover, waivers, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, connected
 from kvorum.ha.daemons.power_switch import PowerSwitch
-from kvorum.ha.fencing import Judge
-from kvorum.ha.manager import decide
+from kvorum.ha.fencing.ballots import Ballots
+from kvorum.ha.fencing.fencer import Judge
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager.crm import Owner, StoredState, Transaction, observe_node, write
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.orders import Order, parse_order
+from kvorum.ha.manager.round import Decisions, Facts
+from kvorum.ha.manager.sentences import LOGGED, cause, sentence
+from kvorum.ha.manager.status_file import FILE, render_status
+from kvorum.ha.manager.waits import Wait
 from kvorum.ha.model import Event, Mode, Node, NodeState, State, vmid_of
-from kvorum.ha.orders import Order, parse_order
-from kvorum.ha.reports import CrmReport, Lost, LrmReport
-from kvorum.ha.round import Decisions, Facts
-from kvorum.ha.sentences import LOGGED, cause, sentence
-from kvorum.ha.status_file import FILE, render_status
-from kvorum.ha.timing import Timing
-from kvorum.ha.waits import Wait
+from kvorum.ha.settings import changes
+from kvorum.ha.settings.changes import COMMANDS, parse_record
+from kvorum.ha.settings.config import FENCING, RESOURCES, nodes_requiring_agent
+from kvorum.ha.status import reports
+from kvorum.ha.status.reports import CrmReport, Lost, LrmReport
 from kvorum.replication.copies import off_nodes, primary
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
 

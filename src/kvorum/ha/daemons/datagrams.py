@@ -5,7 +5,7 @@ nodes share the key in ``priv/ha.key``. A replayed datagram has no effect, becau
 a node accepts each number only once.
 
 While the key is being renewed, a node has two keys. The node then sends each heartbeat once with each key,
-and accepts both keys (see ``kvorum.cluster.heartbeat_key``).
+and accepts both keys (see ``kvorum.cluster.keys.heartbeat_key``).
 """
 
 from __future__ import annotations

@@ -15,19 +15,21 @@ from kvorum.guests.config.values import Startup
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import lock_of, owners
 from kvorum.guests.status.statistics import read_records
-from kvorum.ha import closing, config, replica_age
+from kvorum.ha import closing
 from kvorum.ha.agent import Policy
-from kvorum.ha.changes import read_file
-from kvorum.ha.config import GROUPS, RESOURCES
 from kvorum.ha.daemons import records, waivers
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager.placement import Scheduler
+from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import NOTHING, ManagerStatus, Mode, Request, Resource, Usage, sid_in, type_of, vmid_of
-from kvorum.ha.placement import Scheduler
-from kvorum.ha.reports import LrmReport, failed_disks
-from kvorum.ha.rules import obey_group
-from kvorum.ha.status_file import FILE as MANAGER_STATUS
-from kvorum.ha.timing import Timing
+from kvorum.ha.outlook import replica_age
+from kvorum.ha.settings import config
+from kvorum.ha.settings.changes import read_file
+from kvorum.ha.settings.config import GROUPS, RESOURCES
+from kvorum.ha.settings.rules import obey_group
+from kvorum.ha.status.reports import LrmReport, failed_disks
 from kvorum.replication.jobs import first_sync
 from kvorum.replication.jobs.age_limit import limit_for
 from kvorum.store import File, Store

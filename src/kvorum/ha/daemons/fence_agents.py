@@ -17,9 +17,7 @@ from pathlib import Path
 
 from kvorum.core.connection_errors import without_secrets
 from kvorum.core.errors import KvorumError
-from kvorum.ha.changes import read_file
-from kvorum.ha.config import FENCING, broken_fence_levels, fence_devices
-from kvorum.ha.fence_devices import (
+from kvorum.ha.fencing.fence_devices import (
     FenceDevice,
     agent_input,
     is_secret,
@@ -27,6 +25,8 @@ from kvorum.ha.fence_devices import (
     options_obstacle,
     power_switch_obstacle,
 )
+from kvorum.ha.settings.changes import read_file
+from kvorum.ha.settings.config import FENCING, broken_fence_levels, fence_devices
 from kvorum.store import Store
 
 FOLDER = Path("/usr/sbin")

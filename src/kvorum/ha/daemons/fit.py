@@ -1,4 +1,4 @@
-"""Asks ``guests.fit`` on which nodes a guest under HA could run, with the facts that the store has.
+"""Asks ``placement`` on which nodes a guest under HA could run, with the facts that the store has.
 
 The HA manager needs the answer for every guest and node in each round, and a failover waits for that round.
 So a guest is judged once for all nodes with the same profile (``Demands.profile``), and the answer is kept
@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Verdict, Way, judge, offers
-from kvorum.guests.fit.guest import needs_of
-from kvorum.guests.fit.model import ON_EVERY_NODE
+from kvorum.guests.fit import ON_EVERY_NODE
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
+from kvorum.placement import Code, Demands, Guest, Node, Offer, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.placement.guest import needs_of
 from kvorum.replication.transfer import announcement, carried, contents
 from kvorum.store import File, Store
 

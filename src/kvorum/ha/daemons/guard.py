@@ -25,10 +25,9 @@ from pathlib import Path
 from kvorum.ha.daemons.disk_check import DiskCheck
 from kvorum.ha.daemons.watchdog import Watchdog, inherited_watchdog, open_watchdog
 from kvorum.ha.daemons.watchdog_devices import Devices, explain
-from kvorum.ha.lease import Lease
-from kvorum.ha.reports import WatchdogReport
-from kvorum.ha.timing import FAST, Timing
-from kvorum.ha.watchdogs import (
+from kvorum.ha.fencing.lease import Lease
+from kvorum.ha.fencing.timing import FAST, Timing
+from kvorum.ha.fencing.watchdogs import (
     SOFTDOG,
     Driver,
     Plan,
@@ -40,6 +39,7 @@ from kvorum.ha.watchdogs import (
     reset_seconds,
     short_times_obstacle,
 )
+from kvorum.ha.status.reports import WatchdogReport
 from kvorum.systemd.descriptors import DescriptorStore
 
 log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ import msgspec
 
 from kvorum.ha.daemons import records
 from kvorum.ha.daemons.watchdog import MAX_TIMEOUT_S
-from kvorum.ha.reports import LateReset
+from kvorum.ha.status.reports import LateReset
 from kvorum.store import Delete, Expect, Operation, Store, Write
 from kvorum.store.node_versions import old_manager_message
 

@@ -21,9 +21,9 @@ import msgspec
 
 from kvorum.core.error_codes import Cause
 from kvorum.ha.agent import Leaving
-from kvorum.ha.ballots import Ballot
 from kvorum.ha.daemons.wire import WireBeat
-from kvorum.ha.reports import WatchdogReport
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.status.reports import WatchdogReport
 
 SOCKET = "ha-lrm.sock"
 MAX_LINE = 1 << 20

@@ -9,7 +9,8 @@ The lease protects a node that runs HA guests, or is about to:
   reset before its guests start elsewhere.
 - pvedaemon needs a time-limited ``link.Grant`` from this daemon to start or stop HA guests.
 
-If other nodes leave in an orderly way, this node may disarm its watchdog instead (see ``ha.departure``).
+If other nodes leave in an orderly way, this node may disarm its watchdog instead (see
+``ha.fencing.departure``).
 
 If the cluster has no HA guests, this daemon sends no heartbeats, and only looks at the watchdog devices
 now and then.
@@ -29,15 +30,11 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from kvorum.cluster.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_digest, stored_key
+from kvorum.cluster.keys.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_digest, stored_key
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
-from kvorum.ha import departure
 from kvorum.ha.agent import Leaving
-from kvorum.ha.ballots import Ballot
-from kvorum.ha.changes import parse_record
-from kvorum.ha.config import RESOURCES
 from kvorum.ha.daemons import late_resets, records, run_state, waivers, wire
 from kvorum.ha.daemons.cluster import Cluster, ensure_key, read_cluster, wants_short_times
 from kvorum.ha.daemons.datagrams import Datagrams
@@ -56,12 +53,16 @@ from kvorum.ha.daemons.link import (
 )
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
-from kvorum.ha.heartbeat import Beat, Going
-from kvorum.ha.jitter import Jitter
-from kvorum.ha.liveness import Liveness
-from kvorum.ha.reports import LateReset, WatchdogReport
-from kvorum.ha.status_file import FILE as MANAGER_STATUS
-from kvorum.ha.timing import FAST, Timing, announced_timing
+from kvorum.ha.fencing import departure
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.heartbeat import Beat, Going
+from kvorum.ha.fencing.jitter import Jitter
+from kvorum.ha.fencing.liveness import Liveness
+from kvorum.ha.fencing.timing import FAST, Timing, announced_timing
+from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
+from kvorum.ha.settings.changes import parse_record
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status.reports import LateReset, WatchdogReport
 from kvorum.store import Expect, Store
 from kvorum.store.node_versions import old_manager_message
 from kvorum.systemd.descriptors import DescriptorStore

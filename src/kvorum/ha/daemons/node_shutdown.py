@@ -18,17 +18,17 @@ import time
 from collections.abc import AsyncIterator
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import WORKERS, walk
 from kvorum.guests.registry import Registry, owners
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
-from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.closing import Closing
-from kvorum.ha.config import RESOURCES
 from kvorum.ha.daemons.cluster import read_cluster
 from kvorum.ha.daemons.leaving import detect_exit_reason
 from kvorum.ha.model import State
+from kvorum.ha.settings.changes import read_file, read_status
+from kvorum.ha.settings.config import RESOURCES
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.ordered import WORKERS, walk
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader, read_mark
 from kvorum.replication.jobs.runner import Runner

@@ -7,10 +7,10 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from kvorum.core.errors import KvorumError
-from kvorum.ha.crm import Record
 from kvorum.ha.daemons import fence_agents, records
+from kvorum.ha.fencing.power import Power
+from kvorum.ha.manager.crm import Record
 from kvorum.ha.model import Event
-from kvorum.ha.power import Power
 from kvorum.store import Expect, Store
 
 RETRY_S = 5.0

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import msgspec
 
-from kvorum.ha.crm import NEVER, Record
+from kvorum.ha.manager.crm import NEVER, Record
 from kvorum.store import File, Store
 
 FOLDER = "ha/fence"

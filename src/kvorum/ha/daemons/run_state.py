@@ -16,13 +16,13 @@ from typing import TypeVar
 import msgspec
 
 from kvorum.core import durable
-from kvorum.ha.ballots import Ballot
-from kvorum.ha.heartbeat import Incarnation
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.heartbeat import Incarnation
 
 BOOTS = "ha-boots.json"
 """The file with the latest boot number. It is in the node's state directory, so it survives a reboot."""
 BALLOTS = "ha-ballots.json"
-"""The file that records how many votes each node has (see ``ha.ballots``).
+"""The file that records how many votes each node has (see ``ha.fencing.ballots``).
 
 The file is in the node's state directory, so it survives a reboot.
 """

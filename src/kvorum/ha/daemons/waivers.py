@@ -1,7 +1,7 @@
 """Keeps a *waiver* in the store for each node that runs HA guests without an armed watchdog.
 
 The HA manager starts the guests of such a node elsewhere only when the node is known to be off. The module
-``ha.departure`` says when a node writes and deletes its waiver.
+``ha.fencing.departure`` says when a node writes and deletes its waiver.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from kvorum.ha.daemons import records
-from kvorum.ha.reports import Waiver
+from kvorum.ha.status.reports import Waiver
 from kvorum.store import Delete, Expect, Store, Write
 
 

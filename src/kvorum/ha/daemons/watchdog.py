@@ -25,7 +25,7 @@ import struct
 from abc import ABC, abstractmethod
 from pathlib import Path
 
-from kvorum.ha.watchdogs import SOFTDOG
+from kvorum.ha.fencing.watchdogs import SOFTDOG
 
 MAX_TIMEOUT_S = 600
 MAGIC_CLOSE, ALARM_ONLY = 0x0100, 0x0400
@@ -42,7 +42,8 @@ class Watchdog(ABC):
 
     descriptor: int
     timeout: int
-    """The timeout that the driver reports, in seconds. The reset can come later (see ``ha.watchdogs``)."""
+    """The timeout that the driver reports, in seconds. The reset can come later (see
+    ``ha.fencing.watchdogs``)."""
     identity: str
     """The name that the driver reports."""
     options: int

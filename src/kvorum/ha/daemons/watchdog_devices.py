@@ -15,8 +15,8 @@ from pathlib import Path
 from kvorum.ha.daemons import module_options
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog import ALARM_ONLY, MAGIC_CLOSE, is_socket, open_watchdog
-from kvorum.ha.timing import FAST
-from kvorum.ha.watchdogs import SOFTDOG, Driver
+from kvorum.ha.fencing.timing import FAST
+from kvorum.ha.fencing.watchdogs import SOFTDOG, Driver
 
 DEV, SYS = Path("/dev"), Path("/sys")
 _OLD_NAME = "watchdog"

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from kvorum.ha.heartbeat import Beat, Going, Incarnation, Report
+from kvorum.ha.fencing.heartbeat import Beat, Going, Incarnation, Report
 
 
 class WireBeat(msgspec.Struct, frozen=True, array_like=True):

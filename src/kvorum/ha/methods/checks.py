@@ -10,21 +10,21 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.corosync import Configuration
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Code
-from kvorum.ha import preconditions
-from kvorum.ha.ballots import Ballots
-from kvorum.ha.changes import Draft
-from kvorum.ha.config import members
 from kvorum.ha.daemons import late_resets
 from kvorum.ha.daemons.cluster import ballot_of
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
+from kvorum.ha.fencing.ballots import Ballots
+from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import label_of, type_of, vmid_of
-from kvorum.ha.overview import late_reset_message, no_watchdog_message
-from kvorum.ha.preconditions import contradictions, obstacles, targets
-from kvorum.ha.reports import ENABLE, daemons_run, lrm_reports
-from kvorum.ha.rules import Constraints
-from kvorum.ha.timing import Timing
+from kvorum.ha.outlook import preconditions
+from kvorum.ha.outlook.preconditions import contradictions, obstacles, targets
+from kvorum.ha.settings.changes import Draft
+from kvorum.ha.settings.config import members
+from kvorum.ha.settings.rules import Constraints
+from kvorum.ha.status.overview import late_reset_message, no_watchdog_message
+from kvorum.ha.status.reports import ENABLE, daemons_run, lrm_reports
+from kvorum.placement import Code
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import File, Store
 from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration

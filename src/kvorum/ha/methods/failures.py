@@ -7,9 +7,9 @@ from typing import NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.core.error_codes import Cause
-from kvorum.ha import failures
 from kvorum.ha.methods.models import AUDIT
-from kvorum.ha.rescues import Rescue, Rescues
+from kvorum.ha.status import failures
+from kvorum.ha.status.rescues import Rescue, Rescues
 from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, Vmid, method
 
 

@@ -9,11 +9,9 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.current import present_shape
+from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.features import FENCE_SETTINGS
-from kvorum.ha.changes import queue_order, read_file, read_status, require_armed
-from kvorum.ha.config import FENCING, HaFile, fence_devices
 from kvorum.ha.daemons.fence_agents import (
     MissingAgent,
     check_power_switch,
@@ -21,7 +19,7 @@ from kvorum.ha.daemons.fence_agents import (
     power_state,
     secret_path,
 )
-from kvorum.ha.fence_devices import (
+from kvorum.ha.fencing.fence_devices import (
     AGENT_NAME,
     MAX_TIMEOUT_S,
     TIMEOUT_S,
@@ -31,11 +29,13 @@ from kvorum.ha.fence_devices import (
     split_option,
     split_options,
 )
+from kvorum.ha.manager.orders import OffOrder
 from kvorum.ha.methods.models import AUDIT, CHANGE, ConfigId, OneLine, Row, row, settings
 from kvorum.ha.model import State
-from kvorum.ha.node_loss import has_majority
-from kvorum.ha.orders import OffOrder
-from kvorum.ha.reports import require_daemons
+from kvorum.ha.outlook.node_loss import has_majority
+from kvorum.ha.settings.changes import queue_order, read_file, read_status, require_armed
+from kvorum.ha.settings.config import FENCING, HaFile, fence_devices
+from kvorum.ha.status.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies import off_nodes

@@ -10,8 +10,6 @@ from pydantic import Field
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.core.sections import Section
-from kvorum.ha.changes import Draft, change, read_file
-from kvorum.ha.config import GROUPS
 from kvorum.ha.methods.checks import check_rules
 from kvorum.ha.methods.models import (
     AUDIT,
@@ -27,6 +25,8 @@ from kvorum.ha.methods.models import (
     row,
     settings,
 )
+from kvorum.ha.settings.changes import Draft, change, read_file
+from kvorum.ha.settings.config import GROUPS
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
 from kvorum.interface.result_schema import Marked
 

@@ -12,13 +12,13 @@ from pydantic import Field
 from kvorum.cluster.rename.under_way import running_rename
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, check_node
-from kvorum.ha.changes import queue_order, read, require_armed
+from kvorum.ha.manager.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.methods.models import CHANGE, ResourcePath, resolved
 from kvorum.ha.model import Disarm, Move, State, Stop, vmid_of
-from kvorum.ha.moves import ask_to_move
-from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
-from kvorum.ha.prospects import Prospects
-from kvorum.ha.reports import require_daemons
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.requests.moves import ask_to_move
+from kvorum.ha.settings.changes import queue_order, read, require_armed
+from kvorum.ha.status.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
 from kvorum.store.node_versions import check_peers
 

@@ -15,10 +15,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import CONTAINERS, REPLICA_AGE
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
-from kvorum.guests import owners
-from kvorum.ha import config
-from kvorum.ha.changes import Draft, change, forget, read_file, read_status
-from kvorum.ha.config import RESOURCES
+from kvorum.guests.registry import owners
 from kvorum.ha.methods.checks import assess, check_rules
 from kvorum.ha.methods.models import (
     AUDIT,
@@ -38,9 +35,12 @@ from kvorum.ha.methods.models import (
     settings,
 )
 from kvorum.ha.model import State
-from kvorum.ha.moves import refuse_in_error
-from kvorum.ha.replica_age import schedule_warning
-from kvorum.ha.reports import daemons_run
+from kvorum.ha.outlook.replica_age import schedule_warning
+from kvorum.ha.requests.moves import refuse_in_error
+from kvorum.ha.settings import config
+from kvorum.ha.settings.changes import Draft, change, forget, read_file, read_status
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status.reports import daemons_run
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, Parameters, method
 from kvorum.interface.result_schema import Marked
 from kvorum.store import Store

@@ -11,8 +11,6 @@ from pydantic import Field
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.features import NEGATIVE_NODE_RULES
 from kvorum.core.sections import Section
-from kvorum.ha.changes import Draft, change, read
-from kvorum.ha.config import RULES, members
 from kvorum.ha.methods.checks import check_rules
 from kvorum.ha.methods.models import (
     AUDIT,
@@ -32,7 +30,9 @@ from kvorum.ha.methods.models import (
     row,
     settings,
 )
-from kvorum.ha.rules import group_rule
+from kvorum.ha.settings.changes import Draft, change, read
+from kvorum.ha.settings.config import RULES, members
+from kvorum.ha.settings.rules import group_rule
 from kvorum.interface import Boolean, Command, Context, Fields, Parameters, method, split_list
 from kvorum.store.node_versions import need_feature
 

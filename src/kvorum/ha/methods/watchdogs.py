@@ -7,15 +7,14 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.current import present_shape
+from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests import GuestManager
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import explain
+from kvorum.ha.fencing.watchdogs import Driver
 from kvorum.ha.methods.models import AUDIT
-from kvorum.ha.node_loss import has_majority
-from kvorum.ha.reports import ENABLE, WatchdogReport, lrm_reports
-from kvorum.ha.watchdogs import Driver
+from kvorum.ha.outlook.node_loss import has_majority
+from kvorum.ha.status.reports import ENABLE, WatchdogReport, lrm_reports
 from kvorum.interface import (
     Boolean,
     Command,
@@ -29,6 +28,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.store import Store
 
 _TEST = "/kvorum/cluster/ha/watchdog-test"

@@ -12,11 +12,11 @@ from typing import Any
 
 from kvorum.ha import agent as lrm
 from kvorum.ha.agent import Action, Job, Leaving
-from kvorum.ha.manager import decide
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.orders import Order, parse_order
+from kvorum.ha.manager.round import Facts, Lock
 from kvorum.ha.model import Node, NodeState, Request, Usage
-from kvorum.ha.orders import Order, parse_order
-from kvorum.ha.round import Facts, Lock
-from kvorum.ha.rules import compile_rules, group_rules, obey_group
+from kvorum.ha.settings.rules import compile_rules, group_rules, obey_group
 from kvorum.ha.simulate.machine import Failures, Machine
 from kvorum.ha.simulate.scenario import GUEST_SIZE, GUEST_USAGE, Scenario, resource
 

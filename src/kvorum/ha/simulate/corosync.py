@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from kvorum.ha.ballots import Ballots
+from kvorum.ha.fencing.ballots import Ballots
 from kvorum.ha.simulate.store import View
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from kvorum.ha.crm import Owner, Transaction
+from kvorum.ha.manager.crm import Owner, Transaction
+from kvorum.ha.manager.round import Decisions, Takeover
 from kvorum.ha.model import FailedDisk, Resource
-from kvorum.ha.round import Decisions, Takeover
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced, Needs
 

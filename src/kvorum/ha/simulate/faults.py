@@ -8,12 +8,12 @@ from collections.abc import Callable
 from functools import partial
 
 from kvorum.ha.agent import Leaving, Policy
-from kvorum.ha.ballots import Ballot
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.model import Disarm, Move, State
-from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.simulate.host import Exit, Host
 from kvorum.ha.simulate.walk import Shape, World
-from kvorum.ha.timing import Timing
 
 PAUSES = (1.0, 4.0, 12.0, 45.0)
 """The possible pauses between two failures, in seconds.

@@ -8,20 +8,20 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kvorum.ha import agent as lrm
-from kvorum.ha import departure, watchdogs
 from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy
-from kvorum.ha.ballots import Ballot
-from kvorum.ha.crm import EMPTY, StoredState, Transaction, observe_node, write
-from kvorum.ha.heartbeat import Beat, Going, Incarnation
-from kvorum.ha.liveness import Liveness, Question
-from kvorum.ha.manager import decide
+from kvorum.ha.fencing import departure, watchdogs
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.heartbeat import Beat, Going, Incarnation
+from kvorum.ha.fencing.liveness import Liveness, Question
+from kvorum.ha.fencing.power import Power
+from kvorum.ha.fencing.timing import FAST, announced_timing
+from kvorum.ha.manager.crm import EMPTY, StoredState, Transaction, observe_node, write
+from kvorum.ha.manager.decisions import decide
+from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result
-from kvorum.ha.power import Power
-from kvorum.ha.round import Facts
 from kvorum.ha.simulate.disks import UNUSABLE_EVERY, Disks
 from kvorum.ha.simulate.store import Answer, View
 from kvorum.ha.simulate.watchdog import MIXED, Equipment
-from kvorum.ha.timing import FAST, announced_timing
 
 if TYPE_CHECKING:
     from kvorum.ha.simulate.walk import World

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from kvorum.ha.crm import Owner
+from kvorum.ha.manager.crm import Owner
+from kvorum.ha.manager.round import Decisions, Facts
 from kvorum.ha.model import Fit, ManagerStatus, Move, State
-from kvorum.ha.round import Decisions, Facts
 
 if TYPE_CHECKING:
     from kvorum.ha.simulate.walk import World

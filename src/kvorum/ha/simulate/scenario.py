@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from kvorum.ha.agent import Policy
+from kvorum.ha.manager.placement import Scheduler
 from kvorum.ha.model import ManagerStatus, NodeState, Request, Resource, State, Status, Usage
-from kvorum.ha.placement import Scheduler
-from kvorum.ha.rules import Group, NodeAffinity, ResourceAffinity, Rule
+from kvorum.ha.settings.rules import Group, NodeAffinity, ResourceAffinity, Rule
 from kvorum.ha.simulate.commands import checked_sid, read_command
 from kvorum.ha.simulate.fields import SCENARIO, Fields, WrongScenario
 

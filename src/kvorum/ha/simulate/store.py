@@ -13,7 +13,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from kvorum.ha.crm import EMPTY, Owner, Record, StoredState, Transaction
+from kvorum.ha.manager.crm import EMPTY, Owner, Record, StoredState, Transaction
 
 
 def carry_out(change: Transaction, state: StoredState, version: int) -> StoredState | None:

@@ -20,19 +20,19 @@ from functools import partial
 from typing import NoReturn
 
 from kvorum.ha.agent import Leaving
-from kvorum.ha.ballots import Ballot
-from kvorum.ha.crm import Owner, StoredState, Transaction
-from kvorum.ha.heartbeat import Beat
+from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.heartbeat import Beat
+from kvorum.ha.fencing.timing import FAST, Timing
+from kvorum.ha.manager.crm import Owner, StoredState, Transaction
+from kvorum.ha.manager.orders import Order
 from kvorum.ha.model import Resource
-from kvorum.ha.orders import Order
-from kvorum.ha.rules import Constraints
+from kvorum.ha.settings.rules import Constraints
 from kvorum.ha.simulate.corosync import Corosync
 from kvorum.ha.simulate.disks import Disks
 from kvorum.ha.simulate.host import Exit, Host
 from kvorum.ha.simulate.obstacles import Obstacles
 from kvorum.ha.simulate.recovery import check_recovery
 from kvorum.ha.simulate.store import Answer, Store
-from kvorum.ha.timing import FAST, Timing
 
 AGENT_SECONDS = (0.2, 6.0)
 """The minimum and maximum seconds that a fence agent needs to switch a node off."""

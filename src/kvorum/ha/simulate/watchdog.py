@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvorum.ha import watchdogs
-from kvorum.ha.watchdogs import Driver
+from kvorum.ha.fencing import watchdogs
+from kvorum.ha.fencing.watchdogs import Driver
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
 
-from kvorum.guests.vm.machine.agent import AgentChannel
+from kvorum.vm.machine.agent import AgentChannel
 
 _ANSWER_S = 600.0
 """How long the agent may take for one answer. A server stands still while it waits for a busier one."""

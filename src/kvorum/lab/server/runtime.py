@@ -20,7 +20,7 @@ from qemu.qmp import EventListener, QMPClient, QMPError
 
 from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError
-from kvorum.guests.errors import GuestError
+from kvorum.core.guest_errors import GuestError
 from kvorum.lab import kernel, machine_files, plan
 from kvorum.lab.machine import run
 from kvorum.lab.server import setup

@@ -9,8 +9,8 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests import owners
-from kvorum.guests import read_records as read_guests
+from kvorum.guests.registry import owners
+from kvorum.guests.status.statistics import read_records as read_guests
 from kvorum.interface import Boolean, Context, NoParameters, Parameters, Privilege, method, split_list
 from kvorum.metrics import export, states
 from kvorum.metrics.collector import Collector

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from kvorum.core.errors import DeadlineExceeded, KvorumError
-from kvorum.guests import read_records as read_guests
+from kvorum.guests.status.statistics import read_records as read_guests
 from kvorum.node.facts import Sampler
 from kvorum.node.history.databases import Databases
 from kvorum.node.history.samples import Sample, guest_sample, line, node_sample, storage_sample

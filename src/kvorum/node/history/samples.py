@@ -10,7 +10,7 @@ from pathlib import Path
 
 import psutil
 
-from kvorum.guests import GuestRecord
+from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage import StorageRecord
 

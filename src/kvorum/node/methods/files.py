@@ -9,9 +9,9 @@ from pydantic import Field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
+from kvorum.core.host_files import HostFiles
 from kvorum.interface import Context, Where, method
 from kvorum.interface.formats import IpAddress
-from kvorum.node.host_files import HostFiles
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, MODIFY, NodePath, Row
 
 

@@ -16,6 +16,7 @@ from kvorum.access import objects, read_users, rights_on
 from kvorum.cluster.fencing import Fencing
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, ParameterError
+from kvorum.core.host_files import HostFiles
 from kvorum.corosync.configuration import Configuration
 from kvorum.interface import (
     Beside,
@@ -33,15 +34,26 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.node import network, network_bridge, network_config, network_problems, network_rollback
-from kvorum.node.host_files import HostFiles
-from kvorum.node.interfaces import Interfaces, InterfacesError
+from kvorum.network import (
+    bridge as network_bridge,
+)
+from kvorum.network import (
+    config as network_config,
+)
+from kvorum.network import (
+    kernel as network,
+)
+from kvorum.network import (
+    rollback as network_rollback,
+)
+from kvorum.network.apply import CURRENT, PENDING, NetworkChange
+from kvorum.network.host import NetworkHost
+from kvorum.network.interfaces import Interfaces, InterfacesError
+from kvorum.network.rules import NAME_MAX, check, check_unused
+from kvorum.network.sources import Sourced, refuse_sourced, sourced, with_sourced
+from kvorum.network.steps import interrupted
+from kvorum.node import network_problems
 from kvorum.node.methods.models import AUDIT, MODIFY, NodePath, Row
-from kvorum.node.network_apply import CURRENT, PENDING, NetworkChange
-from kvorum.node.network_host import NetworkHost
-from kvorum.node.network_rules import NAME_MAX, check, check_unused
-from kvorum.node.network_sources import Sourced, refuse_sourced, sourced, with_sourced
-from kvorum.node.network_steps import interrupted
 
 Type = Literal[
     "bridge", "bond", "eth", "alias", "vlan", "fabric", "OVSBridge", "OVSBond", "OVSPort", "OVSIntPort",

@@ -13,11 +13,11 @@ from kvorum.access import objects
 from kvorum.cluster import local_addresses
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError
 from kvorum.core.features import DISCARD_DEFAULT
+from kvorum.core.host_files import HostFiles
 from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method
 from kvorum.interface.formats import IpAddress
 from kvorum.node.disks import guard
 from kvorum.node.disks.changes import Changes
-from kvorum.node.host_files import HostFiles
 from kvorum.node.methods import disk_changes
 from kvorum.node.methods.models import NodePath
 from kvorum.node.setup.facts import Pool, StorageType

@@ -8,9 +8,7 @@ from pydantic import Field
 
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.features import ORDERLY_SHUTDOWN
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Origin
-from kvorum.guests.lifecycle.ordered import SHUTDOWN_TIMEOUT_S, shut_down_in_order
 from kvorum.ha import closing
 from kvorum.ha.daemons.node_shutdown import POLL_S, NodeShutdown
 from kvorum.interface import (
@@ -26,6 +24,8 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.ordered import SHUTDOWN_TIMEOUT_S, shut_down_in_order
 from kvorum.node.cluster_shutdown import OFF_PATH, STEP_PATH, ClusterShutdown, Step
 from kvorum.node.methods.models import NodePath
 from kvorum.node.services import ServiceControl

@@ -10,9 +10,9 @@ from pydantic import Field
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile
-from kvorum.guests.lifecycle.host_boot import LONGEST_DELAY_S
 from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, TextList, Where, method
 from kvorum.interface.result_schema import Marked
+from kvorum.lifecycle.host_boot import LONGEST_DELAY_S
 from kvorum.node import acme_domains, facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 from kvorum.node.methods.option_edits import option_edit

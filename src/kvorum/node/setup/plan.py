@@ -11,11 +11,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from kvorum.cluster.join_token import JoinToken, parse_token
+from kvorum.cluster.join.join_token import JoinToken, parse_token
 from kvorum.core import ids
 from kvorum.core.errors import ParameterError
 from kvorum.core.plain_text import visible
-from kvorum.node.network_bridge import DEFAULT_BRIDGE
+from kvorum.network.bridge import DEFAULT_BRIDGE
 from kvorum.node.setup.answers import Answers, ClusterAnswers, StorageAnswers
 from kvorum.node.setup.facts import StorageType
 from kvorum.node.setup.proposal import GIB, Proposal, SetupSource, is_own_name

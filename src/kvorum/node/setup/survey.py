@@ -10,22 +10,22 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvorum.cluster import local_addresses
-from kvorum.cluster.current import configuration_of
-from kvorum.cluster.node_files import node_fingerprint
+from kvorum.cluster.keys.node_files import node_fingerprint
+from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
-from kvorum.node import network_bridge
+from kvorum.core.host_files import HostFiles
+from kvorum.network import bridge as network_bridge
+from kvorum.network.apply import CURRENT
+from kvorum.network.host import NetworkHost
+from kvorum.network.interfaces import Interfaces
+from kvorum.network.sources import sourced
 from kvorum.node.disks import guard, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.inventory import Row
 from kvorum.node.disks.tools import DiskError, Tools
-from kvorum.node.host_files import HostFiles
 from kvorum.node.host_identity import resolve, root_has_password
-from kvorum.node.interfaces import Interfaces
-from kvorum.node.network_apply import CURRENT
-from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_problems import guest_bridges
-from kvorum.node.network_sources import sourced
 from kvorum.node.setup.facts import Disk, Facts, Group, Network, Pool, Storage, StorageType
 from kvorum.notifications.notifier import configuration
 from kvorum.storage import Storages

@@ -12,8 +12,8 @@ from kvorum.core import property_string
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import listed
-from kvorum.guests import GuestManager
 from kvorum.interface import TaskLog, Work
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.node.updates import refresh, restarts, space
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.available import Available

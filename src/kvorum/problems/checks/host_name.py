@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.cluster import default_address, local_addresses
-from kvorum.cluster.current import configuration_of
+from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.node.host_identity import resolve
 from kvorum.store import Store

@@ -11,18 +11,18 @@ from collections.abc import Iterable, Iterator, Mapping
 from kvorum.access import read_users
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.cluster.current import configuration_of
 from kvorum.cluster.qdevice.local import LocalDevice
+from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests import GuestManager
-from kvorum.guests.vm.machine import spice, tpm_setup
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications import configuration as notifications
 from kvorum.notifications.senders import SENDMAIL
 from kvorum.problems.checks import programs
 from kvorum.store import Store
 from kvorum.tasks.schedule import enabled
+from kvorum.vm.machine import spice, tpm_setup
 
 Options = Mapping[str, object]
 

@@ -17,8 +17,8 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.migration import network
-from kvorum.guests.migration.transport import cluster_transport
+from kvorum.operations.migration import network
+from kvorum.operations.migration.transport import cluster_transport
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)

@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from kvorum.cluster.reachability import PORT, PROBE_S
+from kvorum.cluster.join.reachability import PORT, PROBE_S
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import PROBLEM_REPORTS
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests.migration import network
 from kvorum.ha import closing
+from kvorum.operations.migration import network
 from kvorum.problems import report
 from kvorum.problems.checks.port_listener import Endpoint, endpoints, transfer_networks
 from kvorum.store import Member, Store

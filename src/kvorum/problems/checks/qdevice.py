@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 
-from kvorum.cluster.current import configuration_of
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.qdevice.local import LocalDevice
+from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.store import Store
 

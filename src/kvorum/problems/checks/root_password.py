@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from kvorum.core.host_files import HostFiles
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.node.host_files import HostFiles
 from kvorum.node.host_identity import root_has_password
 
 

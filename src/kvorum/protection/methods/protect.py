@@ -8,8 +8,7 @@ import msgspec
 from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import ParameterError, check_node
-from kvorum.guests import GuestManager, owners
-from kvorum.guests.parameters import VmidList
+from kvorum.guests.registry import owners
 from kvorum.interface import (
     Boolean,
     Command,
@@ -28,6 +27,8 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.parameters import VmidList
 from kvorum.protection.setup import steps, task
 from kvorum.protection.setup.model import (
     BACKUP_SCHEDULE,

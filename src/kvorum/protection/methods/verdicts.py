@@ -8,7 +8,7 @@ from typing import Literal, NotRequired, TypedDict
 from msgspec.structs import replace
 from pydantic import Field
 
-from kvorum.cluster.current import present_shape
+from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.interface import Command, Context, LoggedIn, Parameters, Vmid, method

@@ -12,21 +12,20 @@ import msgspec
 
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.watch import last_backups
-from kvorum.cluster.current import present_shape
+from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.sections import Section
-from kvorum.guests import owners
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit.model import local_disks
-from kvorum.guests.registry import config_file
-from kvorum.ha import reports
-from kvorum.ha.changes import read_file
-from kvorum.ha.config import RESOURCES
+from kvorum.guests.fit import local_disks
+from kvorum.guests.registry import config_file, owners
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
-from kvorum.ha.node_loss import has_majority
-from kvorum.ha.prospects import Prospects
+from kvorum.ha.outlook.node_loss import has_majority
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.settings.changes import read_file
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status import reports
 from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.node import record
 from kvorum.protection.methods.verdicts import VerdictRow, row_of

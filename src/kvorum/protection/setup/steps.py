@@ -16,11 +16,11 @@ from kvorum.backup.jobs import backup_jobs
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import Cause
 from kvorum.core.errors import DeadlineExceeded, KvorumError
-from kvorum.guests import GuestManager
-from kvorum.ha.changes import read_file
-from kvorum.ha.config import RESOURCES
 from kvorum.ha.model import sid_in
+from kvorum.ha.settings.changes import read_file
+from kvorum.ha.settings.config import RESOURCES
 from kvorum.interface import Caller, Context, Router, TaskLog, Work
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.protection.setup.model import Step
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.source import Sender

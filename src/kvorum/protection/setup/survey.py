@@ -10,8 +10,9 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.config import GuestConfig
 from kvorum.interface import Context
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.protection.setup.model import Backup
 from kvorum.storage import Storages, prune
 from kvorum.storage.model import StorageStatus

@@ -14,15 +14,16 @@ from kvorum.backup.restore_test import clones
 from kvorum.backup.restore_test.isolation import has_external_effects
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager, firewall
-from kvorum.guests.clone import plan
+from kvorum.guests import firewall
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.clone import plan
+from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages, convert
 from kvorum.storage.roles.allocation import Allocation

@@ -10,9 +10,9 @@ import contextlib
 from typing import TypeAlias
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates

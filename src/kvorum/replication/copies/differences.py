@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.tracking.tracker import Tracker, Volumes
+from kvorum.qemu.tracking.tracker import Tracker, Volumes
 from kvorum.replication.transfer.replica import Draft, Replica
 from kvorum.replication.transfer.source import bitmap_prefix
 

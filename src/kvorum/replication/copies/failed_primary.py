@@ -17,12 +17,13 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import CHECK_EVERY_S, Object, Problem, Severity
-from kvorum.guests import GuestManager, disk_ids
-from kvorum.guests.disk_failures import DiskFailure, DiskFailures
+from kvorum.guests import disk_ids
 from kvorum.guests.gate import Operation, Participant
-from kvorum.guests.lifecycle import disk_faults
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import Peers, TaskLog
+from kvorum.lifecycle import disk_faults
+from kvorum.lifecycle.disk_failures import DiskFailure, DiskFailures
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.jobs.age_limit import span
 from kvorum.replication.jobs.config import jobs_of

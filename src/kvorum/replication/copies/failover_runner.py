@@ -16,13 +16,14 @@ from dataclasses import replace
 import msgspec
 
 from kvorum.core.errors import Conflict, Failure, KvorumError, NoQuorum, OutcomeUnknown
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
-from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import config_file, missing_folders
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover, failover_steps, primary
 from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.copies.last_state import LastStates

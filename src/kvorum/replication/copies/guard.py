@@ -12,16 +12,16 @@ from collections.abc import Mapping
 
 from kvorum.core import sections
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.guests import GuestConfig, GuestManager
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit.model import local_disks
+from kvorum.guests.fit import local_disks
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.registry import path_on
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.record import Failover

@@ -16,10 +16,12 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, disk_ids
+from kvorum.guests import disk_ids
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
-from kvorum.guests.disk_failures import DiskFailures
 from kvorum.interface import Peers
+from kvorum.lifecycle.disk_failures import DiskFailures
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.record import Record, Sync

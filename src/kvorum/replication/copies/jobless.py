@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import owners
-from kvorum.guests.leftovers import Keeper, Leftover, about_copies
+from kvorum.guests.registry import owners
+from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.replica import Replica

@@ -14,9 +14,10 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import StillInSync
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
-from kvorum.guests import GuestManager, disk_ids
-from kvorum.guests.errors import StillInSync
+from kvorum.guests import disk_ids
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover, off_nodes, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates

@@ -29,17 +29,17 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import GuestManager
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.leftovers import Keeper, Leftover, about_copies
 from kvorum.guests.registry import config_file
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import present_disks
-from kvorum.guests.volumes.copying import fill
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.leftovers import Keeper, Leftover, about_copies
+from kvorum.operations.snapshots.disks import present_disks
+from kvorum.operations.volumes.copying import fill
 from kvorum.replication.copies import differences, failover, legacy, primary
 from kvorum.replication.copies.record import LAST_STATE_NAME, Failover, Role, last_state_name
 from kvorum.replication.copies.states import Relation, State, relation

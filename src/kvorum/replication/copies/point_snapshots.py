@@ -10,20 +10,20 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
-from kvorum.guests import GuestConfig, GuestManager
-from kvorum.guests.config import Disk
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.migration.copies import Protection
-from kvorum.guests.migration.request import Request
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import present_disks
-from kvorum.guests.snapshots.tree import awake
+from kvorum.guests.snapshot_tree import awake
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration.copies import Protection
+from kvorum.operations.migration.request import Request
+from kvorum.operations.snapshots.disks import present_disks
+from kvorum.placement import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.replica import Point, Replica

@@ -23,20 +23,21 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, disk_ids
-from kvorum.guests.config import Disk
+from kvorum.guests import disk_ids
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import ReplicaDisk, Verdict
-from kvorum.guests.fit.model import local_disks
-from kvorum.guests.migration import history
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import present_disks
-from kvorum.guests.volumes.copying import fill
-from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.guests.fit import local_disks
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration import history
+from kvorum.operations.snapshots.disks import present_disks
+from kvorum.operations.volumes.copying import fill
+from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.placement import ReplicaDisk, Verdict
 from kvorum.replication.copies import differences, primary
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,

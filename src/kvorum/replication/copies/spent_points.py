@@ -13,11 +13,11 @@ import re
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import GuestManager
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk
 from kvorum.guests.config.references import volume_references
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import present_disks
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.snapshots.disks import present_disks
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.transfer.contents import read_shared_storages

@@ -17,10 +17,10 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.guests import GuestManager
 from kvorum.guests.config.drives import is_foreign
-from kvorum.guests.fit.model import local_disks
+from kvorum.guests.fit import local_disks
 from kvorum.guests.gate import Kind
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.states import History
 from kvorum.replication.transfer.contents import read_shared_storages, uuid_of

@@ -24,12 +24,12 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import GuestManager
 from kvorum.guests.configs import parse_config
-from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.destroy import Removal
+from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs import notice
 from kvorum.replication.jobs.config import Job, jobs

@@ -10,13 +10,14 @@ import contextlib
 from collections.abc import Iterable
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.point_in_time.operations import possible_drives
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.point_in_time.operations import possible_drives
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.sync.source import Sessions

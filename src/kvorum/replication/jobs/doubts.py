@@ -2,8 +2,8 @@
 
 There are two such claims: a stopped guest's ``Mark``, and the entry of a replica that is in sync. The guest's
 node withdraws them before it changes the disks. That is not enough if the store goes back
-(``cluster.forced_quorum``), or if the node runs a release that knows no sessions. Forgetting is always safe:
-the job's next run makes the claim again.
+(``cluster.votes.forced_quorum``), or if the node runs a release that knows no sessions. Forgetting is always
+safe: the job's next run makes the claim again.
 """
 
 from __future__ import annotations

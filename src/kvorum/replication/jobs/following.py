@@ -17,11 +17,12 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import BACKUP_LOCK, Kind
-from kvorum.guests.point_in_time import Interrupted
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import Interrupted
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import Job

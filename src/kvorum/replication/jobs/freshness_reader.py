@@ -20,7 +20,7 @@ from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import disk_ids
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit.model import local_disks
+from kvorum.guests.fit import local_disks
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.freshness import Freshness, Guest, Mark, judge, mark_path

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests import owners
+from kvorum.guests.registry import owners
 from kvorum.notifications import Event
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable

@@ -17,10 +17,10 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.waiting import until_first
-from kvorum.guests import GuestLocked
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.registry import Registry, config_file
+from kvorum.operations.point_in_time import PointsInTime
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import pending
 from kvorum.replication.copies.keeper import CopyKeeper

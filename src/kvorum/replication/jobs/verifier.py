@@ -9,14 +9,15 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
+from kvorum.blocks.block_set import BlockSet
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import GuestLocked, GuestManager
-from kvorum.guests.block_set import BlockSet
 from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader

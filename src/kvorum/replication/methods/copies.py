@@ -17,12 +17,9 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, ParameterError, unknown_node
 from kvorum.core.features import CONTAINERS, DISK_STATES
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import GuestManager, owners
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind
-from kvorum.guests.lifecycle import power
-from kvorum.guests.rights import Request, check_rights
-from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.guests.registry import owners
 from kvorum.interface import (
     AnyOf,
     Boolean,
@@ -40,6 +37,10 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle import power
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies import clone, last_state_ids, primary, rights
 from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, risk
 from kvorum.replication.copies.failed_primary import FailedPrimaries

@@ -15,9 +15,9 @@ from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_n
 from kvorum.core.features import CONTAINERS, DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import owners, read_records
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, config_file
+from kvorum.guests.registry import Registry, config_file, owners
+from kvorum.guests.status.statistics import read_records
 from kvorum.interface import (
     Boolean,
     Command,

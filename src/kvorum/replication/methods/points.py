@@ -10,7 +10,6 @@ from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.guests.gate import Kind
-from kvorum.guests.rights import Request, check_rights
 from kvorum.interface import (
     AnyOf,
     Command,
@@ -25,6 +24,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.operations.rights import Request, check_rights
 from kvorum.replication.copies import rights
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import Job, jobs

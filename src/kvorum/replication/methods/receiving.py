@@ -7,9 +7,8 @@ from typing import TypedDict
 import msgspec
 from pydantic import Field
 
-from kvorum.guests import GuestManager
-from kvorum.guests.synchronous.graph import node_obstacle
 from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.methods.jobs import JobId
 from kvorum.replication.sync.source import Sessions
@@ -17,6 +16,7 @@ from kvorum.replication.transfer.messages import Change
 from kvorum.replication.transfer.replica import Replica, space
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver, Request
+from kvorum.vm.synchronous.graph import node_obstacle
 
 _PATH = "/kvorum/nodes/{node}/replica/{id}"
 

@@ -13,8 +13,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import owners
-from kvorum.guests.registry import Registry
+from kvorum.guests.registry import Registry, owners
 from kvorum.interface import (
     Boolean,
     Command,

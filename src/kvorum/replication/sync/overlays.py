@@ -1,4 +1,4 @@
-"""Keeps the files and the records of the sessions' overlays (``guests.synchronous.overlays``).
+"""Keeps the files and the records of the sessions' overlays (``vm.synchronous.overlays``).
 
 The invariant: an overlay is recorded as used before its first write, and until its image has all its data.
 The image gets no other write meanwhile. So after any crash, merging the used overlays gives the images each
@@ -22,10 +22,10 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.intents import SUFFIX, Intent, read_all
-from kvorum.guests.synchronous.server import ReplicaServer
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Source
 from kvorum.storage.images import operations
+from kvorum.vm.synchronous.server import ReplicaServer
 
 FOLDER = ".overlays"
 """The folder beside the guests' folders of a directory storage."""

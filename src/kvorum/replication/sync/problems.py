@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests import owners
+from kvorum.guests.registry import owners
 from kvorum.notifications import Event
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness import Freshness

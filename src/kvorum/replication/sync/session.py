@@ -10,13 +10,12 @@ from typing import NamedTuple
 
 import msgspec
 
+from kvorum.core.guest_errors import QmpError
 from kvorum.core.waiting import until_done
-from kvorum.guests import GuestManager
-from kvorum.guests.errors import QmpError
-from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import path_on
-from kvorum.guests.synchronous.graph import Graph, Phase
-from kvorum.guests.synchronous.nodes import Endpoint
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.qemu.guest import RunningGuest
+from kvorum.qemu.sync_nodes import Endpoint
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Refused, Sync
 from kvorum.replication.jobs.config import Job
@@ -24,6 +23,7 @@ from kvorum.replication.sync import protocol
 from kvorum.replication.sync.protocol import State, Step
 from kvorum.replication.transfer.source import Sender, bitmap_prefix
 from kvorum.store import Edit, edit_files
+from kvorum.vm.synchronous.graph import Graph, Phase
 
 log = logging.getLogger(__name__)
 

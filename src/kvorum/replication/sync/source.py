@@ -21,19 +21,19 @@ from functools import partial
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.current_task import current_log
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestLocked, GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.disk_failures import DiskFailures
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
-from kvorum.guests.lifecycle import disk_faults
-from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.snapshots.quiesce import Quiesce
-from kvorum.guests.synchronous.graph import Graph
 from kvorum.interface import TaskLog
+from kvorum.lifecycle import disk_faults
+from kvorum.lifecycle.disk_failures import DiskFailures
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.snapshots.quiesce import Quiesce
+from kvorum.qemu import block_nodes
+from kvorum.qemu.guest import RunningGuest
 from kvorum.replication.copies import primary
 from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -48,6 +48,7 @@ from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import InSync, MustLeave, Sender, Sent, bitmap_prefix, replicated
 from kvorum.storage import Storages
+from kvorum.vm.synchronous.graph import Graph
 
 log = logging.getLogger(__name__)
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from kvorum.guests import GuestManager, disk_ids
+from kvorum.guests import disk_ids
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import legacy, primary
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.sync.obstacles import session_keys

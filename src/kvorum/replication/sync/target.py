@@ -24,13 +24,12 @@ from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.configs import parse_config
-from kvorum.guests.qemu.host_resources import HostResources
 from kvorum.guests.registry import Registry
-from kvorum.guests.snapshots import tree
-from kvorum.guests.synchronous.nodes import Endpoint
-from kvorum.guests.synchronous.server import ReplicaServer
-from kvorum.guests.transport.serving import OpenVolumes
+from kvorum.qemu.host_resources import HostResources
+from kvorum.qemu.sync_nodes import Endpoint
+from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.record import Sync
 from kvorum.replication.sync.obstacles import session_keys
@@ -44,6 +43,7 @@ from kvorum.storage.images.inspection import inspect
 from kvorum.storage.images.operations import merge_overlay
 from kvorum.storage.space import shortage
 from kvorum.store import Store
+from kvorum.vm.synchronous.server import ReplicaServer
 
 log = logging.getLogger(__name__)
 

@@ -12,11 +12,10 @@ from collections.abc import Mapping
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
 from kvorum.guests.config import Disk
 from kvorum.guests.gate import Origin
-from kvorum.guests.lifecycle.manager import TRIM_S
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import TRIM_S, GuestManager
 from kvorum.replication.jobs.config import Job
 
 

@@ -16,11 +16,11 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
-from kvorum.guests.migration.copies import Copy, LeavesSync, Turn
-from kvorum.guests.synchronous.nodes import Endpoint
-from kvorum.guests.volumes.unfinished import Departure
+from kvorum.operations.migration.copies import Copy, LeavesSync, Turn
+from kvorum.operations.volumes.unfinished import Departure
+from kvorum.qemu.sync_nodes import Endpoint
 from kvorum.replication.copies import primary
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer.old_disks import NewReplica, has_snapshots

@@ -26,10 +26,10 @@ from typing import Annotated, Protocol
 import msgspec
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
+from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.blocks.copier import own_thread
+from kvorum.blocks.nbd import Extent, NbdClient
 from kvorum.core.ids import VolumeId
-from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
-from kvorum.guests.copier import own_thread
-from kvorum.guests.nbd import Extent, NbdClient
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.storage import Storages
 from kvorum.storage.roles.disks import GuestDisks

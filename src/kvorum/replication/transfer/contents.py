@@ -14,7 +14,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit.model import local_disks
+from kvorum.guests.fit import local_disks
 from kvorum.replication.copies.states import State
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replica import Replica, same_guest

@@ -16,8 +16,8 @@ from contextlib import AbstractAsyncContextManager
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig
-from kvorum.guests.volumes.names import claim_name
+from kvorum.guests.config import GuestConfig
+from kvorum.operations.volumes.names import claim_name
 from kvorum.replication.transfer.carried import TPM
 from kvorum.replication.transfer.messages import KEPT
 from kvorum.replication.transfer.replica import PREFIX, Replica

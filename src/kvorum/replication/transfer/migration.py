@@ -16,16 +16,18 @@ import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, GuestManager, disk_ids
+from kvorum.guests import disk_ids
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.configs import parse_config
 from kvorum.guests.disk_ids import Ids
-from kvorum.guests.migration.copies import Copies, Copy, LeavesSync, Protection, Turn
-from kvorum.guests.migration.request import Request
-from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.unfinished import Departure
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration.copies import Copies, Copy, LeavesSync, Protection, Turn
+from kvorum.operations.migration.request import Request
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import across_migration
 from kvorum.replication.copies.record import Promotion

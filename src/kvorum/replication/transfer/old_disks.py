@@ -17,10 +17,10 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.states import copy_snapshots, open_state
-from kvorum.guests.volumes.unfinished import Departure
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import GuestConfig
+from kvorum.operations.snapshots.states import copy_snapshots, open_state
+from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.copies import primary
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of

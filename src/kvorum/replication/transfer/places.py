@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from kvorum.guests import GuestLocked
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.interface import TaskLog
 
 T = TypeVar("T")

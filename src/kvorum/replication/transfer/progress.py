@@ -8,9 +8,9 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 
+from kvorum.blocks import copier
+from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.core.errors import KvorumError
-from kvorum.guests import copier
-from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
 from kvorum.interface import TaskLog
 from kvorum.replication.transfer.comparison import Comparison, all_blocks, packed_within
 from kvorum.replication.transfer.replica import Draft

@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from kvorum.guests import copier
-from kvorum.guests.copier import Export, Progress
-from kvorum.guests.point_in_time import Extent, PointDisk
-from kvorum.guests.rate import RateLimiter
+from kvorum.blocks import copier
+from kvorum.blocks.copier import Export, Progress
+from kvorum.operations.point_in_time import Extent, PointDisk
+from kvorum.operations.rate import RateLimiter
 
 THREADS = 2
 """The number of threads that copy each disk."""

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
+from kvorum.blocks import storage_daemon
+from kvorum.blocks.nbd import NbdClient
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
-from kvorum.guests import storage_daemon
-from kvorum.guests.nbd import NbdClient
-from kvorum.guests.synchronous import nodes as session_nodes
-from kvorum.guests.transport.remote import connect_nbd
-from kvorum.guests.transport.serving import Endpoint, serve_locally
+from kvorum.qemu import sync_nodes as session_nodes
+from kvorum.qemu.transport.remote import connect_nbd
+from kvorum.qemu.transport.serving import Endpoint, serve_locally
 from kvorum.replication.transfer.comparison import LocalSide, allocation
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError

@@ -21,7 +21,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.transport.serving import OpenVolumes
+from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer import replica as core
 from kvorum.replication.transfer.messages import KEPT, NO_SNAPSHOTS, Change, Disk, Snapshots

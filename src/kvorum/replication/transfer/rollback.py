@@ -16,22 +16,24 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.blocks import storage_daemon
+from kvorum.blocks.block_set import BlockSet
 from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import DiskDamaged
 from kvorum.core.guest_types import GuestType
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
-from kvorum.guests import GuestConfig, GuestManager, storage_daemon
-from kvorum.guests.block_set import BlockSet
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import render_size
-from kvorum.guests.errors import DiskDamaged
 from kvorum.guests.gate import Kind, Operation, Origin, locked
-from kvorum.guests.point_in_time import Extent, PointDisk
-from kvorum.guests.rate import RateLimiter
-from kvorum.guests.snapshots import tree
-from kvorum.guests.transport.remote import connect_nbd
-from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import Extent, PointDisk
+from kvorum.operations.rate import RateLimiter
+from kvorum.qemu.transport.remote import connect_nbd
+from kvorum.qemu.transport.serving import Endpoint
 from kvorum.replication.copies import failover
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import contents

@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from kvorum.blocks.block_set import BLOCK_BYTES
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.block_set import BLOCK_BYTES
-from kvorum.guests.point_in_time import Extent, NbdError, PointDisk
+from kvorum.operations.point_in_time import Extent, NbdError, PointDisk
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import NoSpace, Storages, statistics

@@ -17,19 +17,19 @@ from typing import Protocol
 
 import msgspec
 
+from kvorum.blocks.copier import Export
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
-from kvorum.guests.copier import Export
-from kvorum.guests.migration import differences, history
-from kvorum.guests.migration.history import PRESENT, Step
-from kvorum.guests.point_in_time import Extent, PointDisk, PointInTime
-from kvorum.guests.rate import RateLimiter
-from kvorum.guests.snapshots.states import known_changes, open_state
-from kvorum.guests.transport.remote import connect_nbd
-from kvorum.guests.transport.serving import Endpoint, serve_locally
 from kvorum.interface import TaskLog
+from kvorum.operations.migration import differences, history
+from kvorum.operations.migration.history import PRESENT, Step
+from kvorum.operations.point_in_time import Extent, PointDisk, PointInTime
+from kvorum.operations.rate import RateLimiter
+from kvorum.operations.snapshots.states import known_changes, open_state
+from kvorum.qemu.transport.remote import connect_nbd
+from kvorum.qemu.transport.serving import Endpoint, serve_locally
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.carried import START

@@ -15,30 +15,26 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.features import DISK_STATES
+from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, disk_ids
-from kvorum.guests.block_set import BLOCK_BYTES, BlockSet
+from kvorum.guests import disk_ids
 from kvorum.guests.config import Disk as GuestDisk
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.config.references import foreign_message, volume_references
-from kvorum.guests.errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.guests.gate import Kind
-from kvorum.guests.point_in_time import (
-    Extent,
-    Interrupted,
-    PointDisk,
-    PointInTime,
-    PointsInTime,
-)
-from kvorum.guests.rate import RateLimiter
-from kvorum.guests.tracking.record import REPLICATION
-from kvorum.guests.transport.remote import Connections
-from kvorum.guests.transport.serving import Endpoint
 from kvorum.interface import Peers, TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time import Extent, Interrupted, PointDisk, PointInTime, PointsInTime
+from kvorum.operations.rate import RateLimiter
+from kvorum.qemu.tracking.record import REPLICATION
+from kvorum.qemu.transport.remote import Connections
+from kvorum.qemu.transport.serving import Endpoint
 from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.descent import pass_on_doubt
 from kvorum.replication.copies.failover import LOCK

@@ -14,15 +14,15 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.blocks import storage_daemon
+from kvorum.blocks.copier import Export, Progress
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.guests import storage_daemon
 from kvorum.guests.claims import guests_naming
-from kvorum.guests.copier import Export, Progress
-from kvorum.guests.migration import differences
-from kvorum.guests.rate import RateLimiter
 from kvorum.guests.registry import config_file
-from kvorum.guests.transport.serving import serve_locally
+from kvorum.operations.migration import differences
+from kvorum.operations.rate import RateLimiter
+from kvorum.qemu.transport.serving import serve_locally
 from kvorum.replication.copies import legacy
 from kvorum.replication.transfer.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import ReplicationError

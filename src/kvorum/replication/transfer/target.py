@@ -17,24 +17,18 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.blocks import storage_daemon
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.guests import storage_daemon
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.configs import parse_config
-from kvorum.guests.migration import network
-from kvorum.guests.migration.transport import cluster_transport
 from kvorum.guests.registry import Registry, config_file
-from kvorum.guests.synchronous import nodes as session_nodes
-from kvorum.guests.transport.serving import (
-    Endpoint,
-    OpenVolumes,
-    Served,
-    serve,
-    serve_for_writing,
-)
+from kvorum.operations.migration import network
+from kvorum.operations.migration.transport import cluster_transport
+from kvorum.qemu import sync_nodes as session_nodes
+from kvorum.qemu.transport.serving import Endpoint, OpenVolumes, Served, serve, serve_for_writing
 from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.copies.states import State

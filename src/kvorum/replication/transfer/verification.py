@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from kvorum.guests import GuestLocked
-from kvorum.guests.block_set import BlockSet
+from kvorum.blocks.block_set import BlockSet
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.point_in_time import PointDisk, PointInTime
 from kvorum.interface import TaskLog
+from kvorum.operations.point_in_time import PointDisk, PointInTime
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer.comparison import all_blocks, blocks_of
 from kvorum.replication.transfer.progress import time_left

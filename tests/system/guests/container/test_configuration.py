@@ -18,19 +18,19 @@ from tenants import Rights, Tenants
 
 from kvorum.access import read_users
 from kvorum.cli.output import guests as output
+from kvorum.container import inside
+from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.pending import Pending
 from kvorum.guests.configs import parse_config
-from kvorum.guests.container import inside
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.creation import Creation, Plan
-from kvorum.guests.container.volumes import ContainerVolumes
-from kvorum.guests.errors import GuestError
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind, Operation
 from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
+from kvorum.operations.container.creation import Creation, Plan
 from kvorum.server import packages
 from kvorum.storage.errors import NoSpace
 from kvorum.store import Member, Membership

@@ -19,8 +19,8 @@ from storage_world import File, World
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import storages as output
+from kvorum.container.templates import catalogue, index, oci, registry
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.container.templates import catalogue, index, oci, registry
 from kvorum.interface import Identity, plain
 from kvorum.storage import Storages
 

@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 
 from kvorum.access import read_users
-from kvorum.cluster import join_token
-from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
-from kvorum.cluster.join_token import Tokens
+from kvorum.cluster.join import join_token
+from kvorum.cluster.join.create_join import Cluster, cluster_on
+from kvorum.cluster.join.join_token import Tokens
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave import removed, returned, steps
 from kvorum.cluster.leave.removal import own_fingerprint, remove
 from kvorum.cluster.leave.removed import Removed
 from kvorum.cluster.leave.steps import LEAVE, leave, recover_leave
 from kvorum.cluster.methods import leaving
-from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.qdevice.device import Device, with_device
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown

@@ -12,11 +12,11 @@ import pytest
 from built import Nobody, substitute
 from msgspec.structs import replace
 
-from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.fencing import Fencing
 from kvorum.cluster.host import Host
+from kvorum.cluster.join.create_join import Cluster, cluster_on
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.methods import renaming
-from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.names import FORMER, present_name
 from kvorum.cluster.rename.steps import RENAME, Renaming, recover_rename, rename_node
@@ -24,11 +24,11 @@ from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
-from kvorum.ha.changes import COMMANDS
-from kvorum.ha.followers import Followers
-from kvorum.ha.managed import ManagedGuests
+from kvorum.ha.manager.status_file import FILE, render_status
 from kvorum.ha.model import Disarm, ManagerStatus
-from kvorum.ha.status_file import FILE, render_status
+from kvorum.ha.requests.followers import Followers
+from kvorum.ha.requests.managed import ManagedGuests
+from kvorum.ha.settings.changes import COMMANDS
 from kvorum.interface import Context, Peers
 from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.record import Failover

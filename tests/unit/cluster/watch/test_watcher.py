@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from kvorum.cluster import certificates
+from kvorum.cluster.keys import certificates
+from kvorum.cluster.keys.node_files import CA, CA_KEY
 from kvorum.cluster.methods.link_status import LinksRow, link_status
-from kvorum.cluster.node_files import CA, CA_KEY
 from kvorum.cluster.watch import watcher
 from kvorum.cluster.watch.links import Key, LinkStats
 from kvorum.cluster.watch.report import KEY, Report, decode, encode, warnings

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.errors import ParameterError
+from kvorum.core.guest_errors import GuestConfigError
 from kvorum.guests.config.pending import Pending
-from kvorum.guests.container.config import DEFAULT_ID_MAP, Card, ContainerConfig, Device, Features, Source
-from kvorum.guests.container.config.meanings import meaning
-from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.vm.config import VmConfig
+from kvorum.guests.container_config import DEFAULT_ID_MAP, Card, ContainerConfig, Device, Features, Source
+from kvorum.guests.container_config.meanings import meaning
+from kvorum.guests.vm_config import VmConfig
 
 SCHEMA = ContainerConfig.schema
 ROOT = "rootfs: local:100/vm-100-disk-0.raw,size=8G\n"

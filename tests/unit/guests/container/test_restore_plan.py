@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from container_files import make_archive, member
 
+from kvorum.container.inside import backups
 from kvorum.core.errors import KvorumError
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.inside import backups
-from kvorum.guests.container.restore_plan import Restored, plan_of
-from kvorum.guests.restoring import RestoreOptions
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.operations.container.restore_plan import Restored, plan_of
+from kvorum.operations.restoring import RestoreOptions
 
 SAVED = """#Notes%3A dns
 hostname: dns

@@ -13,11 +13,11 @@ from tenants import MINE, Rights, Tenants
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.core.errors import PermissionDenied
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.disk_move.rescan import Rescan
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.rights import Request, check_rights, kept_for_root
 from kvorum.interface import Context, Identity
+from kvorum.operations.disk_move.rescan import Rescan
+from kvorum.operations.rights import Request, check_rights, kept_for_root
 
 CT, ROOT, OWN = 500, "root", "local:500/vm-500-disk-0.raw"
 PATH = f"/vms/{CT}"

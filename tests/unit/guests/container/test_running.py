@@ -10,15 +10,16 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from built import daemon_in
 
-from kvorum.guests import GuestManager
-from kvorum.guests.container import runner, running
-from kvorum.guests.container.config import ContainerConfig
-from kvorum.guests.container.lxc import staging
-from kvorum.guests.container.lxc.files import Files
-from kvorum.guests.container.running import RunningContainer
-from kvorum.guests.container.volumes import ContainerVolumes
-from kvorum.guests.errors import GuestError
+from kvorum.container import running
+from kvorum.container.lxc import staging
+from kvorum.container.lxc.files import Files
+from kvorum.container.running import RunningContainer
+from kvorum.container.volumes import ContainerVolumes
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.status.row import guest_row
+from kvorum.lifecycle import container_runner as runner
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.store.memory import MemoryStore
 
 TEXT = "rootfs: lvm:vm-200-disk-0,size=1G\n"

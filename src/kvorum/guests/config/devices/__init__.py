@@ -14,7 +14,7 @@ from kvorum.guests.config.devices.disk import (
     render_size,
     state_disk,
 )
-from kvorum.guests.config.devices.nic import NIC_MODELS, Nic
+from kvorum.network.links.nic import NIC_MODELS, Nic
 
 __all__ = [
     "BUSES", "NIC_MODELS", "STATE_DISKS", "THROTTLES", "Disk", "Nic", "bus_disk", "parse_size", "render_size",

@@ -1,0 +1,173 @@
+"""Copies blocks to an NBD export, for replication, migration and imports.
+
+``Writer`` keeps several writes in flight, fits their size to the link, and flushes from time to time::
+
+    async with in_thread(partial(copy_ranges, source, target, ranges, limiter.wait)) as (work, progress):
+        await work
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+from kvorum.blocks.nbd import Extent, NbdClient
+
+T = TypeVar("T")
+PIECE_BYTES = 1 << 20
+WRITES = 8
+"""The number of writes that a ``Writer`` has in flight."""
+FLUSH_S = 10.0
+"""How often a long copy is flushed. After a crash, the target has all data up to then."""
+FLUSH_BYTES = 256 << 20
+"""The most that is written between two flushes, so that a flush meets NBD's deadline on a slow storage."""
+_SMALLEST_BYTES = 64 << 10
+"""The size of the writes on a slow link. A smaller write counts as this much, because it may cost a seek."""
+_ANSWER_S = 1.0
+"""Writes get smaller if their answers take longer. So even a slow link shows progress within the deadline."""
+
+
+class Export(NamedTuple):
+    """A disk at an NBD server's Unix socket."""
+
+    socket: Path
+    name: str
+    by_blocks: bool = False
+    """As in ``NbdClient``."""
+
+    def open(self) -> NbdClient:
+        """Connect to the disk. This blocks."""
+        return NbdClient(self.socket, self.name, max_writes=WRITES, by_blocks=self.by_blocks)
+
+
+@dataclass
+class Progress:
+    """What a copy has done so far. Another thread may read the numbers, and set ``stop``."""
+
+    position: int = 0
+    """The offset up to which the copy has got."""
+    flushed: int = 0
+    """The ``position`` at the last flush."""
+    read_bytes: int = 0
+    sent_bytes: int = 0
+    """Zeroes don't count."""
+    stop: threading.Event = field(default_factory=threading.Event)
+
+
+class Writer:
+    """Writes to a disk from ``Export.open``. All calls block, and raise ``NbdError``.
+
+    Writes must not overlap unless ``flush`` is called between them.
+    """
+
+    def __init__(self, target: NbdClient, progress: Progress) -> None:
+        self._target, self._progress = target, progress
+        self._write_bytes = _SMALLEST_BYTES
+        self._in_flight = deque[tuple[int, float]]()
+        """The size and the time of each write."""
+        self._unflushed_bytes, self._flushed_at = 0, time.monotonic()
+
+    def write(self, offset: int, data: bytes | memoryview) -> None:
+        """Send data, without waiting until it has arrived."""
+        rest = memoryview(data)
+        while part := rest[: self._write_bytes]:
+            self._target.write_behind(offset, part)
+            offset, rest = offset + len(part), rest[len(part) :]
+            self._in_flight.append((len(part), now := time.monotonic()))
+            if len(self._in_flight) > WRITES:
+                size, sent_at = self._in_flight.popleft()
+                fitting = int(size * _ANSWER_S / max(now - sent_at, 1e-6))
+                self._write_bytes = max(_SMALLEST_BYTES, fitting - fitting % _SMALLEST_BYTES)
+        self._progress.sent_bytes += len(data)
+        self._unflushed_bytes += len(data)
+
+    def zero(self, offset: int, length: int) -> None:
+        """Like ``write``, for zeroes."""
+        self._target.zero_behind(offset, length)
+
+    def advance(self, position: int) -> None:
+        """End a piece of the copy, and flush if that is due."""
+        self._progress.position = position
+        self._unflushed_bytes += -self._unflushed_bytes % _SMALLEST_BYTES
+        if self._unflushed_bytes >= FLUSH_BYTES or time.monotonic() - self._flushed_at >= FLUSH_S:
+            self.flush()
+
+    def flush(self) -> None:
+        """Make all writes durable."""
+        self._target.flush()
+        self._progress.flushed = self._progress.position
+        self._unflushed_bytes, self._flushed_at = 0, time.monotonic()
+
+
+def pieces(ranges: Iterable[Extent]) -> list[Extent]:
+    """Returns the ranges in parts of at most ``PIECE_BYTES``."""
+    return [
+        Extent(offset, min(PIECE_BYTES, each.offset + each.length - offset), True)
+        for each in ranges
+        for offset in range(each.offset, each.offset + each.length, PIECE_BYTES)
+    ]
+
+
+def copy_ranges(
+    source: Export,
+    target: Export,
+    ranges: Iterable[Extent],
+    pace: Callable[[int], None],
+    progress: Progress,
+    *,
+    is_empty: bool = False,
+    flush: bool = True,
+) -> None:
+    """Copy sorted ranges of a disk. Blocks, and raises ``NbdError``.
+
+    ``pace`` waits until a number of bytes may be sent. A target that ``is_empty`` gets no zeroes, which would
+    fill an LVM thin pool. Without ``flush``, the last writes have arrived, but are not durable.
+    """
+    with source.open() as disk, target.open() as destination:
+        writer = Writer(destination, progress)
+        for offset, data in disk.read_ahead(pieces(ranges)):
+            if progress.stop.is_set():
+                return
+            progress.read_bytes += len(data)
+            if data != bytes(len(data)):
+                pace(len(data))
+                writer.write(offset, data)
+            elif not is_empty:
+                writer.zero(offset, len(data))
+            writer.advance(offset + len(data))
+        if flush:
+            writer.flush()
+        else:
+            destination.finish()
+
+
+def own_thread(work: Callable[[], T]) -> asyncio.Future[T]:
+    """Start long work in a new thread. In the event loop's small pool, it would hold up other operations."""
+    thread = ThreadPoolExecutor(1, "blocks")
+    try:
+        return asyncio.wrap_future(thread.submit(work))
+    finally:
+        thread.shutdown(wait=False)
+
+
+@contextlib.asynccontextmanager
+async def in_thread(job: Callable[[Progress], None]) -> AsyncIterator[tuple[asyncio.Future[None], Progress]]:
+    """Run a copy in a thread of its own. Leaving the block tells it to stop.
+
+    The thread ends at the latest when the NBD servers are gone.
+    """
+    progress = Progress()
+    work = own_thread(lambda: job(progress))
+    try:
+        yield work, progress
+    finally:
+        work.cancel()
+        progress.stop.set()

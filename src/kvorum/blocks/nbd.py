@@ -1,0 +1,456 @@
+"""Reads and writes disks by NBD (network block device). All calls block, so use a thread or a process.
+
+The server is often a guest's QEMU, which would hang if it had to wait for a stalled client to read an answer.
+To rule this out, each connection has only one request in flight, and every answer fits into the socket's
+buffer. Larger reads are split over several connections.
+
+The protocol's constants are from the NBD project's doc/proto.md.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import itertools
+import select
+import socket
+import struct
+import time
+import weakref
+from collections import deque
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from kvorum.core.guest_errors import GuestError
+
+CHUNK_BYTES = 128 << 10
+"""The maximum size of one read. The answer must fit into the buffer of a Unix socket (208 KiB on Linux)."""
+MAX_CONNECTIONS = 8
+"""The maximum number of connections per client. They are opened on demand."""
+WRITES_BEHIND = 2
+"""The default for how many writes may be in flight, that is, sent but not yet answered."""
+_CHUNKS_PER_CONNECTION = 4
+"""``read_ahead`` opens an extra connection only if each connection gets at least this many reads.
+
+One read fetches up to ``CHUNK_BYTES``. Connecting takes several round trips, so it is not worth it for only a
+few reads.
+"""
+DEADLINE_S = 60.0
+"""How long a server may answer nothing at all. On a slow link, one request may wait longer behind others."""
+GRANULARITY = 64 << 10
+_MAX_TRIM_BYTES = 1 << 30
+_SEND_BYTES = 2 << 20
+"""The size of the socket's send buffer. A whole write fits into it, so sending does not block."""
+_SNDBUFFORCE = 32
+"""``SO_SNDBUFFORCE``, which Python lacks. It lets root exceed the system's limit for send buffers."""
+_STATUS_BYTES = 32 << 20
+"""The largest range that one block status request may cover.
+
+The limit keeps the answer small enough for the socket's buffer. The answer takes 8 bytes per extent, which
+makes 64 KiB if the whole range consists of 4 KiB extents.
+"""
+_ONE_EXTENT_BYTES = 2 << 30
+"""The range of a block status request that asks only for the first extent."""
+
+_OPTION_MAGIC, _OPTION_REPLY_MAGIC = 0x49484156454F5054, 0x3E889045565A9
+_GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
+_ACK, _INFO, _META_CONTEXT = 1, 3, 4
+_REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF
+_READ, _WRITE, _DISCONNECT, _FLUSH, _TRIM, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 2, 3, 4, 6, 7
+_ONLY_ONE = 1 << 19
+"""``NBD_CMD_FLAG_REQ_ONE``, in the 16 bits before the command."""
+_CAN_TRIM = 1 << 5
+_DONE = 1
+_DATA, _HOLE, _STATUS, _ERROR = 1, 2, 5, 1 << 15
+ALLOCATION = "base:allocation"
+
+
+class NbdError(GuestError):
+    """The NBD server refused a request or is gone.
+
+    The message names the export. ``path`` is the server's socket, or empty. ``code`` is the error number of
+    a failed request, or 0.
+    """
+
+    def __init__(self, message: str, path: Path | str = "", code: int = 0) -> None:
+        super().__init__(message)
+        self.path = str(path)
+        self.code = code
+
+
+class Extent(NamedTuple):
+    """A range of a disk.
+
+    Normally, ``data`` is false if the range contains only zeroes. If the client queries a dirty bitmap,
+    ``data`` is false if the range is unchanged.
+    """
+
+    offset: int
+    length: int
+    data: bool
+
+
+class NbdClient:
+    """An NBD client for one export.
+
+    ``context`` is the NBD metadata context that ``extents`` queries: the allocation status or a dirty bitmap.
+
+    Set ``by_blocks`` if the server may answer wrongly when a request spans several blocks. The client then
+    reads only one block of ``GRANULARITY`` bytes per request. It also double-checks every reported hole, one
+    block at a time.
+
+    ``max_writes`` is how many writes ``write_behind`` and ``zero_behind`` may have in flight.
+    ``read_bytes`` is the size of one read. Raise it only if no guest depends on the server.
+    """
+
+    def __init__(
+        self,
+        path: Path | str,
+        export: str,
+        context: str = ALLOCATION,
+        *,
+        max_writes: int = WRITES_BEHIND,
+        by_blocks: bool = False,
+        read_bytes: int = CHUNK_BYTES,
+    ) -> None:
+        self.export = export
+        self._max_writes = max_writes
+        self._by_blocks = by_blocks
+        self._read_bytes = read_bytes
+        self._path = path
+        self._context = context
+        self._connections = [_Connection(path, export, context)]
+        self._next_writer = 0
+        self.size = self._connections[0].size
+
+    def __enter__(self) -> NbdClient:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close all connections to the NBD server."""
+        for connection in self._connections:
+            connection.close()
+
+    def extents(self, start: int = 0, end: int | None = None) -> Iterator[Extent]:
+        """Yields the extents from ``start`` to ``end`` in order, merging adjacent ones of the same kind."""
+        extents = self._status(start, self.size if end is None else end)
+        if self._by_blocks and self._context == ALLOCATION:
+            extents = self._with_checked_holes(extents)
+        for data, run in itertools.groupby(extents, lambda extent: extent.data):
+            length = sum(extent.length for extent in run)
+            yield Extent(start, length, data)
+            start += length
+
+    def read(self, offset: int, length: int) -> bytes:
+        """Returns the bytes of a range. The result is held in memory, so read only a few MiB at a time."""
+        chunks = list(self._chunks(offset, length))
+        while len(self._connections) < min(MAX_CONNECTIONS, len(chunks)):
+            self._connections.append(_Connection(self._path, self.export, self._context))
+        parts: list[bytes | bytearray] = []
+        for first in range(0, len(chunks), MAX_CONNECTIONS):
+            batch = chunks[first : first + MAX_CONNECTIONS]
+            for connection, chunk in zip(self._connections, batch, strict=False):
+                connection.send(_READ, *chunk)
+            parts += [connection.receive() for connection, _ in zip(self._connections, batch, strict=False)]
+        return b"".join(parts)
+
+    def read_ahead(self, ranges: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
+        """Yields the offset and the data of each range in ``ranges``, and requests later data in advance.
+
+        Each range is held in memory, so it should be a few MiB at most. Do not use the client for anything
+        else until the last range has been yielded.
+        """
+        answers = self.read_chunks(ranges)
+        for extent in ranges:
+            yield extent.offset, b"".join([next(answers) for _ in self._chunks(extent.offset, extent.length)])
+
+    def read_chunks(self, ranges: Sequence[Extent]) -> Iterator[bytes | bytearray]:
+        """Like ``read_ahead``, for ranges of any length. Yields the data of each request, without a copy."""
+        chunks = (chunk for extent in ranges for chunk in self._chunks(extent.offset, extent.length))
+        count = sum(-(-extent.length // self._read_bytes) for extent in ranges)
+        while len(self._connections) < min(MAX_CONNECTIONS, count // _CHUNKS_PER_CONNECTION):
+            self._connections.append(_Connection(self._path, self.export, self._context))
+        in_flight = deque[_Connection]()
+
+        def request_next(connection: _Connection) -> None:
+            if chunk := next(chunks, None):
+                connection.send(_READ, *chunk)
+                in_flight.append(connection)
+
+        for connection in self._connections:
+            request_next(connection)
+        while in_flight:
+            data = (connection := in_flight.popleft()).receive()
+            request_next(connection)
+            yield data
+
+    def write(self, offset: int, data: bytes | memoryview) -> None:
+        """Write ``data`` at ``offset`` and wait for the answer. The data is durable only after ``flush``."""
+        self._connections[0].request(_WRITE, offset, len(data), data)
+
+    def write_behind(self, offset: int, data: bytes | memoryview) -> None:
+        """Send a write without waiting for its answer. ``flush`` reports errors.
+
+        Writes between two flushes must not overlap, because the server may reorder them.
+        """
+        self._send_async(_WRITE, offset, len(data), data)
+
+    def zero_behind(self, offset: int, length: int) -> None:
+        """Like ``write_behind``, but fill the range with zeroes."""
+        self._send_async(_WRITE_ZEROES, offset, length)
+
+    def write_zeroes(self, offset: int, length: int) -> None:
+        """Fill a range with zeroes. The range takes up no space if the image supports holes."""
+        max_length = 1 << 30
+        for position in range(offset, offset + length, max_length):
+            self._connections[0].request(_WRITE_ZEROES, position, min(max_length, offset + length - position))
+
+    def forget(self, offset: int, length: int) -> None:
+        """Tell QEMU that a range of the export will not be read again, by sending a trim request.
+
+        A point-in-time export shows a disk as it was at one moment, so QEMU saves the old data before the
+        guest overwrites it. After the trim, QEMU stops doing so for this range.
+
+        Does nothing if the export does not support trim. Partial blocks at either end are not trimmed,
+        because QEMU 7.2 crashes on a range that is not aligned to the blocks of its copy-before-write filter.
+        """
+        if not self._connections[0].can_trim:
+            return
+        start, end = -(-offset // GRANULARITY) * GRANULARITY, (offset + length) // GRANULARITY * GRANULARITY
+        for position in range(start, end, _MAX_TRIM_BYTES):
+            self._connections[0].request(_TRIM, position, min(_MAX_TRIM_BYTES, end - position))
+
+    def finish(self) -> None:
+        """Wait until the server has answered all writes. The data is not durable before ``flush``."""
+        for connection in self._connections:
+            connection.finish_write()
+
+    def flush(self) -> None:
+        """Make all written data durable."""
+        self.finish()
+        self._connections[0].request(_FLUSH, 0, 0)
+
+    def _chunks(self, offset: int, length: int) -> Iterator[tuple[int, int]]:
+        """Splits a range into chunks that each fit one request, and yields their offsets and lengths."""
+        end = offset + length
+        while offset < end:
+            size = min(
+                GRANULARITY - offset % GRANULARITY if self._by_blocks else self._read_bytes, end - offset
+            )
+            yield offset, size
+            offset += size
+
+    def _status(self, start: int, end: int) -> Iterator[Extent]:
+        is_uniform = False
+        while start < end:
+            flag, limit = (_ONLY_ONE, _ONE_EXTENT_BYTES) if is_uniform else (0, _STATUS_BYTES)
+            answer = self._connections[0].request(_BLOCK_STATUS | flag, start, min(limit, end - start))
+            if not answer:
+                raise NbdError(
+                    f"the NBD server did not report which blocks of disk '{self.export}' are in use"
+                )
+            for length, flags in struct.iter_unpack(">II", answer):
+                length = min(length, end - start)
+                is_uniform = length >= _STATUS_BYTES
+                yield Extent(start, length, bool(flags & 1) if self._context != ALLOCATION else not flags & 2)
+                start += length
+
+    def _with_checked_holes(self, extents: Iterator[Extent]) -> Iterator[Extent]:
+        for extent in extents:
+            if extent.data:
+                yield extent
+                continue
+            for position, length in self._chunks(extent.offset, extent.length):
+                yield from self._status(position, position + length)
+
+    def _send_async(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
+        if self._next_writer == len(self._connections):
+            self._connections.append(_Connection(self._path, self.export, self._context))
+        connection = self._connections[self._next_writer]
+        self._next_writer = (self._next_writer + 1) % self._max_writes
+        connection.finish_write()
+        connection.send(command, offset, length, data)
+        connection.has_pending_write = True
+
+
+class _Server:
+    """What all connections to one socket share."""
+
+    answered_at = 0.0
+
+
+_SERVERS = weakref.WeakValueDictionary[str, _Server]()
+
+
+class _Connection:
+    """One connection to an NBD server. At most one request is in flight on it."""
+
+    def __init__(self, path: Path | str, export: str, context: str) -> None:
+        self.export = export
+        self._path = path
+        self._context = context
+        self._cookie = 0
+        self._server = _SERVERS.setdefault(str(path), _Server())
+        self._request = (0, 0, 0)
+        self.can_trim = False
+        self.has_pending_write = False
+        """Whether a write was sent without waiting, and its answer has not been read yet."""
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            # Connect in blocking mode, which waits while the server's listen queue is full. After
+            # ``settimeout``, connecting to a full queue would fail at once.
+            self._socket.setsockopt(
+                socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("@ll", int(DEADLINE_S), 0)
+            )
+            with contextlib.suppress(PermissionError):
+                self._socket.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, _SEND_BYTES)
+            self._socket.connect(str(path))
+            self._socket.settimeout(DEADLINE_S)
+            self.size = self._negotiate()
+        except OSError as error:
+            self._socket.close()
+            message = f"can't connect to disk '{export}' at '{path}': {_reason(error)}"
+            raise NbdError(message, path) from error
+        except BaseException:
+            self._socket.close()
+            raise
+
+    def close(self) -> None:
+        """Close the connection."""
+        try:
+            self._socket.sendall(struct.pack(">IHHQQI", _REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0))
+        except OSError:
+            pass  # the server is gone
+        self._socket.close()
+
+    def request(
+        self, command: int, offset: int, length: int, data: bytes | memoryview = b""
+    ) -> bytes | bytearray:
+        """Send a request and return its answer. Raises ``NbdError``."""
+        self.send(command, offset, length, data)
+        return self.receive()
+
+    def send(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
+        """Send a request. Call ``receive`` next. Raises ``NbdError``."""
+        self._cookie += 1
+        self._request = (command, offset, length)
+        try:
+            head = struct.pack(">IIQQI", _REQUEST_MAGIC, command, self._cookie, offset, length)
+            self._socket.sendall(head)
+            if data:
+                self._socket.sendall(data)
+        except OSError as error:
+            raise self._error_for(error) from error
+
+    def finish_write(self) -> None:
+        """Wait for the answer to the pending write, if any. Raises ``NbdError`` if the write has failed."""
+        if self.has_pending_write:
+            self.has_pending_write = False
+            self.receive()
+
+    def receive(self) -> bytes | bytearray:
+        """Read the answer to the last request that was sent. Raises ``NbdError``."""
+        try:
+            answer = self._answer(*self._request)
+            self._server.answered_at = time.monotonic()
+            return answer
+        except OSError as error:
+            raise self._error_for(error) from error
+
+    def _error_for(self, error: OSError) -> NbdError:
+        verb = "written" if self._request[0] in (_WRITE, _WRITE_ZEROES, _FLUSH) else "read"
+        message = f"disk '{self.export}' can no longer be {verb}: {_reason(error)}"
+        return NbdError(message, self._path, error.errno or 0)
+
+    def _negotiate(self) -> int:
+        greeting = self._receive(18)
+        if greeting[:8] != b"NBDMAGIC":
+            raise NbdError(f"the server of disk '{self.export}' does not speak NBD")
+        self._socket.sendall(struct.pack(">I", 3))
+        name = self.export.encode()
+        self._option(_STRUCTURED_REPLY, b"")
+        name_field = struct.pack(">I", len(name)) + name
+        context = self._context.encode()
+        query = name_field + struct.pack(">II", 1, len(context)) + context
+        if not any(kind == _META_CONTEXT for kind, _ in self._option(_SET_META_CONTEXT, query)):
+            raise NbdError(f"disk '{self.export}' has no '{self._context}'")
+        for kind, data in self._option(_GO, name_field + struct.pack(">H", 0)):
+            if kind == _INFO and data[:2] == b"\0\0":
+                size, flags = struct.unpack(">QH", data[2:12])
+                self.can_trim = bool(flags & _CAN_TRIM)
+                return int(size)
+        raise NbdError(f"the NBD server did not report the size of disk '{self.export}'")
+
+    def _option(self, option: int, data: bytes) -> list[tuple[int, bytes]]:
+        self._socket.sendall(struct.pack(">QII", _OPTION_MAGIC, option, len(data)) + data)
+        replies: list[tuple[int, bytes]] = []
+        while not replies or replies[-1][0] != _ACK:
+            magic, _, kind, length = struct.unpack(">QIII", self._receive(20))
+            if magic != _OPTION_REPLY_MAGIC:
+                raise NbdError(f"the server of disk '{self.export}' does not speak NBD")
+            payload = self._receive(length)
+            if kind & (1 << 31):
+                reason = payload.decode(errors="replace") or f"error {kind & 0xFF}"
+                raise NbdError(f"disk '{self.export}' can't be opened: {reason}")
+            replies.append((kind, payload))
+        return replies
+
+    def _answer(self, command: int, offset: int, length: int) -> bytes | bytearray:
+        data = bytearray(length) if command == _READ else bytearray()
+        error_code = 0
+        while True:
+            (magic,) = struct.unpack(">I", self._receive(4))
+            if magic == _SIMPLE_MAGIC:
+                error_code, _ = struct.unpack(">IQ", self._receive(12))
+                if not error_code and command == _READ:
+                    return self._receive(length)
+                break
+            if magic != _CHUNK_MAGIC:
+                raise NbdError(f"the NBD server of disk '{self.export}' sent an unexpected answer")
+            flags, kind, _, size = struct.unpack(">HHQI", self._receive(16))
+            if kind & _ERROR:
+                error_code = int(struct.unpack(">I", self._receive(size)[:4])[0]) or errno.EIO
+            elif kind == _DATA:
+                (position,) = struct.unpack(">Q", self._receive(8))
+                self._receive_into(memoryview(data)[position - offset : position - offset + size - 8])
+            else:
+                payload = self._receive(size)  # holes stay zeroes
+                if kind == _STATUS:
+                    data += payload[4:]
+            if flags & _DONE:
+                break
+        if error_code:
+            raise OSError(error_code, errno.errorcode.get(error_code, "an error"))
+        return data
+
+    def _receive(self, length: int) -> bytes:
+        data = bytearray(length)
+        self._receive_into(memoryview(data))
+        return bytes(data)
+
+    def _receive_into(self, view: memoryview) -> None:
+        while view:
+            try:
+                count = self._socket.recv_into(view)
+            except TimeoutError:
+                self._wait_while_others_are_answered()
+                continue
+            if not count:
+                raise ConnectionResetError(errno.ECONNRESET, "the connection has ended")
+            view = view[count:]
+
+    def _wait_while_others_are_answered(self) -> None:
+        poll = select.poll()
+        poll.register(self._socket, select.POLLIN)
+        while (left_s := self._server.answered_at + DEADLINE_S - time.monotonic()) > 0:
+            if poll.poll(1000 * left_s):
+                return
+        raise TimeoutError
+
+
+def _reason(error: OSError) -> str:
+    return "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)

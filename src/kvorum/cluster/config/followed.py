@@ -1,0 +1,33 @@
+"""Waits until Corosync has loaded a new version of corosync.conf on every online node."""
+
+from __future__ import annotations
+
+import asyncio
+
+from kvorum.cluster.config.local_corosync import running_version
+from kvorum.store import Store
+from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_version
+
+
+async def wait_until_applied(store: Store, version: int, *, timeout: float = 15.0) -> list[str]:
+    """Wait until Corosync on every online node runs ``version`` of corosync.conf, or a later one.
+
+    Returns the nodes that still run an older version after ``timeout`` seconds.
+    """
+
+    async def lagging_nodes() -> list[str]:
+        versions = store.published(RUNNING_VERSION_KEY)
+        lagging = [
+            m.name
+            for m in store.membership.members
+            if m.online and parse_config_version(versions.get(m.name)) < version
+        ]
+        if store.node in lagging and (await asyncio.to_thread(running_version) or 0) >= version:
+            lagging.remove(store.node)  # without quorum, this node can't publish its version
+        return lagging
+
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout
+    while (lagging := await lagging_nodes()) and loop.time() < deadline:  # noqa: ASYNC110
+        await asyncio.sleep(0.1)  # the store has no event for published values
+    return lagging

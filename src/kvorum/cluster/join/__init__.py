@@ -1,0 +1,1 @@
+"""Creates a cluster, and joins a node to one, with its guests and storages."""

@@ -1,0 +1,1 @@
+"""Makes and renews the cluster's keys and certificates."""

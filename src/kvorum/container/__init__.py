@@ -1,0 +1,1 @@
+"""Builds a container from its settings: LXC, its file systems and templates."""

@@ -1,0 +1,80 @@
+"""Finds the archive from which a new container gets its files, and unpacks it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from kvorum.container import inside
+from kvorum.container.templates import oci
+from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.ids import VolumeId
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.interface import Context, TaskLog
+from kvorum.storage import Storages, names
+
+_PARAMETER = "ostemplate"
+
+
+@dataclass(frozen=True, slots=True)
+class FromTemplate:
+    """Fills a new container's volumes from a template."""
+
+    archive: Path
+    password: str = field(default="", repr=False)
+    ssh_keys: str = ""
+    ignore_errors: bool = False
+
+    async def fill(self, tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
+        """Unpack the template and set the container up. Returns the settings that its files tell."""
+        of_image = {}
+        if image := await asyncio.to_thread(oci.read_image, self.archive):
+            of_image = await self._unpack_image(image, tree, config, log)
+        else:
+            await inside.unpack(tree, self.archive, log, ignore_errors=self.ignore_errors)
+        found = await inside.personalise(
+            tree, log, password=self.password, ssh_keys=self.ssh_keys, ostype=config.ostype
+        )
+        told = {"arch": found.arch, "ostype": found.ostype}
+        return {key: value for key, value in told.items() if value and key not in config.settings} | of_image
+
+    async def _unpack_image(
+        self, image: oci.Image, tree: inside.Tree, config: ContainerConfig, log: TaskLog
+    ) -> dict[str, str]:
+        """Unpack an OCI image. Returns the settings that run its program."""
+        folders = ("/dev", "/etc", "/proc", "/sys", oci.working_folder(image.process))
+        files = await inside.unpack_layers(tree, self.archive, image.layers, folders, log)
+        settings, warnings = oci.settings_of(
+            image, config, files.text("/etc/passwd"), files.text("/etc/group")
+        )
+        for warning in warnings:
+            log.warn(warning)
+        return settings
+
+
+async def find_template(ctx: Context, name: str) -> tuple[Path, int]:
+    """Returns a template's file and its size, if the caller may read it. Raises ``KvorumError``.
+
+    ``name`` is a volume id. Root may also give the path of a file.
+    """
+    if name.startswith("/"):
+        if not ctx.identity.is_root:
+            raise PermissionDenied(f"only root can use the path '{name}'")
+        try:
+            return Path(name), (await asyncio.to_thread(Path(name).stat)).st_size
+        except (OSError, ValueError) as error:
+            reason = getattr(error, "strerror", error)
+            raise ParameterError({_PARAMETER: f"can't read '{name}': {reason}"}) from None
+    try:
+        volume = VolumeId.parse(name)
+    except ValueError as error:
+        raise ParameterError({_PARAMETER: str(error)}) from None
+    if names.content(volume) != "vztmpl":
+        hint = "add restore=1" if names.content(volume) == "backup" else "write STORAGE:vztmpl/FILE"
+        raise ParameterError({_PARAMETER: f"'{volume}' is not a template; {hint}"})
+    ctx.require(f"/storage/{volume.storage}", "Datastore.AllocateSpace", "Datastore.Audit")
+    kind = ctx.service(Storages).of(volume)
+    size_bytes = await kind.size(volume)
+    return kind.file(volume), size_bytes

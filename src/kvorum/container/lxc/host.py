@@ -1,0 +1,51 @@
+"""Finds out what this node offers to containers, and reserves their user ids."""
+
+from __future__ import annotations
+
+import shutil
+import threading
+from pathlib import Path
+
+from kvorum.container.lxc import limits
+from kvorum.container.lxc.files import read
+from kvorum.guests.container_config import IdMap, IdRange
+from kvorum.storage.host import programs
+
+CGROUPS = Path("/sys/fs/cgroup")
+_DEADLINE_S = 30.0
+_reserving = threading.Lock()
+
+
+def read_node() -> limits.Node:
+    """Returns the node's abilities, from sysfs."""
+    controllers = read(CGROUPS / "cgroup.controllers").split()
+    enforces = {key for key, file in limits.FILES.items() if file.partition(".")[0] in controllers}
+    if any(CGROUPS.glob("*/memory.max")) and not any(CGROUPS.glob("*/memory.swap.max")):
+        enforces.discard("swap")
+    processors = read(CGROUPS / "cpuset.cpus.effective") or read(Path("/sys/devices/system/cpu/online"))
+    has_apparmor = Path("/sys/kernel/security/apparmor").is_dir()
+    return limits.Node(frozenset(enforces), limits.parse_processors(processors), has_apparmor)
+
+
+def reserve_ids(id_map: IdMap) -> None:
+    """List the container's ids as root's in subuid(5) and subgid(5). LXC demands it if uidmap is installed.
+
+    This call blocks. Raises ``KvorumError``.
+    """
+    if not shutil.which("newuidmap"):
+        return
+    with _reserving:
+        for mapped in id_map.ranges:
+            if not is_reserved(mapped, read(Path(f"/etc/sub{mapped.kind}id"))):
+                ids = f"{mapped.outside}-{mapped.outside + mapped.count - 1}"
+                programs.run(["usermod", f"--add-sub{mapped.kind}ids", ids, "root"], _DEADLINE_S)
+
+
+def is_reserved(mapped: IdRange, text: str) -> bool:
+    """Returns whether a line of /etc/subuid or /etc/subgid gives root a whole range."""
+    for fields in (line.split(":") for line in text.splitlines()):
+        if len(fields) == 3 and fields[0] in ("root", "0") and all(map(str.isdecimal, fields[1:])):
+            first, count = int(fields[1]), int(fields[2])
+            if first <= mapped.outside and mapped.outside + mapped.count <= first + count:
+                return True
+    return False

@@ -1,0 +1,359 @@
+"""Boots, changes and ends one container whose volumes are mounted."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
+
+from kvorum.container import inside
+from kvorum.container.lxc import cards, compiler, host, limits, staging
+from kvorum.container.lxc import log as lxc_log
+from kvorum.container.lxc.files import Files, read
+from kvorum.container.lxc.unit import Unit, run
+from kvorum.container.lxc.usage import Meter
+from kvorum.container.volumes import ContainerVolumes, Mounted
+from kvorum.core import durable
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.waiting import until_first
+from kvorum.guests.container_config import ROOT, ContainerConfig
+from kvorum.guests.running import LogLine, Running
+from kvorum.guests.status.crashes import Crash
+from kvorum.network.links import veth
+from kvorum.network.links.filter import CardFilter
+from kvorum.qemu.process import Process
+
+log = logging.getLogger(__name__)
+
+KILL_S = 5.0
+"""How long killed processes get to end before their volumes are cut off, and then twice that again."""
+REPEAT_SHUTDOWN_S = 2.0
+"""An init system that is only just starting misses the signal to shut down, so it is sent again."""
+_REBOOTING, _REMOUNTING = "rebooting", "remounting"
+
+
+@dataclass(frozen=True, slots=True)
+class _TaskLog:
+    """Gives ``inside`` the log that it expects."""
+
+    line: LogLine
+
+    def warn(self, text: str) -> None:
+        self.line(f"WARN: {text}")
+
+    def progress(self, fraction: float, text: str = "") -> None:
+        return
+
+
+class RunningContainer(Running):
+    """A container from its launch to its release. A reboot from inside does not end it."""
+
+    is_incoming = False
+    hang = ""
+
+    def __init__(
+        self,
+        config: ContainerConfig,
+        files: Files,
+        unit: Unit,
+        volumes: ContainerVolumes,
+        mounted: Mapping[str, Mounted],
+        taken_processors: Callable[[], Iterable[int]],
+        check_own: Callable[[], Awaitable[None]],
+        card_filter: CardFilter,
+    ) -> None:
+        """``taken_processors`` returns the processors of all running containers, including this one.
+
+        ``check_own`` raises ``KvorumError`` unless this node may mount the container's volumes anew.
+        """
+        self._check_own = check_own
+        self._card_filter = card_filter
+        self._config = config
+        self._files = files
+        self._unit = unit
+        self._volumes = volumes
+        self._mounted = mounted
+        self._taken_processors = taken_processors
+        self._monitor: Process | None = None
+        self._is_paused = False
+        self._is_shutting_down = False
+        self._needs_remount = False
+        self._loss = ""
+        """Why writes were lost in a restart into which a shutdown fell."""
+        self._has_booted = asyncio.Event()
+        """Set when the first boot is over, also if it has failed."""
+        self._is_stopped = asyncio.Event()
+        self._has_ended = asyncio.Event()
+        self._changing = asyncio.Lock()
+        self.end_reason = ""
+        self.pid = 0
+        """The pid of the first process on the node; 0 while there is none."""
+        self.running_since = time.time()
+        self.processors: tuple[int, ...] = ()
+        self.meter = Meter(
+            unit.payload.path,
+            lambda: [veth.host_end(self.vmid, key) for key in self._config.settings if key.startswith("net")],
+            lambda: volumes.usage(self.vmid, ROOT),
+        )
+
+    @property
+    def vmid(self) -> int:
+        return self._config.vmid
+
+    @property
+    def config(self) -> ContainerConfig:
+        return self._config
+
+    @property
+    def status(self) -> str:
+        return "paused" if self._is_paused else "running" if self.pid else "prelaunch"
+
+    @property
+    def lxc_log(self) -> str:
+        """LXC's log of the current boot."""
+        return read(self._files.log)
+
+    def attach(self) -> None:
+        """Take over from an earlier daemon. ``until_ended`` deals with a container that has ended since."""
+        files = self._files
+        if (pid := read(files.init_pid).strip()).isdecimal():
+            self._monitor = self._unit.monitor()
+            self.pid = int(pid) if self._monitor else 0
+            self.running_since = files.init_pid.stat().st_mtime
+            self.processors = limits.parse_processors(read(self._unit.payload.path / limits.FILES["cores"]))
+            self._is_paused = read(self._unit.payload.path / "cgroup.freeze").strip() == "1"
+        elif pid in (_REBOOTING, _REMOUNTING):
+            self._needs_remount = pid == _REMOUNTING
+            files.reboot.touch()
+        else:
+            self.end_reason = "its start was interrupted"
+        self._has_booted.set()
+
+    # Starting
+
+    async def boot(self, log_line: LogLine) -> None:
+        """Start the first process. After ``KvorumError`` or a cancellation, the container ends."""
+        try:
+            await self._boot(log_line)
+        except BaseException:
+            self.end_reason = "start failed"
+            raise
+        finally:
+            self._has_booted.set()
+
+    async def _boot(self, log_line: LogLine) -> None:
+        async with self._changing:
+            config, files, node = self._config, self._files, host.read_node()
+            self.processors = ()
+            self.processors = limits.choose_processors(config.cpus, node, self._taken_processors())
+            devices = staging.device_numbers(config)
+            compiled = compiler.compile_config(config, node, files, self.processors, devices)
+            for warning in compiled.warnings:
+                log_line(f"WARN: {warning}")
+            await asyncio.to_thread(host.reserve_ids, config.id_map)
+            await self._set_up_inside(config, log_line)
+            for key, card in config.cards.items():
+                await cards.create(self._card_filter, self.vmid, key, card, log_line)
+            files.write(files.config, compiled.config)
+            files.write(files.seccomp, compiled.seccomp)
+            files.write(files.hook, compiled.hook)
+            async with staging.staged(files.stage, config, self._mounted):
+                pid = await self._unit.start(config)
+            self._monitor = self._unit.monitor()
+            self.pid, self.running_since = pid, time.time()
+            for key, card in config.cards.items() if pid else ():
+                await self.cards.lease(key, card)
+            files.write(files.init_pid, f"{pid}\n")
+
+    async def _set_up_inside(self, config: ContainerConfig, log_line: LogLine) -> None:
+        if ROOT in self._mounted:  # a root that is a folder of the node is the administrator's
+            await inside.set_up(inside.tree_of(config, self._mounted), config, _TaskLog(log_line))
+
+    # Running
+
+    @property
+    def cards(self) -> cards.Cards:
+        """The network cards. Raises ``GuestError`` while the container has no processes."""
+        if not self.pid:
+            raise GuestError(f"{self._config.label} is starting or ending just now; try again")
+        return cards.Cards(self._unit, self._files, self._config, self.pid, self._card_filter)
+
+    async def change(self, key: str, value: str | None, log_line: LogLine) -> bool:
+        """Apply one normalized setting; ``None`` deletes it. Returns false if it needs the next start.
+
+        Raises ``KvorumError`` if the kernel refuses. The old setting then still holds.
+        """
+        async with self._changing:
+            old = self._config
+            new = old.edit({}, frozenset({key})) if value is None else old.edit({key: value})
+            if not self.pid:
+                return False
+            if key in limits.FILES:
+                await self._limit(new, key, log_line)
+            elif key in old.cards or key in new.cards:
+                if not await self.cards.change(key, old.cards.get(key), new.cards.get(key), log_line):
+                    return False
+            elif key != "cmode":
+                return False
+            self._config = new
+            self._files.write(self._files.settings, new.document.render())
+            if key.startswith("net"):  # so that the container's own programs don't bring the old address back
+                try:
+                    await self._set_up_inside(new, log_line)
+                except KvorumError as error:
+                    log_line(f"WARN: {key}: the files inside get the change at the next boot: {error}")
+            return True
+
+    async def _limit(self, config: ContainerConfig, key: str, log_line: LogLine) -> None:
+        node, processors = host.read_node(), self.processors
+        if warning := limits.unenforced_warning(config, node, [key]):
+            log_line(f"WARN: {warning}")
+        if key == "cpuunits":
+            await self._unit.set_weight(config.cpu_weight)
+        elif key in node.enforces:
+            if key == "cores":
+                taken = list(self._taken_processors())
+                for own in processors:
+                    taken.remove(own)
+                processors = limits.choose_processors(config.cpus, node, taken)
+            # The kernel refuses to empty the list of a group that has processes.
+            value = limits.values(config, processors or node.processors)[key]
+            await self._unit.set_limit(limits.FILES[key], value)
+            self.processors = processors
+
+    async def pause(self) -> None:
+        if not await self._freeze(True):
+            await self._freeze(False)
+            raise GuestError(f"{self._config.label} can't be paused, because a process waits for a storage")
+
+    async def resume(self) -> None:
+        """Let a paused container continue."""
+        if self._is_paused:
+            await self._freeze(False)
+
+    async def _freeze(self, frozen: bool) -> bool:
+        try:
+            self._is_paused = frozen
+            return await asyncio.to_thread(self._unit.payload.set_frozen, frozen)
+        except OSError:
+            self._is_paused = False
+            raise GuestError(f"{self._config.label} is starting or ending just now; try again") from None
+
+    # Ending
+
+    async def shut_down(self, timeout_s: float) -> bool:
+        """Send the first process its signal to shut down. Returns whether the container has ended in time."""
+
+        async def ask() -> None:
+            while True:
+                with contextlib.suppress(KvorumError):  # it has just ended, or is rebooting
+                    await self.resume()
+                    await run("lxc-stop", "--name", str(self.vmid), "--nowait", "--nokill")
+                if not compiler.boots_a_system(self._config):
+                    await self._has_ended.wait()  # an application may take a second signal as "end at once"
+                await asyncio.sleep(REPEAT_SHUTDOWN_S)
+
+        self._is_shutting_down = True
+        waiting = asyncio.create_task(self._has_ended.wait())
+        try:
+            await until_first(asyncio.create_task(ask()), waiting, timeout_s=timeout_s)
+        finally:
+            self._is_shutting_down = False
+        return self._has_ended.is_set()
+
+    async def stop(self, reason: str) -> None:
+        self.end_reason = reason
+        await self._kill()
+        self._is_stopped.set()
+
+    async def _kill(self) -> None:
+        if await self._unit.kill(KILL_S):
+            return
+        await self._volumes.cut(self.vmid)
+        if not await self._unit.kill(2 * KILL_S):
+            raise GuestError(
+                f"{self._config.label} is killed, but a process still waits in the kernel; it ends when the "
+                "storage or the file server behind its mounts answers again"
+            )
+
+    async def until_ended(self, report: LogLine) -> Crash | None:
+        """Wait for the end, and return the crash if it was one. ``report`` gets forced restarts."""
+        supervising = asyncio.create_task(self._supervise(report), name=f"supervise {self.vmid}")
+        done = await until_first(supervising, asyncio.create_task(self._is_stopped.wait()))
+        self.pid = 0
+        self._has_ended.set()
+        return supervising.result() if supervising in done else None
+
+    async def _supervise(self, report: LogLine) -> Crash | None:
+        await self._has_booted.wait()
+        label, files = self._config.label, self._files
+        while not self.end_reason:
+            loss = await self._until_off_or_lost()
+            if self.end_reason or self._is_shutting_down:
+                break
+            if not loss and not files.reboot.exists():
+                how = lxc_log.crash(text := self.lxc_log)
+                return Crash.of(f"{label} has crashed: {how}", lxc_log.exit_status(text)) if how else None
+            if loss:
+                report(f"{loss}; the container restarts as after a power cut, and may lack its last writes")
+                self._needs_remount = True
+            try:
+                await self._reboot()
+            except (KvorumError, OSError) as error:
+                message = f"{label} is off, because its reboot failed: {error}"
+                return None if self.end_reason else Crash(message, "reboot-failed")
+        return None
+
+    async def _until_off_or_lost(self) -> str:
+        if self._monitor is None:
+            return ""
+        lost = asyncio.create_task(self._volumes.until_lost(self.vmid))
+        done = await until_first(lost, asyncio.create_task(self._monitor.ended.wait()))
+        return lost.result() if lost in done else ""
+
+    async def _reboot(self) -> None:
+        """Boot again with the same settings. As for a VM, that needs no quorum, unless volumes were lost."""
+
+        def log_line(text: str) -> None:
+            log.info("%s: reboot: %s", self._config.label, text)
+
+        files = self._files
+        files.write(files.init_pid, _REMOUNTING if self._needs_remount else _REBOOTING)
+        await self._kill()
+        await self._end_processes()
+        files.reboot.unlink(missing_ok=True)
+        if self._needs_remount:
+            self._loss = await self._volumes.release(self.vmid, force=True)
+            await self._check_own()  # the volumes' locks are gone, so another node may have taken them
+            self._mounted = await self._volumes.attach(self._config, log_line)
+            self._needs_remount = False
+        await self._boot(log_line)
+        if not self._is_shutting_down:
+            self._loss = ""  # the cluster log has it
+
+    async def _end_processes(self) -> None:
+        self.pid, self._is_paused = 0, False
+        await self._unit.kill(KILL_S)
+        await self._unit.remove()
+        await self.detach()
+
+    async def release(self) -> str:
+        """Remove all that the container had on this node. See ``Runner.release``. Never raises."""
+        await self._end_processes()
+        for step in (veth.remove(self.vmid), durable.in_thread(staging.clear, self._files.stage)):
+            try:
+                await step
+            except KvorumError as error:
+                log.error("%s: %s", self._config.label, error)
+        loss = await self._volumes.release(self.vmid, force=bool(self.end_reason))
+        await durable.in_thread(self._files.remove)
+        return loss or self._loss
+
+    async def detach(self) -> None:
+        if self._monitor is not None:
+            self._monitor.detach()
+            self._monitor = None

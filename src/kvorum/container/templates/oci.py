@@ -1,0 +1,238 @@
+"""Reads the archive of an OCI image, and turns the image's configuration into a container's settings.
+
+The archive is an "OCI image layout" in a tar file, as skopeo and ``docker save`` write it. It is untrusted.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import signal
+import tarfile
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, BinaryIO, TypeVar
+
+import msgspec
+
+from kvorum.container.inside import Layer
+from kvorum.container.templates.index import node_architecture
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests.container_config import ContainerConfig, environment
+
+T = TypeVar("T")
+MAX_FILES = 4096
+MAX_LAYERS = 256
+MAX_DOCUMENT_BYTES = 1 << 20
+_MAX_DEPTH = 4
+_MEMBER = re.compile(r"|\.|blobs(?:/\w+){0,2}|index\.json|oci-layout|manifest\.json|repositories")
+_ARCHITECTURES = {"386": "i386", "arm": "armhf"}
+_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+class _Descriptor(msgspec.Struct):
+    digest: str
+    platform: dict[str, Any] | None = None
+
+
+class _Manifest(msgspec.Struct):
+    """An image's manifest, or an index with the manifests of several images."""
+
+    manifests: list[_Descriptor] | None = None
+    config: _Descriptor | None = None
+    layers: list[_Descriptor] | None = None
+
+
+class Process(msgspec.Struct, rename="pascal", frozen=True):
+    """How the image's program is to be run."""
+
+    entrypoint: list[str] | None = None
+    cmd: list[str] | None = None
+    env: list[str] | None = None
+    user: str | None = None
+    working_dir: str | None = None
+    stop_signal: str | None = None
+
+
+class _Configuration(msgspec.Struct):
+    architecture: str = ""
+    os: str = "linux"
+    config: Process | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Image:
+    """An image in an archive. The lowest layer comes first."""
+
+    layers: tuple[Layer, ...]
+    architecture: str
+    process: Process
+
+
+def read_image(archive: Path) -> Image | None:
+    """Returns the image in an archive, or ``None`` for any other template. Blocks. Raises ``GuestError``."""
+    try:
+        with archive.open("rb") as file:
+            members = _members(file)
+            return _Layout(file, members).image() if "oci-layout" in members else None
+    except (OSError, ValueError, msgspec.DecodeError, RecursionError) as error:
+        reason = getattr(error, "strerror", None) or str(error)[:200]
+        raise GuestError(f"the image '{archive.name}' can't be used: {reason}") from None
+
+
+def _members(file: BinaryIO) -> dict[str, tuple[int, int]]:
+    """Returns the offset and size of each file, up to the first that no image has.
+
+    ``tarfile.open`` would read an extended header of any size into the memory.
+    """
+    members, offset = {}, 0
+    for _ in range(MAX_FILES):
+        file.seek(offset)
+        try:
+            info = tarfile.TarInfo.frombuf(file.read(tarfile.BLOCKSIZE), "utf-8", "replace")
+        except tarfile.HeaderError:
+            break
+        name, offset = info.name.removeprefix("./"), offset + tarfile.BLOCKSIZE
+        is_header = info.type in (tarfile.XHDTYPE, tarfile.XGLTYPE)
+        if not 0 <= info.size < 1 << 48 or not (is_header or _MEMBER.fullmatch(name)):
+            break
+        if info.isreg():
+            members[name] = (offset, info.size)
+        offset += -(-info.size // tarfile.BLOCKSIZE) * tarfile.BLOCKSIZE
+    return members
+
+
+@dataclass(frozen=True, slots=True)
+class _Layout:
+    """Its methods raise ``ValueError``."""
+
+    file: BinaryIO
+    members: Mapping[str, tuple[int, int]]
+
+    def image(self) -> Image:
+        manifest = self._document("index.json", _Manifest)
+        for _ in range(_MAX_DEPTH):
+            if manifest.config is None:
+                manifest = self._document(_blob(_choose(manifest.manifests or [])), _Manifest)
+        if manifest.config is None or not 0 < len(manifest.layers or ()) <= MAX_LAYERS:
+            raise ValueError(f"it must have a configuration, and 1 to {MAX_LAYERS} layers")
+        found = self._document(_blob(manifest.config), _Configuration)
+        if found.os != "linux":
+            raise ValueError(f"it is for {found.os!r}, not for Linux")
+        layers = tuple(Layer(*self._place(_blob(each)), each.digest) for each in manifest.layers or ())
+        return Image(layers, found.architecture, found.config or Process())
+
+    def _place(self, name: str) -> tuple[int, int]:
+        if name not in self.members:
+            raise ValueError(f"it lacks {name!r}; pull or upload it again")
+        return self.members[name]
+
+    def _document(self, name: str, type: type[T]) -> T:
+        offset, size = self._place(name)
+        if size > MAX_DOCUMENT_BYTES:
+            raise ValueError(f"{name!r} has more than {MAX_DOCUMENT_BYTES} bytes")
+        self.file.seek(offset)
+        return msgspec.json.decode(self.file.read(size), type=type)
+
+
+def _blob(descriptor: _Descriptor) -> str:
+    if not re.fullmatch("sha256:[0-9a-f]{64}", descriptor.digest):
+        raise ValueError(f"{descriptor.digest!r} is not a SHA-256 digest")
+    return f"blobs/{descriptor.digest.replace(':', '/')}"
+
+
+def _choose(manifests: list[_Descriptor]) -> _Descriptor:
+    own = node_architecture()
+    fitting = [each for each in manifests if (each.platform or {}).get("architecture", own) == own]
+    if not (chosen := fitting or (manifests if len(manifests) == 1 else [])):
+        raise ValueError(f"it has no image for {own}")
+    return chosen[0]
+
+
+def settings_of(
+    image: Image, config: ContainerConfig, passwd: str, group: str
+) -> tuple[dict[str, str], list[str]]:
+    """Returns the settings and raw lines that run an image, and warnings. Raises ``GuestError``.
+
+    What ``config`` has comes first. ``passwd`` and ``group`` are the image's files of these names.
+    """
+    process = image.process
+    uid, gid, home = _account(process.user or "0", passwd, group)
+    variables, warnings = {"PATH": _PATH}, []
+    for text in (f"HOME={home}", *(process.env or ())):
+        name, _, value = text.partition("=")
+        if re.fullmatch(r"\w+", name, re.ASCII) and _fits_a_line(value) and "\\0" not in value:
+            variables[name] = value
+        else:
+            warnings.append(f"The image's variable {name[:80]!r} can't be set in 'env'.")
+    defaults = {"cmode": "console", "arch": _ARCHITECTURES.get(image.architecture, image.architecture)}
+    if "entrypoint" not in config.settings:
+        defaults["entrypoint"] = _entrypoint(process)
+    settings = {key: value for key, value in defaults.items() if key not in config.settings and value}
+    settings["env"] = environment.render(variables | dict(config.env))
+    try:
+        settings = {key: config.schema.normalize(key, value) for key, value in settings.items()}
+    except ValueError as error:
+        raise GuestError(f"the image's configuration can't be used: {error}") from None
+    for key, card in config.cards.items():
+        if "host-managed" not in card.inside:
+            settings[key] = str(replace(card, inside={**card.inside, "host-managed": "1"}))
+    raw = {
+        "init.uid": uid,
+        "init.gid": gid,
+        "init.cwd": working_folder(process),
+        "signal.halt": _signal(process),
+    }
+    settings |= {f"lxc.{key}": str(value) for key, value in raw.items() if value not in (0, "", "/")}
+    return settings, warnings
+
+
+def working_folder(process: Process) -> str:
+    """Raises ``GuestError`` for a name that a line of the configuration can't hold."""
+    folder = "/" + (process.working_dir or "").strip().strip("/")
+    if not _fits_a_line(folder) or len(folder) > 1024:
+        raise GuestError(f"the image's working directory {folder[:80]!r} can't be used")
+    return folder
+
+
+def _fits_a_line(text: str) -> bool:
+    return text.isprintable() and " #" not in text
+
+
+def _entrypoint(process: Process) -> str:
+    command = shlex.join([*(process.entrypoint or ()), *(process.cmd or ())])
+    if not command or not _fits_a_line(command):
+        fault = "has a line break or a comment" if command else "is missing"
+        raise GuestError(f"the image's command {fault}; name the program to run with --entrypoint")
+    return command
+
+
+def _signal(process: Process) -> str:
+    """Returns the signal that asks the program to end, or "" for the usual one."""
+    name = (process.stop_signal or "").upper().removeprefix("SIG")
+    if re.fullmatch(r"[1-9]|[12][0-9]", name):
+        return name
+    return (
+        f"SIG{name}"
+        if f"SIG{name}" in signal.Signals.__members__ or re.fullmatch(r"RTMIN\+[0-9]", name)
+        else ""
+    )
+
+
+def _account(user: str, passwd: str, group: str) -> tuple[int, int, str]:
+    """Returns the uid, gid and home folder for ``USER`` or ``USER:GROUP``, each a name or a number."""
+
+    def find(text: str, name: str) -> list[str]:
+        rows = (line.split(":") + [""] * 6 for line in text.splitlines())
+        return next((row for row in rows if name in (row[0], row[2])), [name, "", name, "0", "", ""])
+
+    name, _, group_name = user.partition(":")
+    account = find(passwd, "0" if name in ("", "root") else name)
+    ids = (
+        account[2],
+        find(group, "0" if group_name == "root" else group_name)[2] if group_name else account[3],
+    )
+    if not all(re.fullmatch("[0-9]{1,9}", each) for each in ids):
+        raise GuestError(f"the image's user {user[:80]!r} is not in its /etc/passwd and /etc/group")
+    return int(ids[0]), int(ids[1]), account[5] or "/"

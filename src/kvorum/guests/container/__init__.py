@@ -1,1 +1,0 @@
-"""What only containers have: their settings, LXC, their file systems and templates."""

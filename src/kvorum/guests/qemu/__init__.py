@@ -1,1 +1,0 @@
-"""Controls a QEMU process and its block layer: QMP, block nodes, NBD and jobs."""

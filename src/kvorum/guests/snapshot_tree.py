@@ -1,0 +1,454 @@
+"""Reads and changes a guest's snapshots in its configuration. Does no I/O.
+
+Each snapshot has its own section, with a copy of the guest's settings from when the snapshot was taken. The
+section also contains ``parent`` (the preceding snapshot), ``snaptime``, and the snapshot's notes as comments.
+A snapshot with memory adds ``vmstate``, ``runningmachine`` and ``runningcpu``.
+
+An operation on a snapshot sets ``snapstate`` in the section before it changes anything else. After an
+interruption, this value tells the daemon what to do: ``prepare`` (taking the snapshot) is undone, while
+``delete`` and ``rollback`` are completed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import NotRequired, TypedDict
+
+from kvorum.core import plain_text
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.guest_errors import GuestConfigError, GuestError
+from kvorum.core.ids import VolumeId
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.document import RawLine
+from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, parse_drives
+from kvorum.guests.config.model import C
+from kvorum.guests.config.pending import SECTION, Pending
+from kvorum.guests.config.reading import read
+from kvorum.guests.vm_config import Machine
+from kvorum.guests.vm_config.cloud import INSTANCE_KEY
+from kvorum.storage import snapshot_name
+
+_HIBERNATION = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
+
+
+class Row(TypedDict):
+    """A snapshot, or the present state with ``digest`` and ``running``."""
+
+    name: str
+    description: str
+    vmstate: NotRequired[bool]
+    snaptime: NotRequired[int]
+    parent: NotRequired[str]
+    snapstate: NotRequired[str]
+    digest: NotRequired[str]
+    running: NotRequired[int]
+
+
+CURRENT = "current"
+_SNAPSHOT_KEYS = frozenset({
+    "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
+    "vmstate",
+})  # fmt: skip
+"""The keys in a snapshot's section that describe the snapshot itself instead of the guest."""
+_NOT_COPIED = _SNAPSHOT_KEYS | {"lock", "template"}
+
+
+class Step(Enum):
+    """An operation on a snapshot. Its value is a pair: the snapshot's ``snapstate`` and the guest's lock."""
+
+    TAKE = ("prepare", "snapshot")
+    ROLL_BACK = ("rollback", "rollback")
+    DELETE = ("delete", "snapshot-delete")
+
+    @property
+    def state(self) -> str:
+        """The value of ``snapstate``."""
+        return self.value[0]
+
+    @property
+    def lock(self) -> str:
+        """The guest's lock during the operation."""
+        return self.value[1]
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """One snapshot."""
+
+    vmid: int
+    """The guest's id."""
+    name: str
+    settings: Mapping[str, str]
+    description: str
+    raw: tuple[RawLine, ...] = field(default=(), compare=False)
+    """A container's ``lxc.*`` lines."""
+
+    @property
+    def parent(self) -> str:
+        """The name of the parent snapshot; empty if there is none."""
+        return self.settings.get("parent", "")
+
+    @property
+    def taken_at(self) -> int:
+        """When the snapshot was taken, in Unix seconds; 0 if that is unknown."""
+        text = self.settings.get("snaptime", "")
+        return int(text) if text.isdigit() else 0
+
+    @property
+    def step(self) -> Step | None:
+        """The operation that is under way or was interrupted."""
+        state = self.settings.get("snapstate")
+        return next((step for step in Step if step.state == state), None)
+
+    @property
+    def memory(self) -> VolumeId | None:
+        """The volume with the saved memory; ``None`` if ``vmstate`` is missing or can't be parsed."""
+        try:
+            return VolumeId.parse(self.settings["vmstate"]) if "vmstate" in self.settings else None
+        except ValueError:
+            return None
+
+    @property
+    def resumes_guest(self) -> bool:
+        """Whether the guest resumes running after a rollback to this snapshot.
+
+        It does if the snapshot includes all drives, and memory that Kvorum has saved.
+        """
+        return self.memory is not None and not self.excluded_disks and not self.has_foreign_memory
+
+    @property
+    def has_foreign_memory(self) -> bool:
+        """Whether the snapshot includes memory that Proxmox VE has saved."""
+        return self.memory is not None and Machine.is_of_proxmox(self.settings.get("runningmachine", ""))
+
+    @property
+    def disks(self) -> dict[str, Disk]:
+        """The drives that the snapshot includes, by key. These are the guest's own writable drives."""
+        return _disks(self.vmid, self.settings, foreign=False)
+
+    @property
+    def excluded_disks(self) -> dict[str, Disk]:
+        """The drives whose volumes the guest does not own. The snapshot does not include their content."""
+        return _disks(self.vmid, self.settings, foreign=True)
+
+
+def disks(config: GuestConfig) -> dict[str, Disk]:
+    """Returns the drives that a snapshot of the guest includes."""
+    return _disks(config.vmid, config.settings, foreign=False)
+
+
+def left_out(config: GuestConfig) -> dict[str, Disk]:
+    """Returns the drives whose volumes the guest does not own. A snapshot does not include them."""
+    return _disks(config.vmid, config.settings, foreign=True)
+
+
+def bind_mounts(config: GuestConfig) -> dict[str, Disk]:
+    """Returns a container's mount points that show a folder or a device of the node. No copy has them."""
+    return {key: disk for key, disk in config.disks.items() if _is_bind_mount(key, disk)}
+
+
+def _is_bind_mount(key: str, disk: Disk) -> bool:
+    return key.startswith("mp") and disk.volume is None
+
+
+def is_never_written(key: str, disk: Disk) -> bool:
+    """Returns whether a drive is a VM's read-only disk. The node opens a container's volume for writing."""
+    return disk.flag("ro") and not (key == "rootfs" or key.startswith("mp"))
+
+
+def raw_lines(config: GuestConfig, name: str = "") -> tuple[RawLine, ...]:
+    """Returns a container's ``lxc.*`` lines in the snapshot ``name``, or else the present ones."""
+    sections = ((name,) if name else ("", SECTION)) if config.schema.has_raw_lines else ()
+    return tuple(line for section in sections for line in config.document.raw_lines(section))
+
+
+def with_raw_lines(config: C, raw: Iterable[RawLine], name: str = "") -> C:
+    """Returns a container's configuration with these ``lxc.*`` lines, in its main part or in a snapshot."""
+    if not config.schema.has_raw_lines:
+        return config
+    return config.with_document(config.document.with_raw_lines(tuple(raw), name))
+
+
+def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
+    """Returns a guest's snapshots by name."""
+    by_name = {}
+    for name in config.document.sections:
+        if name != SECTION and ":" not in name:
+            settings = {key: setting.value for key, setting in config.document.settings(name).items()}
+            notes = config.document.section_description(name)
+            by_name[name] = Snapshot(config.vmid, name, settings, notes, raw_lines(config, name))
+    return by_name
+
+
+def with_snapshot(config: C, added: Snapshot) -> C:
+    """Returns the configuration with a snapshot that comes from a replica."""
+    document = config.document.with_section(added.name, added.settings, added.description)
+    return with_raw_lines(config.with_document(document), added.raw, added.name)
+
+
+def restore_points(config: GuestConfig) -> dict[str, Snapshot]:
+    """Returns the snapshots that a failover or a migration has made from a replica's restore points.
+
+    Unlike a user's snapshots, they never keep the guest from migrating.
+    """
+    return {name: each for name, each in snapshots(config).items() if is_restore_point(each)}
+
+
+def is_restore_point(snapshot: Snapshot) -> bool:
+    """Returns whether a snapshot has a restore point's name and note. With another note, it is the user's."""
+    if not re.fullmatch("replica-[0-9a-f]{16}", snapshot.name):
+        return False
+    note = snapshot.description.strip()
+    job = re.search(r"\d+-\d+", note)
+    return job is not None and note in (point_note(job[0], expires=each) for each in (False, True))
+
+
+def point_note(job: str, *, expires: bool) -> str:
+    """Returns the note of a restore point. Stored snapshots are recognized by it, so never change it."""
+    note = f"Restore point of replication job {job}"
+    return f"{note}. It expires, unless you change this note." if expires else note
+
+
+def unsettled(config: GuestConfig) -> bool:
+    """Returns whether an operation on one of the guest's snapshots is under way or was interrupted.
+
+    The daemon calls this for every guest when it starts. To be fast, it only searches the lines for
+    ``snapstate`` and parses no sections.
+    """
+    candidates = (line for line in config.document.lines if "snapstate" in line)
+    return any(plain_text.stripped(line.partition(":")[0]) == "snapstate" for line in candidates)
+
+
+def snapshot(config: GuestConfig, name: str) -> Snapshot:
+    """Returns one snapshot. Raises ``GuestError`` if there is none with this name."""
+    by_name = snapshots(config)
+    if name not in by_name:
+        names = ", ".join(sorted(by_name)) or "none"
+        raise GuestError(f"snapshot '{name}' does not exist; {config.label} has: {names}")
+    return by_name[name]
+
+
+def check_name(config: GuestConfig, name: str) -> None:
+    """Raise ``GuestError`` if a new snapshot can't have this name."""
+    try:
+        snapshot_name(name)
+    except ValueError as error:
+        raise GuestError(str(error)) from None
+    if name.lower() in (CURRENT, SECTION.lower()):
+        raise GuestError(
+            f"a snapshot can't be called '{name}', because the name is reserved; choose another name"
+        )
+    if name in snapshots(config):
+        raise GuestError(f"snapshot name '{name}' already used").because(ErrorCode.NAME_TAKEN, name=name)
+
+
+def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
+    """Returns the snapshots for the API, oldest first. The last row is the guest's present state."""
+    result: list[Row] = []
+    for entry in sorted(snapshots(config).values(), key=lambda s: (s.taken_at, s.name)):
+        row: Row = {"name": entry.name, "description": entry.description, "vmstate": entry.memory is not None}
+        if "snaptime" in entry.settings:
+            row["snaptime"] = entry.taken_at
+        for key in ("parent", "snapstate"):
+            if key in entry.settings:
+                row[key] = entry.settings[key]
+        result.append(row)
+    current: Row = {
+        "name": CURRENT,
+        "description": "You are here!",
+        "digest": digest,
+        "running": int(running),
+    }
+    if parent := config.text("parent"):
+        current["parent"] = parent
+    return [*result, current]
+
+
+# The configuration after each step
+
+
+def begun(config: C, name: str, taken_at: int, description: str) -> C:
+    """Returns the configuration for starting a new snapshot.
+
+    The guest is locked, and the snapshot gets a section with ``snapstate: prepare``.
+    """
+    settings = {
+        key: value
+        for key, value in {**config.ignored, **config.settings}.items()
+        if key not in _NOT_COPIED and not re.fullmatch(r"unused\d+", key)
+    }
+    if parent := config.text("parent"):
+        settings["parent"] = parent
+    settings |= {"snapstate": Step.TAKE.state, "snaptime": str(taken_at)}
+    after = with_raw_lines(_with_section(config, name, settings, description), raw_lines(config), name)
+    return after.edit({"lock": Step.TAKE.lock})
+
+
+def taken(config: C, name: str, memory: Mapping[str, str]) -> C:
+    """Returns the configuration with the snapshot marked as complete, and without the lock.
+
+    ``memory`` contains the settings that describe the saved memory, such as ``vmstate``. It is empty for a
+    snapshot without memory.
+    """
+    settings = {key: value for key, value in snapshot(config, name).settings.items() if key != "snapstate"}
+    completed = _with_section(config, name, {**settings, **memory}, snapshot(config, name).description)
+    return completed.edit({"parent": name}, _lock_keys(completed, Step.TAKE))
+
+
+def without_incomplete(config: C, name: str) -> C:
+    """Returns the configuration without an incomplete snapshot, and without the lock."""
+    return _with_section(config, name, {}, "").edit({}, _lock_keys(config, Step.TAKE))
+
+
+def marked(config: C, name: str, step: Step) -> C:
+    """Returns the configuration with the guest locked and the snapshot's ``snapstate`` set.
+
+    ``step`` is the operation that is about to begin: a deletion or a rollback.
+    """
+    target = snapshot(config, name)
+    return _with_section(config, name, {**target.settings, "snapstate": step.state}, target.description).edit(
+        {"lock": step.lock}
+    )
+
+
+def unmarked(config: C, name: str) -> C:
+    """Returns the configuration in which no operation on a snapshot has begun."""
+    target = snapshot(config, name)
+    settings = {key: value for key, value in target.settings.items() if key != "snapstate"}
+    return (
+        config if settings == target.settings else _with_section(config, name, settings, target.description)
+    )
+
+
+def unlocked(config: C) -> C:
+    """Returns the configuration without the lock of a snapshot operation. ``snapstate`` is kept."""
+    return config.edit({}, _lock_keys(config, *Step))
+
+
+def awake(config: C) -> C:
+    """Returns the configuration without the lock and the other settings of a hibernation."""
+    return config.edit({}, (_HIBERNATION & config.settings.keys()) | {"lock"})
+
+
+def rolled_back(config: C, name: str, generation: str) -> C:
+    """Returns the configuration after a rollback, with the settings of the snapshot.
+
+    Volumes that were added after the snapshot become ``unused``. The guest's notes, its unused volumes and
+    ``protection`` stay as they are.
+
+    If the guest has a ``vmgenid``, it is set to ``generation``. The new value tells the guest's operating
+    system that it was rolled back. Raises ``GuestConfigError`` if the snapshot's section has errors.
+    """
+    target = snapshot(config, name)
+    if blocker := next(
+        (fault for fault in read(config.schema, config.document, name).faults if fault.essential), None
+    ):
+        raise GuestConfigError(
+            f"{config.label} can't be rolled back to '{name}': {blocker}; correct it in the file"
+        )
+    settings = {k: v for k, v in target.settings.items() if k not in _NOT_COPIED | {"protection"}}
+    if len(settings.get("vmgenid", "")) > 1:
+        settings["vmgenid"] = generation
+    settings["parent"] = name
+    if INSTANCE_KEY in config.settings:  # a snapshot from Proxmox VE is older than this setting
+        settings.setdefault(INSTANCE_KEY, config.settings[INSTANCE_KEY])
+    unused = dict(config.unused)
+    removed_keys = frozenset(config.settings) - frozenset(settings) - frozenset(unused) - {"protection"}
+    section = {key: value for key, value in target.settings.items() if key != "snapstate"}
+    after = (
+        _with_section(config, name, section, target.description)
+        .with_pending(Pending())
+        .edit(settings, removed_keys)
+    )
+    after = with_raw_lines(after, raw_lines(config, name))
+    attached = {disk.file for disk in after.disks.values()}
+    after = after.edit({}, frozenset(key for key, disk in unused.items() if disk.file in attached))
+    pending_disks = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
+    return _with_unused(after, [*config.disks.values(), *pending_disks])
+
+
+def deleted(config: C, name: str) -> C:
+    """Returns the configuration after the snapshot ``name`` is deleted.
+
+    The snapshot's parent inherits the snapshot's children. Volumes that only this snapshot used become
+    ``unused``.
+    """
+    target = snapshot(config, name)
+    after = _with_section(config, name, {}, "")
+    for other in snapshots(after).values():
+        if other.parent == name:
+            after = _with_section(
+                after, other.name, _child_of(other.settings, target.parent), other.description
+            )
+    parent = {"parent": target.parent} if target.parent and config.text("parent") == name else {}
+    removed_keys = frozenset({"parent"} if config.text("parent") == name and not parent else ())
+    after = after.edit(parent, removed_keys | _lock_keys(config, Step.DELETE))
+    other_disks = [disk for other in snapshots(after).values() for disk in other.disks.values()]
+    referenced = {disk.file for disk in other_disks}
+    return _with_unused(after, [disk for disk in target.disks.values() if disk.file not in referenced])
+
+
+def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
+    """Returns the configuration with other volumes in its snapshots. ``names`` maps old ids to new ones."""
+    for each in snapshots(config).values():
+        settings = dict(each.settings)
+        for key, disk in parse_drives(settings).items():
+            if names.get(disk.file, disk.file) != disk.file:
+                options = {name: value for name, value in disk.options.items() if name != "format"}
+                settings[key] = str(Disk(names[disk.file], options))
+        if (memory := settings.get("vmstate", "")) in names:
+            settings["vmstate"] = names[memory]
+        if settings != each.settings:
+            config = _with_section(config, each.name, settings, each.description)
+    return config
+
+
+def described(config: C, name: str, description: str) -> C:
+    """Returns the configuration with new notes for a snapshot."""
+    return _with_section(config, name, snapshot(config, name).settings, description)
+
+
+def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str, Disk]:
+    writable = {
+        k: d
+        for k, d in parse_drives(settings).items()
+        if not (d.is_cdrom or is_never_written(k, d)) and d.file != "none" and not _is_bind_mount(k, d)
+    }
+    return {key: disk for key, disk in writable.items() if is_foreign(vmid, disk) == foreign}
+
+
+def _with_section(config: C, name: str, settings: Mapping[str, str], description: str) -> C:
+    return config.with_document(
+        config.document.with_section(name, dict(sorted(settings.items())), description)
+    )
+
+
+def _lock_keys(config: GuestConfig, *steps: Step) -> frozenset[str]:
+    """Returns ``{"lock"}`` if the guest is locked by one of the operations in ``steps``, else an empty set.
+
+    The caller deletes the returned keys to unlock the guest. This way, an operation that is completed late
+    never removes the lock of a newer operation.
+    """
+    return frozenset({"lock"} if config.lock in {step.lock for step in steps} else ())
+
+
+def _child_of(settings: Mapping[str, str], parent: str) -> dict[str, str]:
+    rest = {key: value for key, value in settings.items() if key != "parent"}
+    return {**rest, "parent": parent} if parent else rest
+
+
+def _with_unused(config: C, drives: Iterable[Disk]) -> C:
+    """Returns the configuration with an ``unusedN`` entry for the volume of each of these drives.
+
+    Skips a volume if the guest does not own it, or if a setting already names it.
+    """
+    pending_disks = [Disk.parse(v) for k, v in config.pending.changes.items() if is_disk_key(k)]
+    referenced = {disk.file for disk in (*config.disks.values(), *config.unused.values(), *pending_disks)}
+    for disk in drives:
+        if disk.file not in referenced and owned(config.vmid, disk) is not None:
+            config = config.with_unused(disk)
+            referenced.add(disk.file)
+    return config

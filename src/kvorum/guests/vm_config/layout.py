@@ -1,0 +1,32 @@
+"""Defines the setting that chooses the addresses and names of a guest's devices. Does no I/O.
+
+The key begins with ``machine.`` on purpose. Kvorum 0.3 ignores an unknown key, and would start the guest with
+other hardware. But it takes this line for a damaged ``machine`` setting, and refuses the start.
+"""
+
+from __future__ import annotations
+
+from kvorum.guests.config.pending import SECTION
+from kvorum.guests.vm_config.model import VmConfig
+
+KEY = "machine.layout"
+PVE = "pve"
+
+
+def moved_in(config: VmConfig) -> VmConfig:
+    """Returns a configuration from Proxmox VE with that system's layout, also in each of its snapshots.
+
+    A part that already has the setting keeps its value.
+    """
+    document = config.document
+    for name in document.sections:
+        settings = {key: setting.value for key, setting in document.settings(name).items()}
+        if name != SECTION and ":" not in name and KEY not in settings:
+            marked = dict(sorted({**settings, KEY: PVE}.items()))
+            document = document.with_section(name, marked, document.section_description(name))
+    return config.with_document(document if KEY in document.settings() else document.edit({KEY: PVE}))
+
+
+def is_named(config: VmConfig) -> bool:
+    """Returns whether the guest, one of its snapshots or a pending change has the setting."""
+    return any(KEY in part.settings for part in config.document.parts)

@@ -1,0 +1,1 @@
+"""Keeps a guest from running twice, with heartbeats, leases and watchdogs."""

@@ -1,0 +1,1 @@
+"""Makes the decisions of the cluster resource manager (CRM). Does no I/O."""

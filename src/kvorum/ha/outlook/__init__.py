@@ -1,0 +1,1 @@
+"""Predicts what a node's failure would do, and finds the gaps in HA's protection."""

@@ -1,0 +1,156 @@
+"""Reports each new gap in HA's protection: to the user whose call has made it, and in the cluster's log."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import re
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from kvorum.cluster.votes.current import configuration_of, present_shape
+from kvorum.core.errors import KvorumError
+from kvorum.core.memo import Memo
+from kvorum.guests.registry import owners
+from kvorum.ha.closing import cluster_closers
+from kvorum.ha.outlook.admission import Cause
+from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
+from kvorum.ha.outlook.protection import Gap, Gaps
+from kvorum.ha.settings.changes import read_file
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.interface import Context
+from kvorum.replication.jobs.freshness import Unusable
+from kvorum.store import File, Store
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 5.0
+"""The pause between two looks. The cluster's log gets a gap at its second look, so brief gaps stay out."""
+MANY_RESOURCES = 500
+"""With more resources, a prediction takes too long to be made twice for each call."""
+MAX_WARNINGS = 20
+
+
+class GapWatch:
+    """Implements ``interface.Observer``, and writes the gaps of this node and its guests to the log."""
+
+    def __init__(self, store: Store, prospects: Prospects, warn: Callable[[str], None]) -> None:
+        """``warn`` writes a warning to the cluster's log."""
+        self._store, self._gaps, self._warn = store, Gaps(store, prospects), warn
+        self._prospects = prospects
+        self._vmids: Memo[File | None, frozenset[int]] = Memo(lambda file: _managed(store))
+        self._compared_at = -LOOK_S
+
+    def begin(self, context: Context, vmids: Sequence[int]) -> Callable[[], Sequence[str]]:
+        """Note the gaps before a call. Returns a function that words the new gaps that the user may see.
+
+        A call that names guests gets only their gaps. A guest that the call adds to HA is left out. Any
+        other call gets none if a node fails or returns meanwhile, because that has caused them.
+        """
+        managed = self._managed()
+        named = [vmid for vmid in vmids if vmid in managed]
+        is_early = len(managed) > MANY_RESOURCES and time.monotonic() < self._compared_at + LOOK_S
+        if not managed or (vmids and not named) or is_early or not self._gaps.is_used():
+            return list
+        self._compared_at = time.monotonic()
+        if (before := self._find(named)) is None:
+            return list
+
+        def may_see(gap: Gap) -> bool:
+            if not gap.vmid:
+                return context.allowed("/", "Sys.Audit")
+            return gap.vmid in managed and context.allowed(f"/vms/{gap.vmid}", "VM.Audit")
+
+        def sentence(gap: Gap) -> str:
+            """The reason may describe another guest, with which a rule keeps this one together."""
+            others = re.findall(r"\b(?:vm|ct):(\d+)", gap.reason)
+            is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
+            return (replace(gap, reason="The cause is another guest.") if is_hidden else gap).warning
+
+        owners_before = owners(self._store.guests())
+
+        def is_passing(gap: Gap) -> bool:
+            """After a migration to a job's target, the old node announces its replica a moment later."""
+            old_node = owners_before.get(gap.vmid, gap.node)
+            if (
+                gap.cause != Cause.REPLICA
+                or old_node == gap.node
+                or not self._store.membership.is_online(old_node)
+            ):
+                return False
+            return any(
+                replica.node in (old_node, gap.node)
+                and replica.unusable is Unusable.NO_POINT
+                and not replica.neglect
+                for replica in self._prospects.replicas(gap.vmid)
+            )
+
+        members = self._store.membership
+
+        def compare() -> list[str]:
+            now = self._store.membership
+            staying = set(members.nodes) & set(now.nodes)  # the call itself may add or remove a node
+            is_disturbed = any(members.is_online(node) != now.is_online(node) for node in staying)
+            if cluster_closers(self._store) or (is_disturbed and not vmids):
+                return []
+            known = set(before)
+            gaps = [gap for gap in self._find(named) or () if gap not in known and not is_passing(gap)]
+            new = [sentence(gap) for gap in gaps if may_see(gap)]
+            if len(new) > MAX_WARNINGS:
+                new[MAX_WARNINGS:] = [f"'ha-manager status' has {len(new) - MAX_WARNINGS} more warnings."]
+            return new
+
+        return compare
+
+    async def run(self) -> None:
+        """Watch until cancelled. Sleeps while HA has no resources."""
+        while True:
+            if self._managed():
+                await self._watch()
+            async for _ in self._store.watch("ha"):
+                if self._managed():
+                    break
+
+    async def _watch(self) -> None:
+        """Log the gaps that appear, until HA has no resources."""
+        logged = previous = set(self._find(()) or ())
+        while self._managed():
+            await self._publish_device()
+            await asyncio.sleep(LOOK_S)  # no event tells about the published values on which gaps depend
+            if (gaps := self._find(())) is None:
+                continue
+            present = {gap for gap in gaps if gap.node == self._store.node}
+            for gap in gaps:
+                if gap in present and gap in previous and gap not in logged:
+                    self._warn(gap.sentence)
+            logged, previous = present & previous, present
+
+    async def _publish_device(self) -> None:
+        with contextlib.suppress(KvorumError):
+            configuration = configuration_of(self._store)
+            if configuration is not None and configuration.device is not None:
+                shape, _ = await present_shape(self._store)
+                if shape.device is not None:
+                    await self._store.publish(DEVICE_KEY, b"%d" % shape.device.present, 3 * LOOK_S)
+
+    def _managed(self) -> frozenset[int]:
+        return self._vmids.of(self._store.read(RESOURCES))
+
+    def _find(self, vmids: Sequence[int]) -> list[Gap] | None:
+        """Returns the gaps of these guests, or all gaps. Returns ``None`` if that is not possible."""
+        try:
+            return (
+                [gap for vmid in vmids for gap in self._gaps.of_guest(vmid)] if vmids else self._gaps.find()
+            )
+        except KvorumError:
+            return None  # the status and the list of problems report this error
+        except Exception:
+            log.exception("can't predict what a failure would do")  # the call may be the one that mends it
+            return None
+
+
+def _managed(store: Store) -> frozenset[int]:
+    sections = read_file(store, RESOURCES).file.sections
+    return frozenset(int(each.id) for each in sections if each.id.isascii() and each.id.isdigit())

@@ -1,0 +1,230 @@
+"""Predicts what would happen if a node failed now.
+
+    prospects = Prospects(store)
+    for outlook in prospects.outlooks():
+        ...
+
+The predictions are cached until the store, the nodes, the replicas or the nodes' offers change.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from kvorum.cluster.quorum import Device, Shape, Voter
+from kvorum.cluster.votes.current import configuration_of
+from kvorum.guests.registry import containers, owners
+from kvorum.guests.status.statistics import read_records
+from kvorum.ha.agent import Policy
+from kvorum.ha.daemons import waivers
+from kvorum.ha.daemons.facts import GuestFacts
+from kvorum.ha.daemons.fit import Cluster, remarks
+from kvorum.ha.daemons.replicas import Coverage
+from kvorum.ha.manager.round import Facts
+from kvorum.ha.model import ManagerStatus, Mode, Node, Resource, vmid_of
+from kvorum.ha.outlook.admission import Cause, Outlook, Shortage, outlooks
+from kvorum.ha.outlook.node_loss import Loss, Situation, node_loss, survivors
+from kvorum.ha.settings import changes
+from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status import reports
+from kvorum.placement import Code
+from kvorum.replication.jobs.freshness import Freshness
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer import announcement
+from kvorum.store import Store
+
+DEVICE_KEY = "ha-qdevice"
+"""The key under which a node publishes whether it has the QDevice's vote, as ``1`` or ``0``."""
+_OUTCOME_TEXTS = dict.fromkeys(Cause, "can't start elsewhere") | dict.fromkeys(
+    (Cause.REPLICA, Cause.TOO_OLD), "stays off"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _CacheKey:
+    """The data on which the cached answers depend."""
+
+    version: int
+    nodes: dict[str, Node]
+    replicas: Coverage
+    cluster: Cluster
+    points: announcement.Published
+    """The announced restore points. A guest fails over to the node with the newest one."""
+    second: int
+    """The present time if a resource limits its replica's age, because a replica ages without any event."""
+
+
+class Prospects:
+    """Predicts the consequences of node failures, using the same placement code as a real failover."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._guests = GuestFacts(store)
+        self._freshness = FreshnessReader(store)
+        self._resources: dict[str, Resource] = {}
+        self._cache: tuple[_CacheKey, tuple[Outlook, ...]] | None = None
+
+    def outlooks(self) -> tuple[Outlook, ...]:
+        """Returns, for each node, where its resources would go if the node failed.
+
+        Raises the errors of ``read_status``.
+        """
+        nodes = self._nodes()
+        key = _CacheKey(
+            self._store.version,
+            nodes,
+            self._guests.replicas.coverage(),
+            self._guests.fits.cluster(),
+            announcement.published(self._store),
+            int(time.time()) if any(r.lags and r.max_replica_age for r in self._resources.values()) else 0,
+        )
+        if self._cache is None or self._cache[0] != key:
+            constraints = changes.read(self._store).constraints(tuple(nodes))
+            record = read_status(self._store)
+            self._resources = self._guests.resources(record=record)
+            facts = Facts(nodes, self._resources, constraints, self._guests.scheduler())
+            self._cache = key, outlooks(record, facts)
+        return self._cache[1]
+
+    def failover_shortages(self) -> dict[str, Shortage]:
+        """Returns the resources that could not fail over to another node, each with the reason.
+
+        The result is empty if HA runs on no node.
+        """
+        if not reports.lrm_reports(self._store):
+            return {}
+        return {
+            sid: Shortage(
+                shortage.cause,
+                f"If {outlook.node} fails, {sid} {_OUTCOME_TEXTS[shortage.cause]}. {shortage.message}",
+            )
+            for outlook in self.outlooks()
+            for sid, shortage in outlook.shortages.items()
+        }
+
+    def situation(self) -> Situation:
+        """Returns the cluster-wide state of HA that ``node_loss`` needs."""
+        status: ManagerStatus = read_status(self._store)
+        self.outlooks()  # reads the resources
+        lrms = reports.lrm_reports(self._store)
+        armed = (node for node, lrm in lrms.items() if lrm.state == "active" and lrm.mode is not Mode.DISARM)
+        waived = waivers.read(self._store, self._store.membership.nodes)
+        return Situation(
+            self._resources,
+            {
+                sid: replace(entry, seen=False) if entry.node in waived else entry
+                for sid, entry in status.resources.items()
+            },
+            self._guests.shutdown_policy(),
+            daemons=reports.daemons_run(self._store),
+            disarmed=status.disarm is not None,
+            lrms=frozenset(lrms),
+            crms=frozenset(reports.crm_reports(self._store)),
+            armed=frozenset(armed).difference(waived),
+            running=self._running(),
+            containers=containers(self._store.guests()),
+        )
+
+    def shape(self) -> Shape:
+        """Returns the voters as the store knows them. The QDevice is present unless a node says otherwise."""
+        store, configuration = self._store, configuration_of(self._store)
+        voters = tuple(Voter(member.name, member.votes, member.online) for member in store.membership.members)
+        if configuration is None:
+            return Shape(voters)
+        # The list of members follows a change of corosync.conf with a delay.
+        listed = {node.name for node in configuration.nodes}
+        voters, device = tuple(voter for voter in voters if voter.name in listed), configuration.device
+        present = b"0" not in store.published(DEVICE_KEY).values()
+        if device is None:
+            return Shape(voters)
+        return Shape(voters, Device(device.votes, present, "ffsplit" if device.votes == 1 else "lms"))
+
+    def losses(self, situation: Situation, shape: Shape, *, with_stopped: bool = True) -> list[Loss]:
+        """Returns the consequences of the loss of each node."""
+        by_node = {prediction.node: prediction for prediction in self.outlooks()}
+        vmids: dict[str, list[int]] = {}
+        for vmid, node in owners(self._store.guests()).items() if with_stopped else ():
+            vmids.setdefault(node, []).append(vmid)
+        return [
+            node_loss(
+                name, by_node.get(name), vmids.get(name, ()), situation, survivors(name, shape, situation)
+            )
+            for name in self._store.membership.nodes
+        ]
+
+    def is_leaving(self, node: str) -> bool:
+        """Returns whether an online node is shutting down, or has a waiver because other nodes leave."""
+        return self._store.membership.is_online(node) and self._guests.has_left_in_order(node)
+
+    def replicas(self, vmid: int) -> tuple[Freshness, ...]:
+        """Returns the state of each of a guest's replicas."""
+        return self._freshness.of(vmid)
+
+    def replica_on(self, vmid: int, node: str) -> Freshness | None:
+        """Returns the replica from which a guest would start on ``node``, if it needs one."""
+        usable = (replica for replica in self.replicas(vmid) if replica.node == node and replica.usable)
+        return max(usable, key=lambda replica: replica.at, default=None)
+
+    def accepts_no_loss(self, sid: str) -> bool:
+        """Returns whether a resource of the last ``outlooks`` fails over only without a loss."""
+        return sid in self._resources and self._resources[sid].max_replica_age == 0
+
+    def left_behind(self, sid: str, target: str) -> list[str]:
+        """Returns a sentence for each thing that a resource would lose in a failover to ``target``.
+
+        A snapshot that a working replication job is about to send does not count.
+        """
+        vmid, fits, sentences = vmid_of(sid), self._guests.fits, []
+        replica = self.replica_on(vmid, target)
+        for _, file in self._guests.configs([sid]).values():
+            now = later = fits.failover(vmid, file, target).lost
+            if replica is not None and replica.neglect is None:
+                later = fits.failover(vmid, file, target, replicated=True).lost
+            sentences += [
+                found.sentence for found in now if found.code is not Code.SNAPSHOT or found in later
+            ]
+        return sentences
+
+    def remarks(self, situation: Situation, targets: Mapping[str, str]) -> dict[str, list[str]]:
+        """Returns what each resource would lose on its node in ``targets``, and what is not certain there."""
+        by_resource, in_maintenance = {}, read_status(self._store).maintenance
+        for sid, (_, file) in self._guests.configs(targets).items():
+            fit, verdict = (
+                situation.resources[sid].fit,
+                self._guests.fits.failover(vmid_of(sid), file, targets[sid]),
+            )
+            by_resource[sid] = remarks(verdict, emulation=targets[sid] in fit.emulated)
+            if targets[sid] in in_maintenance:
+                by_resource[sid].append(f"{targets[sid]} is in maintenance, but no other node could run it.")
+            if fit.pinned and situation.policy is Policy.MIGRATE:
+                by_resource[sid].append(f"It can't migrate before a shutdown. {fit.pinned}")
+        return by_resource
+
+    def _running(self) -> dict[str, list[int]]:
+        """Returns a mapping from each online node to the ids of its running guests."""
+        by_node = read_records(self._store)
+        return {
+            node: [record.vmid for record in records if record.status == "running"]
+            for node, records in by_node.items()
+            if self._store.membership.is_online(node)
+        }
+
+    def _nodes(self) -> dict[str, Node]:
+        """Returns the nodes as the CRM would see them. A node without an LRM report counts as offline."""
+        lrm_reports, nodes = reports.lrm_reports(self._store), {}
+        for member in self._store.membership.members:
+            node, report = Node(member.name, member=False), lrm_reports.get(member.name)
+            if report is not None:
+                node = replace(
+                    node,
+                    member=member.online,
+                    mode=report.mode,
+                    capacity=report.capacity,
+                    unmanaged_usage=report.unmanaged_usage,
+                    has_watchdog=self._guests.can_arm(member.name, report),
+                    is_leaving=self._guests.has_left_in_order(member.name),
+                )
+            nodes[member.name] = node
+        return nodes

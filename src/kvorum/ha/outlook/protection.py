@@ -1,0 +1,163 @@
+"""Finds the gaps in HA's protection: what would go wrong at a node's failure or maintenance.
+
+    for gap in Gaps(store, prospects).find():
+        print(gap.sentence)
+
+The status, the list of problems, the cluster's log and the warnings of commands all use this one list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.guest_types import GuestType
+from kvorum.ha.model import sid_in, sid_of, type_of, vmid_of
+from kvorum.ha.outlook.admission import Cause, Outlook
+from kvorum.ha.outlook.node_loss import Loss
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status import reports
+from kvorum.replication.jobs.freshness import Freshness, Neglect
+from kvorum.replication.sync.reports import SyncState
+from kvorum.store import Store
+
+_ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED})
+"""Replication itself reports the enabled jobs that make no restore points."""
+
+
+class Kind(StrEnum):
+    """What would go wrong. Each value is the start of the gap's sentence."""
+
+    STAYS_OFF = "If {node} fails, {sid} can't start on another node."
+    NO_ROOM = "If {node} fails, {sid} may not fit on another node."
+    IMMOVABLE = "{sid} can't migrate, so it stays on {node} in a maintenance, and is stopped for a reboot."
+    NEGLECTED = "If {node} fails, {sid} starts from a replica that no job keeps fresh."
+    LEAVES_BEHIND = "If {node} fails, {sid} starts without a part of its configuration."
+    MAJORITY = "If {node} fails, HA can't start guests, because the other nodes have no majority."
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """One gap. Two gaps are equal if they have the same kind, subject and cause, whatever their wording."""
+
+    kind: Kind
+    vmid: int
+    """0 if the gap is about a node."""
+    cause: str
+    node: str = field(compare=False)
+    reason: str = field(compare=False)
+    """The cause as sentences."""
+    is_started: bool = field(default=True, compare=False)
+    """Whether HA is to keep the guest running."""
+    type: GuestType = GuestType.VM
+
+    @classmethod
+    def of(cls, kind: Kind, sid: str, cause: str, node: str, reason: str, *, is_started: bool = True) -> Gap:
+        """Returns a gap of a resource."""
+        return cls(kind, vmid_of(sid), cause, node, reason, is_started, type_of(sid))
+
+    @property
+    def sid(self) -> str:
+        """The guest's resource id."""
+        return sid_of(self.vmid, self.type)
+
+    @property
+    def warning(self) -> CodedWarning:
+        """The sentence with its code, for the answer to the change that has opened the gap."""
+        vmid, node, reason = self.vmid, self.node, self.reason
+        causes = {
+            Kind.STAYS_OFF: ErrorCode.HA_STAYS_OFF.cause(vmid=vmid, node=node, reason=reason),
+            Kind.NO_ROOM: ErrorCode.HA_NO_ROOM.cause(vmid=vmid, node=node, reason=reason),
+            Kind.IMMOVABLE: ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=reason),
+            Kind.NEGLECTED: ErrorCode.HA_STALE_REPLICA.cause(vmid=vmid, node=node, reason=reason),
+            Kind.LEAVES_BEHIND: ErrorCode.HA_LEAVES_BEHIND.cause(vmid=vmid, node=node, reason=reason),
+            Kind.MAJORITY: ErrorCode.HA_NO_MAJORITY.cause(node=node, reason=reason),
+        }
+        return CodedWarning(self.sentence, causes[self.kind])
+
+    @property
+    def sentence(self) -> str:
+        """Says what would go wrong, and why."""
+        return f"{self.kind.format(node=self.node, sid=self.sid)} {self.reason}"
+
+
+class Gaps:
+    """Derives the gaps from HA's predictions."""
+
+    def __init__(self, store: Store, prospects: Prospects) -> None:
+        self._store, self._prospects = store, prospects
+
+    def find(self) -> list[Gap]:
+        """Returns all gaps. There are none while HA is not used. Raises the errors of ``read_status``."""
+        if not self.is_used():
+            return []
+        prospects = self._prospects
+        gaps = [gap for outlook in prospects.outlooks() for gap in self._of_guests(outlook)]
+        losses = prospects.losses(prospects.situation(), prospects.shape(), with_stopped=False)
+        online = self._store.membership.online
+        return gaps + [gap for loss in losses if loss.node in online and (gap := _of_node(loss))]
+
+    def of_guest(self, vmid: int) -> list[Gap]:
+        """Returns the gaps of one guest, including what a failover would leave behind."""
+        sid, gaps = sid_in(self._store.guests(), vmid), list[Gap]()
+        for outlook in self._prospects.outlooks() if self.is_used() else ():
+            gaps += [gap for gap in self._of_guests(outlook) if gap.vmid == vmid]
+            for reason in (
+                self._prospects.left_behind(sid, outlook.moves[sid]) if sid in outlook.moves else ()
+            ):
+                # The sentence may name the target, which is no part of the cause.
+                cause = reason.replace(f"'{outlook.moves[sid]}'", "").replace(f"'{outlook.node}'", "")
+                gaps.append(Gap.of(Kind.LEAVES_BEHIND, sid, cause, outlook.node, reason))
+        return gaps
+
+    def is_used(self) -> bool:
+        """Returns whether HA could move a guest. On a single node, it only restarts guests."""
+        store, file = self._store, self._store.read(RESOURCES)
+        return bool(file and file.data and len(store.membership.nodes) > 1 and reports.lrm_reports(store))
+
+    def _of_guests(self, outlook: Outlook) -> Iterator[Gap]:
+        node = outlook.node
+        is_passing = self._prospects.is_leaving(node)
+        shortages = {} if is_passing else {**outlook.shortages, **outlook.left_behind}
+        for sid, (cause, message) in shortages.items():
+            if cause is Cause.TOO_OLD and sid in outlook.left_behind:
+                continue  # after each stop, this lasts until the replication run that follows
+            kind = Kind.NO_ROOM if cause is Cause.MEMORY else Kind.STAYS_OFF
+            yield Gap.of(kind, sid, cause, node, message, is_started=sid in outlook.shortages)
+        for sid, reason in outlook.immovable.items():
+            yield Gap.of(Kind.IMMOVABLE, sid, "", node, reason)
+        for sid, target in outlook.moves.items():
+            replica = self._prospects.replica_on(vmid_of(sid), target)
+            if replica is not None and self._is_leaving_sync(sid, replica):
+                reason = (
+                    f"Job {replica.job} is disabled, so its replica leaves sync, and the guest accepts no "
+                    "loss. Enable the job, or allow a loss with max_replica_age."
+                )
+                yield Gap(Kind.STAYS_OFF, vmid_of(sid), Cause.TOO_OLD, node, reason)
+            elif replica is not None and replica.neglect in _ABANDONED and not self._is_replaced(replica):
+                reason = f"{replica.neglect_text[0].upper()}{replica.neglect_text[1:]}."
+                yield Gap.of(Kind.NEGLECTED, sid, str(replica.neglect), node, reason)
+
+    def _is_leaving_sync(self, sid: str, replica: Freshness) -> bool:
+        """Returns whether a job was just disabled, so that HA will refuse its replica in a moment."""
+        is_in_sync = replica.sync is not None and replica.sync.state is SyncState.IN_SYNC
+        return is_in_sync and replica.neglect is Neglect.DISABLED and self._prospects.accepts_no_loss(sid)
+
+    def _is_replaced(self, replica: Freshness) -> bool:
+        """Returns whether a synchronous job was just deleted, and another job's replica will be used."""
+        if not (replica.session and replica.neglect is Neglect.REMOVING):
+            return False
+        return any(each.usable and not each.neglect for each in self._prospects.replicas(replica.vmid))
+
+
+def _of_node(loss: Loss) -> Gap | None:
+    if not loss.resets and all(guest.cause not in ("quorum", "agents") for guest in loss.guests):
+        return None
+    sentences = ["Too few of them run HA's services."] if loss.quorate else []
+    for node, guests in loss.resets:
+        running = f", with its guests {', '.join(map(str, guests))}" if guests else ""
+        sentences.append(f"{node} is reset by its watchdog{running}.")
+    return Gap(Kind.MAJORITY, 0, loss.node, loss.node, " ".join(sentences) or "Its guests stay off.")

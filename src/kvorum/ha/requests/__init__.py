@@ -1,0 +1,1 @@
+"""Passes users' commands for guests to HA, and follows their results."""

@@ -1,0 +1,396 @@
+"""Turns ``qm start``, ``stop``, ``shutdown`` and ``migrate`` into requests to HA, if HA manages the guest.
+
+While HA daemons are running, only HA starts, stops and moves managed guests. If no HA daemon is running, the
+commands act on the guest directly.
+
+The request's task waits for HA. It shows the log of HA's own task, and ends with that task's result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import time
+from collections.abc import Callable, Collection, Mapping
+
+from kvorum.cluster.fencing import Fencing
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.errors import Conflict, Failure, KvorumError
+from kvorum.core.features import DISK_STATES
+from kvorum.core.memo import Memo
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.registry import Registry
+from kvorum.ha.agent import Action
+from kvorum.ha.manager import status_file
+from kvorum.ha.manager.orders import RecoveredOrder, ResourceOrder, render_order
+from kvorum.ha.model import (
+    ManagerStatus,
+    Move,
+    Request,
+    Resource,
+    State,
+    Status,
+    Stop,
+    label_of,
+    names_other_type,
+    sid_in,
+    sid_of,
+    vmid_of,
+)
+from kvorum.ha.requests.followers import Follower, Followers
+from kvorum.ha.requests.moves import ask_to_move, refuse_in_error
+from kvorum.ha.requests.outcome import Progress, is_done
+from kvorum.ha.settings import config
+from kvorum.ha.settings.changes import (
+    COMMANDS,
+    Draft,
+    change,
+    is_arm_pending,
+    queue_order,
+    read_file,
+    read_status,
+    require_armed,
+)
+from kvorum.ha.settings.config import RESOURCES, HaFile
+from kvorum.ha.status.overview import shown_state
+from kvorum.ha.status.reports import TTL_S, crm_reports, daemons_run, lrm_reports
+from kvorum.interface import TaskLog, Work
+from kvorum.lifecycle.hooks import running as running_hooks
+from kvorum.store import File, Store
+from kvorum.store.node_versions import node_versions
+
+POLL_S = 0.25
+SHUTDOWN_S = 180
+"""The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
+IDLE_S = 120.0
+"""How long a request's task waits while HA makes no progress."""
+OWN_END_S = 2.0
+"""How long a recovery lets the manager end the state ``error`` itself, as it does after a damaged disk."""
+HOOK_S = 5.0
+"""How long it waits while a hook script that began earlier runs. That script may have made the request."""
+_USERS = (Origin.USER, Origin.BULK)
+_REQUESTS = {
+    Kind.START: ("start", Action.START),
+    Kind.STOP: ("stop", Action.STOP),
+    Kind.SHUTDOWN: ("shutdown", Action.STOP),
+    Kind.MIGRATE: ("migrate", Action.MIGRATE),
+}
+"""The kinds that HA takes over, each with its command and the job that carries it out."""
+
+
+def is_ha_managed(resource: Resource, record: ManagerStatus) -> bool:
+    """Returns whether commands for a guest must go through HA, assuming that the HA daemons are running."""
+    by_hand = record.disarm is not None and not record.disarm.freeze
+    return resource.request is not Request.IGNORED and not by_hand
+
+
+class ManagedGuests(Participant, Fencing):
+    """HA's part in the gate. Each call reads ha/resources.cfg."""
+
+    def __init__(self, store: Store, followers: Followers, runs_here: Callable[[int], bool]) -> None:
+        self._store = store
+        self._followers = followers
+        self._runs_here = runs_here
+        self._resources = Memo(_resources)
+        self._states = GuestStates(store)
+
+    def check(self, operation: Operation) -> None:
+        """Refuse what would take a guest away from HA, or start it without HA."""
+        vmid, kind = operation.vmid, operation.kind
+        concerns_ha = kind in (Kind.DESTROY, Kind.TEMPLATE) or operation.starts_from
+        if not concerns_ha or operation.origin not in _USERS or self._resource(vmid) is None:
+            return
+        sid = self._sid(vmid)
+        label = label_of(sid)
+        if kind is Kind.DESTROY and not operation.purge:
+            raise Conflict(
+                f"{label} is managed by HA. Remove it from HA first (ha-manager remove {sid}), or "
+                "destroy it with --purge."
+            ).because(ErrorCode.HA_MANAGES_GUEST, vmid=vmid)
+        if kind is Kind.TEMPLATE:
+            raise Conflict(
+                f"{label} is managed by HA, so it can't become a template; remove it from HA first "
+                f"(ha-manager remove {sid})"
+            ).because(ErrorCode.HA_MANAGES_GUEST, vmid=vmid)
+        if operation.starts_from and self._record_if_managed(vmid) is not None:
+            raise Conflict(
+                f"snapshot '{operation.starts_from}' includes memory, so a rollback would start VM {vmid}, "
+                f"which HA manages; start it first (qm start {vmid}), or set its HA state to 'ignored'"
+            )
+
+    def take_over(self, operation: Operation) -> Work | None:
+        """Returns the task that asks HA to carry out a user's operation, and waits for the result."""
+        vmid, kind = operation.vmid, operation.kind
+        is_for_ha = kind in _REQUESTS or kind is Kind.REBOOT
+        if not is_for_ha or operation.origin not in _USERS or operation.without_quorum:
+            return None
+        if (record := self._record_if_managed(vmid)) is None:
+            return None
+        sid = self._sid(vmid)
+        status, label = record.resources.get(sid), label_of(sid)
+        if kind is Kind.REBOOT:
+            self._check_restarts(sid, status)
+            return None  # the guest shuts down as usual, and HA takes over the start that follows
+        command, action = _REQUESTS[kind]
+        if kind is not Kind.START:  # a start needs no check, because it is kept until HA is armed
+            require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} {label}")
+        if kind in (Kind.START, Kind.MIGRATE):
+            refuse_in_error(sid, record)
+
+        async def run(log: TaskLog) -> None:
+            log.line(f"Requesting HA {command} for {label}")
+            with self._followers.follow(sid, log) as follower:
+                order = await self._submit_request(operation, log)
+                await self._wait(follower, action, operation, order)
+
+        return Work(f"ha{command}", str(vmid), run)
+
+    def describe(self, vmid: int) -> dict[str, object]:
+        """Returns the field ``ha`` of a guest's status."""
+        state = self._states.of(self._sid(vmid))
+        return {"ha": {"managed": 0} if state is None else {"managed": 1, "state": state}}
+
+    def max_replica_age(self, vmid: int) -> int | None:
+        """Returns how many seconds of writes a guest may lose by a start from a replica; ``None`` for any."""
+        return resource.max_replica_age if (resource := self._resource(vmid)) is not None else None
+
+    async def end_error(self, vmid: int, who: str) -> None:
+        """End the state ``error`` of a guest that has got other disks. Raises ``KvorumError``.
+
+        Kvorum 0.4 does not know the order. Beside it, the administrator has to disable the resource.
+        """
+        store, sid = self._store, self._sid(vmid)
+
+        def is_in_error() -> bool:
+            record = self._record_if_managed(vmid)
+            status = record.resources.get(sid) if record is not None and record.disarm is None else None
+            return status is not None and status.state is State.ERROR
+
+        async def has_ended(within_s: float) -> bool:
+            deadline = time.monotonic() + within_s
+            while is_in_error() and time.monotonic() < deadline:  # noqa: ASYNC110
+                await asyncio.sleep(POLL_S)
+            return not is_in_error()
+
+        if not await has_ended(OWN_END_S) and node_versions(store).all_have(DISK_STATES):
+            await queue_order(store, RecoveredOrder(sid), who=who)
+            await has_ended(TTL_S)
+
+    def armed(self) -> bool:
+        """Returns whether HA has resources and is switched on (armed).
+
+        HA also counts as armed while it is being switched on or off, and when the HA manager's status can't
+        be read.
+        """
+        if not read_file(self._store, RESOURCES).file.sections:
+            return False
+        try:
+            disarm = read_status(self._store).disarm
+        except KvorumError:
+            return True
+        return disarm is None or not disarm.complete or is_arm_pending(self._store)
+
+    async def starts_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
+        """Returns the guests in ``vmids`` that this node must not start at boot, because HA manages them.
+
+        These are the guests that appear both in ha/resources.cfg and in the HA manager's status. HA may be
+        about to start them on another node.
+
+        The result is empty if no HA daemon runs in the cluster. To find out, this method waits up to
+        ``TTL_S`` seconds for a report from an HA daemon. After a boot, reports take a while to arrive.
+        """
+        try:
+            statuses = read_status(self._store).resources
+        except KvorumError:
+            return frozenset()
+        resources = self._resources.of(self._store.read(RESOURCES))
+        guests, sids = self._store.guests(), statuses.keys() & resources.keys()
+        managed = frozenset(vmid for vmid in vmids if sid_in(guests, vmid) in sids)
+        for _ in range(round(TTL_S / POLL_S) if managed else 0):
+            if daemons_run(self._store):
+                return managed
+            await asyncio.sleep(POLL_S)  # poll, because the store has no event for new reports
+        return frozenset()
+
+    def _sid(self, vmid: int) -> str:
+        return sid_of(vmid, Registry(self._store).type_of(vmid))
+
+    def _resource(self, vmid: int) -> Resource | None:
+        resources = self._resources.of(self._store.read(RESOURCES))
+        return resources.get(self._sid(vmid)) if resources else None
+
+    def _record_if_managed(self, vmid: int) -> ManagerStatus | None:
+        """Returns the HA manager's record if commands for the guest must go through HA."""
+        if (resource := self._resource(vmid)) is None or not daemons_run(self._store):
+            return None
+        record = read_status(self._store)
+        return record if is_ha_managed(resource, record) else None
+
+    def _check_restarts(self, sid: str, status: Status | None) -> None:
+        """Raise ``KvorumError`` unless HA would start the running guest again after a shutdown."""
+        require_armed(self._store, f"reboot {label_of(sid)}")
+        is_started = status is not None and status.state is State.STARTED
+        if self._runs_here(vmid_of(sid)) and not (
+            is_started and self._store.node in lrm_reports(self._store)
+        ):
+            raise Conflict(
+                f"Can't reboot {label_of(sid)} now, because HA would not start it; see 'ha-manager status'."
+            )
+
+    async def _submit_request(self, operation: Operation, log: TaskLog) -> ResourceOrder | None:
+        """Pass a request to the HA manager. Returns its order, or ``None`` for a start, which needs none."""
+        store, sid, who = self._store, self._sid(operation.vmid), operation.who
+        if operation.kind is Kind.START:
+
+            def edit(files: Draft) -> None:
+                files.resources = files.resources.changed(sid, {"state": str(Request.STARTED)})
+
+            if not operation.ends_reboot:  # a reboot must not undo a stop that was ordered meanwhile
+                await change(store, edit, who=who)
+            return None
+        if operation.kind is Kind.MIGRATE:
+            order = Move(State.MIGRATE, operation.target)
+            move = await ask_to_move(store, sid, order, who=who)
+            if move.blocking:
+                raise KvorumError(move.refusal).because(
+                    ErrorCode.HA_CANNOT_MOVE, vmid=operation.vmid, node=operation.target
+                )
+            for partner in move.companions:
+                log.line(f"{partner} moves to {operation.target} too, because a rule keeps them together.")
+            if move.caution:
+                log.line(f"WARN: {move.caution}")
+            return ResourceOrder(sid, order)
+        timeout = SHUTDOWN_S if operation.timeout is None else int(operation.timeout)
+        stop = ResourceOrder(sid, Stop(0 if operation.kind is Kind.STOP else timeout))
+        await queue_order(store, stop, who=who)
+        return stop
+
+    async def _wait(
+        self, follower: Follower, action: Action, operation: Operation, order: ResourceOrder | None
+    ) -> None:
+        """Wait until HA has carried out a request. Raises ``KvorumError`` if HA fails or is stuck."""
+
+        async def watch() -> None:
+            async for _ in self._store.watch("ha"):
+                follower.changed.set()
+
+        before, since, label = None, time.monotonic(), label_of(follower.sid)
+        earlier_hooks, hook_deadline = running_hooks(operation.vmid), since + HOOK_S
+        async with cancelled_on_exit(asyncio.create_task(watch())):
+            while True:
+                follower.changed.clear()
+                record = read_status(self._store)
+                progress = self._progress(follower, record, order)
+                if is_done(action, operation.target, progress):
+                    break
+                if record.disarm is not None and action is Action.START and not is_arm_pending(self._store):
+                    text = f"HA is disarmed, so {label} starts only when HA is armed"
+                    follower.log.warn(
+                        CodedWarning(text, ErrorCode.HA_STARTS_WHEN_ARMED.cause(vmid=operation.vmid))
+                    )
+                    return
+                if earlier_hooks & running_hooks(operation.vmid) and time.monotonic() > hook_deadline:
+                    follower.log.warn("HA carries out the request after the guest's hookscript has ended")
+                    return
+                if progress.is_working or progress != before:
+                    before, since = progress, time.monotonic()
+                elif time.monotonic() - since > IDLE_S + (operation.timeout or 0):
+                    raise self._no_progress(follower.sid)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(1.0):  # no event signals that a guest has started
+                        await follower.changed.wait()
+        if action is Action.START and progress.status and progress.status.node != self._store.node:
+            follower.log.line(f"HA has started {label} on node '{progress.status.node}'")
+
+    def _progress(self, follower: Follower, record: ManagerStatus, order: ResourceOrder | None) -> Progress:
+        store, sid = self._store, follower.sid
+        resource, status = self._resource(vmid_of(sid)), record.resources.get(sid)
+        queue, report = store.read(COMMANDS), lrm_reports(store).get(status.node) if status else None
+        return Progress(
+            sid,
+            store.node,
+            resource.request
+            if resource and daemons_run(store) and is_ha_managed(resource, record)
+            else Request.IGNORED,
+            status,
+            is_queued=order is not None
+            and queue is not None
+            and render_order(order) in queue.text.splitlines(),
+            runs_here=self._runs_here(vmid_of(sid)),
+            is_working=self._followers.is_working(sid),
+            ended=tuple(follower.ended),
+            reported=report.failed.get(sid) if report else None,
+            is_node_online=status is None or store.membership.is_online(status.node),
+        )
+
+    def _no_progress(self, sid: str) -> KvorumError:
+        waits = [report.waiting[sid] for report in crm_reports(self._store).values() if sid in report.waiting]
+        reason = waits[0].sentence if waits else "See 'ha-manager status'."
+        return KvorumError(
+            f"HA has not carried out the request for {sid} yet, but may still do so. {reason}"
+        ).meaning(Failure.TRY_AGAIN)
+
+
+def _resources(file: File | None) -> dict[str, Resource]:
+    return dict(config.resources(HaFile.parse(RESOURCES, file.text if file is not None else "")).entries)
+
+
+class GuestStates:
+    """Provides each guest's HA state, such as ``started``. The states are cached until an HA file changes."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._by_sid = Memo(_states)
+        self._by_vmid = Memo(self._of_guests)
+        self._recovered = Memo(_recovered)
+        self._maintenance = Memo(_maintenance)
+
+    def all(self) -> Mapping[int, str]:
+        """Returns the states of the guests that HA manages, by their ids."""
+        return self._by_vmid.of(self._store.version)
+
+    def recovered(self) -> Mapping[int, str]:
+        """Maps each guest that HA has just recovered to its failed node (``Status.recovered_from``)."""
+        return self._recovered.of(self._store.read(status_file.FILE))
+
+    def in_maintenance(self) -> frozenset[str]:
+        """Returns the nodes that an administrator has put into maintenance. Without HA, there are none."""
+        nodes = self._maintenance.of(self._store.read(status_file.FILE))
+        return nodes if nodes and daemons_run(self._store) else frozenset()
+
+    def of(self, sid: str) -> str | None:
+        """Returns the state of a resource, or ``None`` if HA does not have it."""
+        return self._states().get(sid)
+
+    def _states(self) -> Mapping[str, str]:
+        return self._by_sid.of((self._store.read(RESOURCES), self._store.read(status_file.FILE)))
+
+    def _of_guests(self, version: int) -> dict[int, str]:
+        states = self._states()
+        guests = self._store.guests() if states else {}
+        return {vmid_of(sid): state for sid, state in states.items() if not names_other_type(guests, sid)}
+
+
+@functools.lru_cache(maxsize=1)
+def _parsed(text: str) -> ManagerStatus:
+    try:
+        return status_file.parse_status(text)
+    except ValueError:
+        return ManagerStatus()  # the HA status API reports this error
+
+
+def _maintenance(record: File | None) -> frozenset[str]:
+    return _parsed(record.text if record is not None else "").maintenance
+
+
+def _recovered(record: File | None) -> dict[int, str]:
+    statuses = _parsed(record.text if record is not None else "").resources
+    return {vmid_of(sid): status.recovered_from for sid, status in statuses.items() if status.recovered_from}
+
+
+def _states(files: tuple[File | None, File | None]) -> dict[str, str]:
+    configured, record = files
+    statuses = _parsed(record.text if record is not None else "").resources
+    return {sid: shown_state(resource, statuses.get(sid)) for sid, resource in _resources(configured).items()}

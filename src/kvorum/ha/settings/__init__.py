@@ -1,0 +1,1 @@
+"""Reads, checks and edits the files of HA that administrators write."""

@@ -1,0 +1,1 @@
+"""Reports what HA does and has done."""

@@ -1,0 +1,142 @@
+"""Sends notifications about fenced nodes, recovered guests, and guests in HA's ``error`` state."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from kvorum.core.memo import Memo
+from kvorum.guests.status.labels import configured_labels
+from kvorum.ha.manager.status_file import FILE, parse_status
+from kvorum.ha.model import MOVING, ManagerStatus, NodeState, State, Status, label_of, vmid_of
+from kvorum.notifications import Event
+from kvorum.notifications.conditions import Conditions
+from kvorum.replication.copies import failover
+from kvorum.store import File, Store
+
+GATHER_S = 60.0
+"""How long the message about a node's recovered guests waits for those that are still starting."""
+BLIND_S = 120.0
+"""After a longer pause between two looks, another node has been the one that reports."""
+_COMING = frozenset({State.STARTED, State.REQUEST_START, State.REQUEST_START_BALANCE, *MOVING})
+"""The states of a guest that runs, or is about to."""
+
+
+def register(conditions: Conditions, store: Store) -> None:
+    """Register the conditions ``fencing``, ``ha-recovered`` and ``ha-error``."""
+    parsed, recoveries = Memo(_parse), _Recoveries(store)
+
+    async def fenced(reported: Collection[str], now: float) -> Collection[str]:
+        if (status := parsed.of(store.read(FILE))) is None:
+            return reported
+        return {node for node, state in status.nodes.items() if state == NodeState.FENCE}
+
+    async def recovered(reported: Collection[str], now: float) -> Collection[str]:
+        status = parsed.of(store.read(FILE))
+        return reported if status is None else recoveries.look(status, set(reported), now)
+
+    async def failed(reported: Collection[str], now: float) -> Collection[str]:
+        if (status := parsed.of(store.read(FILE))) is None:
+            return reported
+        return {sid for sid, resource in status.resources.items() if resource.state == State.ERROR}
+
+    def node_of(sid: str) -> str:
+        status = parsed.of(store.read(FILE))
+        return status.resources[sid].node if status is not None and sid in status.resources else ""
+
+    conditions.add("fencing", fenced, _fencing_event, node_of=lambda node: node)
+    conditions.add("ha-recovered", recovered, recoveries.event, node_of=lambda key: key.partition(" ")[0])
+    conditions.add("ha-error", failed, lambda sids: _error_event(sids, node_of(sids[0])), node_of=node_of)
+
+
+@dataclass(slots=True)
+class _Recovery:
+    """A guest that HA has taken from ``source``, and that is not reported yet."""
+
+    sid: str
+    source: str
+    node: str = ""
+    lost_s: int | None = None
+    """``None`` if the guest has kept its disks."""
+    runs_since: float | None = None
+
+
+class _Recoveries:
+    """Follows each recovered guest until it runs. A key is the failed node and the resource: ``n2 vm:100``.
+
+    HA's records forget a recovery when the failed node is back, which may be before the guest runs.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._awaited: dict[str, _Recovery] = {}
+        self._last_look = 0.0
+
+    def look(self, record: ManagerStatus, reported: set[str], now: float) -> set[str]:
+        """Returns the keys that count as reported from now on."""
+        statuses = record.resources
+        sources = [(status.recovered_from, sid) for sid, status in statuses.items() if status.recovered_from]
+        # After the failure of a disk, the node is there all the time.
+        damaged = {each.vmid: each.source for each in failover.completed(self._store) if each.damaged}
+        sources += [(damaged[vmid_of(sid)], sid) for sid in statuses if vmid_of(sid) in damaged]
+        recorded = {f"{source} {sid}": _Recovery(sid, source) for source, sid in sources}
+        remembered = self._awaited if abs(now - self._last_look) <= BLIND_S else {}
+        self._last_look, self._awaited = now, {}
+        for key, each in (recorded | remembered).items():
+            if key not in reported and (status := statuses.get(each.sid)) and status.state in _COMING:
+                self._update(each, status, now)
+                self._awaited[key] = each
+        since = {key: each.runs_since for key, each in self._awaited.items() if each.runs_since is not None}
+        delayed = {each.source for key, each in self._awaited.items() if key not in since}
+        delayed -= {self._awaited[key].source for key, time in since.items() if abs(now - time) >= GATHER_S}
+        due = {key for key in since if self._awaited[key].source not in delayed}
+        return due | (reported & recorded.keys())
+
+    def event(self, keys: Sequence[str]) -> Event:
+        """Returns the event for the new keys of one failed node."""
+        recoveries = sorted((self._awaited[key] for key in keys), key=lambda each: vmid_of(each.sid))
+        source, guests = recoveries[0].source, [self._row(each) for each in recoveries]
+        data = {"failed-node": source, "count": len(guests), "guests": guests}
+        return Event("ha-recovered", "warning", {"hostname": source}, data)
+
+    def _update(self, recovery: _Recovery, status: Status, now: float) -> None:
+        recovery.node = status.node
+        if not status.running:
+            recovery.runs_since = None
+        elif recovery.runs_since is None:
+            recovery.runs_since = now
+        record = failover.read(self._store, vmid_of(recovery.sid))
+        if record is not None and (record.source, record.target) == (recovery.source, status.node):
+            recovery.lost_s = record.lost_whole_s
+        elif status.node == recovery.source and not status.running:  # the failover was undone
+            recovery.lost_s = None
+
+    def _row(self, recovery: _Recovery) -> dict[str, object]:
+        vmid, label = vmid_of(recovery.sid), label_of(recovery.sid)
+        name, _ = configured_labels(self._store, recovery.node, vmid)
+        return {
+            "vmid": vmid,
+            "guest": f"{label} ({name})" if name else label,
+            "node": recovery.node,
+            "from-replica": recovery.lost_s is not None,
+            "lost": recovery.lost_s or 0,
+        }
+
+
+def _fencing_event(nodes: Sequence[str]) -> Event:
+    names = ", ".join(nodes)
+    return Event("fencing", "error", {"hostname": nodes[0]}, {"node": names, "failed-node": names})
+
+
+def _error_event(sids: Sequence[str], node: str) -> Event:
+    vmids = ", ".join(sid.partition(":")[2] for sid in sids)
+    data = {"vmid": vmids, "guest": ", ".join(map(label_of, sids)), "node": node}
+    return Event("ha-error", "error", {"hostname": node}, data)
+
+
+def _parse(file: File | None) -> ManagerStatus | None:
+    """Returns the manager's record, or ``None`` if it is invalid."""
+    try:
+        return parse_status(file.text if file is not None else "")
+    except ValueError:
+        return None

@@ -1,0 +1,185 @@
+"""Finds HA's entries for the list of problems: guests, and this node's watchdogs and fence agents."""
+
+from __future__ import annotations
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.ha.daemons import fence_agents, late_resets
+from kvorum.ha.fencing.fence_devices import FenceDevice, is_secret
+from kvorum.ha.fencing.timing import Timing
+from kvorum.ha.manager.waits import Cause, Wait
+from kvorum.ha.model import Request, State, Status, label_of, type_of, vmid_of
+from kvorum.ha.outlook.protection import Gap, Gaps, Kind
+from kvorum.ha.settings.changes import read_file, read_status
+from kvorum.ha.settings.config import FENCING, RESOURCES, fence_devices, resources
+from kvorum.ha.status.reports import crm_reports, lrm_reports
+from kvorum.store import Store
+
+WATCHDOG_REMEDY = "Let the kernel load the module softdog ('modprobe softdog'), and leave its device to HA."
+
+
+async def guest_problems(store: Store, gaps: Gaps) -> list[Problem]:
+    """Returns the guests that HA can't run now, and the gaps in its protection.
+
+    A node reports its own guests. All nodes report the guests of offline nodes, and the gaps of nodes.
+    """
+    elsewhere = set(store.membership.online) - {store.node}
+    waits = {sid: wait for report in crm_reports(store).values() for sid, wait in report.waiting.items()}
+    started = {
+        sid
+        for sid, each in resources(read_file(store, RESOURCES)).entries.items()
+        if each.request is Request.STARTED
+    }
+    problems = [
+        problem
+        for sid, status in read_status(store).resources.items()
+        if status.node not in elsewhere
+        and (problem := _not_running(sid, status, waits.get(sid), shall_run=sid in started))
+    ]
+    return problems + [
+        _of_gap(gap) for gap in gaps.find() if gap.is_started and (gap.node == store.node or not gap.vmid)
+    ]
+
+
+def _not_running(sid: str, status: Status, wait: Wait | None, *, shall_run: bool) -> Problem | None:
+    vmid, label, noun = vmid_of(sid), label_of(sid), type_of(sid).noun
+    if status.state is State.ERROR:
+        reason = status.error.rstrip(".") or f"see the {noun}'s tasks"
+        if wait is not None and wait.cause == Cause.DAMAGED:
+            message = f"{label} is unavailable, because HA can't recover it from node {status.node}."
+            reason = f"{wait.sentence} The last error was: {reason}."
+            values: dict[str, str | int] = {"vmid": vmid, "node": status.node, "reason": reason}
+            return Problem("ha-waiting", Severity.ERROR, Object.guest(vmid), message, reason, values)
+        return Problem(
+            "ha-error",
+            Severity.ERROR,
+            Object.guest(vmid),
+            f"HA has given up on {label} after an error: {reason}.",
+            f"Mend the cause. Then run 'ha-manager set {sid} --state disabled', and start the {noun} again.",
+            {"vmid": vmid, "reason": reason},
+        )
+    if wait is not None and wait.cause == Cause.TOO_OLD and not shall_run:
+        return None
+    needs_confirmation = wait is not None and wait.cause in (Cause.UNPROTECTED, Cause.FENCE_AGENT)
+    if status.state is not State.RECOVERY and not needs_confirmation:
+        return None
+    reason = wait.sentence if wait is not None else "See 'ha-manager status'."
+    cause = {"cause": str(wait.cause)} if wait is not None else {}
+    return Problem(
+        "ha-waiting",
+        Severity.ERROR,
+        Object.guest(vmid),
+        f"{label} is unavailable, because HA can't recover it from node {status.node}.",
+        reason,
+        {"vmid": vmid, "node": status.node, "reason": reason, **cause},
+    )
+
+
+def _of_gap(gap: Gap) -> Problem:
+    vmid, node, guest = gap.vmid, gap.node, Object.guest(gap.vmid)
+    label, noun = gap.type.label(vmid), gap.type.noun
+    values: dict[str, str | int] = {"vmid": vmid, "node": node, "reason": gap.reason}
+    match gap.kind:
+        case Kind.MAJORITY:
+            message = f"If node {node} fails, the other nodes have no majority, and HA can't start guests."
+            remedy = f"{gap.reason} Bring back the missing nodes, HA services or QDevice, or add a QDevice."
+            values = {"node": node, "reason": gap.reason}
+            return Problem("ha-no-majority", Severity.WARNING, Object.cluster(), message, remedy, values)
+        case Kind.IMMOVABLE:
+            message = f"{label} can't migrate, so a maintenance does not move it off node {node}."
+            return Problem("ha-immovable", Severity.NOTICE, guest, message, gap.reason, values)
+        case Kind.NEGLECTED:
+            message = f"If node {node} fails, {label} starts from a replica that no job keeps fresh."
+            remedy = f"{gap.reason} Enable or create a replication job for the {noun}."
+            return Problem("ha-old-replica", Severity.WARNING, guest, message, remedy, values)
+        case Kind.NO_ROOM:
+            message = f"If node {node} fails, no other node has enough free memory for {label}."
+            remedy = f"Free memory on another node, or relax the {noun}'s rules."
+            return Problem(
+                "ha-no-room", Severity.WARNING, guest, message, remedy, {"vmid": vmid, "node": node}
+            )
+        case _:
+            message = f"If node {node} fails, HA can't start {label} on another node."
+            values["cause"] = str(gap.cause)
+            return Problem("ha-unprotected", Severity.WARNING, guest, message, gap.reason, values)
+
+
+async def watchdog_problems(store: Store) -> list[Problem]:
+    """Returns the problems of this node's watchdogs. There are none unless pve-ha-lrm runs here."""
+    node = store.node
+    if (report := lrm_reports(store).get(node)) is None:
+        return []
+    if reason := report.watchdog.problem:
+        is_needed = bool(read_file(store, RESOURCES).file.sections)
+        return [
+            Problem(
+                "no-watchdog",
+                Severity.ERROR if is_needed else Severity.WARNING,
+                Object.node(node),
+                f"Node {node} can't arm a watchdog, so it can't run guests under HA.",
+                f"{reason} {WATCHDOG_REMEDY}",
+                {"node": node, "reason": reason},
+            )
+        ]
+    if (late := late_resets.read(store, [node]).get(node)) is None:
+        return []
+    seconds = round(Timing().wait_for(late.reset_s))
+    return [
+        Problem(
+            "slow-watchdog",
+            Severity.NOTICE,
+            Object.node(node),
+            f"If node {node} fails, HA waits {seconds} s before it starts the node's guests elsewhere.",
+            f"{late.reason} {WATCHDOG_REMEDY}",
+            {"node": node, "seconds": seconds, "reason": late.reason},
+        )
+    ]
+
+
+async def fence_problems(store: Store) -> list[Problem]:
+    """Returns the problems of the fence devices. Any node may have to switch any other node off."""
+    problems = []
+    for device in fence_devices(read_file(store, FENCING)).entries.values():
+        if names := ", ".join(filter(is_secret, device.options)):
+            problems.append(
+                Problem(
+                    "fence-secret-readable",
+                    Severity.WARNING,
+                    Object.cluster(),
+                    f"The fence device {device.id} has a secret in /etc/pve/ha/fence.cfg: {names}.",
+                    f"Move it to where only root can read it: ha-manager fence-set {device.id}",
+                    {"device": device.id, "options": names},
+                )
+            )
+        if device.node != store.node:
+            problems += await _agent_problems(store.node, device)
+    return problems
+
+
+async def _agent_problems(node: str, device: FenceDevice) -> list[Problem]:
+    values: dict[str, str | int] = {"node": node, "agent": device.agent, "fenced": device.node}
+    try:
+        await fence_agents.check_power_switch(device.agent, device.options)
+    except fence_agents.MissingAgent:
+        return [
+            Problem(
+                "fence-agent-missing",
+                Severity.WARNING,
+                Object.node(node),
+                f"Node {node} lacks the fence agent {device.agent}, so it can't switch {device.node} off.",
+                f"Run on {node}: apt install fence-agents",
+                values,
+            )
+        ]
+    except KvorumError as error:
+        return [
+            Problem(
+                "fence-agent-unusable",
+                Severity.WARNING,
+                Object.node(node),
+                f"Node {node} can't switch {device.node} off with the fence agent {device.agent}.",
+                str(error),
+                {**values, "reason": str(error)},
+            )
+        ]
+    return []

@@ -1,0 +1,227 @@
+"""Runs containers for the ``GuestManager``: starts them, finds them again, and reports their status."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import time
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, cast
+
+import msgspec
+
+from kvorum.container.lxc import files as lxc_files
+from kvorum.container.lxc import host, limits, raw_lines
+from kvorum.container.lxc.files import Files
+from kvorum.container.lxc.unit import Unit
+from kvorum.container.running import RunningContainer
+from kvorum.container.volumes import ContainerVolumes, Mounted
+from kvorum.container.volumes.attachment import Attachment
+from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
+from kvorum.core.lxc_commands import LXC_FOLDER
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.registry import wrong_type
+from kvorum.guests.running import LogLine, Runner
+from kvorum.guests.status.crashes import Crash
+from kvorum.guests.status.statistics import GuestRecord
+from kvorum.lifecycle import disk_faults, next_start
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.start_turns import turn
+from kvorum.qemu.disk_host import DiskHost
+
+if TYPE_CHECKING:
+    from kvorum.systemd import Systemd
+
+log = logging.getLogger(__name__)
+
+
+class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
+    """A container is running from the moment its volumes are mounted until they are released."""
+
+    def __init__(
+        self, manager: GuestManager, volumes: ContainerVolumes, systemd: Systemd | None, report: LogLine
+    ) -> None:
+        """Without ``systemd``, no container can start. ``report`` writes an error to the cluster's log."""
+        self._manager = manager
+        self._volumes = volumes
+        self._systemd = systemd
+        self._report = report
+        self._node_cpus = os.cpu_count() or 1
+        self._debugged: set[int] = set()
+
+    @property
+    def volumes(self) -> ContainerVolumes:
+        """The volumes of this node's containers."""
+        return self._volumes
+
+    def require(self, vmid: int) -> RunningContainer:
+        """Returns a running container. Raises ``GuestError`` if it is not running, or is a VM."""
+        guest = self._manager.require_running(vmid)
+        if not isinstance(guest, RunningContainer):
+            raise wrong_type(vmid, guest.config.type)
+        return guest
+
+    async def change(self, vmid: int, key: str, value: str | None, log_line: LogLine) -> bool:
+        """See ``RunningContainer.change``. The caller holds the guest's gate."""
+        return await self.require(vmid).change(key, value, log_line)
+
+    def unenforced_warning(self, config: ContainerConfig) -> str:
+        """Returns a sentence that names the container's limits which this node can't enforce, or ""."""
+        return limits.unenforced_warning(config, host.read_node()) if self._systemd else ""
+
+    @contextlib.contextmanager
+    def debugging(self, vmid: int) -> Iterator[None]:
+        """Let a start within the block copy LXC's log into the task's."""
+        self._debugged.add(vmid)
+        try:
+            yield
+        finally:
+            self._debugged.discard(vmid)
+
+    async def attach(self) -> list[RunningContainer]:
+        if self._systemd is None:
+            return []
+        vmids = lxc_files.vmids_in(lxc_files.RUN_FOLDER)
+        for vmid in set(lxc_files.vmids_in(LXC_FOLDER)) - set(vmids):
+            Files(vmid).remove()  # it ran when the node lost its power
+        guests = []
+        for vmid in vmids:
+            file = GuestType.CONTAINER.config_path(self._manager.store.node, vmid)
+            config = ContainerConfig.parse(vmid, lxc_files.read(Files(vmid).settings), file)
+            guests.append(guest := self._container(config, await self._volumes.find(vmid)))
+            guest.attach()
+            log.info("CT %d: found %s", vmid, f"{guest.status}, pid {guest.pid}" if guest.pid else "ended")
+        return guests
+
+    def _container(self, config: ContainerConfig, mounted: Mapping[str, Mounted]) -> RunningContainer:
+        assert self._systemd is not None
+        files = Files(config.vmid)
+        unit = Unit(self._systemd, files)
+        check_own = partial(self._check_own, config.vmid)
+        card_filter = self._manager.starter.card_filter
+        return RunningContainer(
+            config, files, unit, self._volumes, mounted, self._taken_processors, check_own, card_filter
+        )
+
+    async def _check_own(self, vmid: int) -> None:
+        manager = self._manager
+        await manager.store.transact((), who="root@pam")  # needs quorum, and waits for all earlier changes
+        manager.registry.file(vmid, GuestType.CONTAINER)
+        await manager.check_not_elsewhere(vmid)
+
+    def _taken_processors(self) -> list[int]:
+        guests = cast("list[RunningContainer]", self._manager.all_running(GuestType.CONTAINER))
+        return [processor for guest in guests for processor in guest.processors]
+
+    async def wake(self, config: ContainerConfig, log_line: LogLine) -> bool:
+        return False
+
+    async def prepare(self, config: ContainerConfig, log_line: LogLine) -> ContainerConfig:
+        raw_lines.translated(config.applied())
+        if self._systemd is None:
+            raise GuestError(
+                f"{config.label} can't start: containers need root and systemd, which this daemon lacks; "
+                "install Kvorum's package on a server"
+            ).meaning(Failure.NEVER)
+        if (files := Files(config.vmid)).is_foreign():
+            raise GuestError(
+                f"{config.label} can't start: '{files.config.parent}' has an LXC container that is not "
+                "Kvorum's; rename that folder"
+            )
+        return await next_start.applied(self._manager.registry, self._manager.storages, config, log_line)
+
+    async def _mount(self, config: ContainerConfig, log_line: LogLine) -> Mapping[str, Mounted]:
+        manager = self._manager
+        await manager.check_not_elsewhere(config.vmid)
+        async with contextlib.AsyncExitStack() as stack:
+            # HA fails a damaged guest over without fencing, so nothing may still use its volumes here.
+            if self._volumes.attachment(config.vmid) is None:
+                await stack.enter_async_context(disk_faults.explaining(manager.gate, manager.starter, config))
+            await stack.enter_async_context(turn(manager.store, manager.storages, config))
+            return await self._volumes.attach(config, log_line)
+
+    async def launch(self, config: ContainerConfig, log_line: LogLine) -> RunningContainer:
+        files, mounted = Files(config.vmid), await self._mount(config, log_line)
+        try:
+            files.write(files.settings, config.document.render())
+        except KvorumError:
+            await self._volumes.release(config.vmid)
+            files.remove()
+            raise
+        return self._container(config, mounted)
+
+    async def boot(self, guest: RunningContainer, paused: bool, log_line: LogLine) -> None:
+        try:
+            await guest.boot(log_line)
+        finally:
+            if guest.vmid in self._debugged or guest.config.flag("debug"):
+                for line in guest.lxc_log.splitlines():
+                    log_line(line)
+        if paused:
+            await guest.pause()
+        self._manager.notify_change()
+        log_line(f"CT {guest.vmid} started" + (f" (pid {guest.pid})" if guest.pid else ", and has ended"))
+
+    async def shut_down(self, guest: RunningContainer, timeout_s: float) -> bool:
+        return await guest.shut_down(timeout_s)
+
+    async def resume(self, guest: RunningContainer) -> None:
+        await guest.resume()
+
+    async def until_ended(self, guest: RunningContainer) -> Crash | None:
+        crash = await guest.until_ended(self._report)
+        if not crash:
+            log.info("CT %d: ended: %s", guest.vmid, guest.end_reason or "shut down")
+        return crash
+
+    async def release(self, guest: RunningContainer) -> str:
+        return await guest.release()
+
+    def in_use(self) -> Collection[int]:
+        return self._volumes.attachments().keys()
+
+    def measure(self, guests: Sequence[RunningContainer]) -> None:
+        for guest in guests:
+            if guest.pid:
+                guest.meter.measure()
+
+    def record(self, guest: RunningContainer, stopped: GuestRecord) -> GuestRecord:
+        figures, cpus = guest.meter.figures, min(stopped.cpus or self._node_cpus, self._node_cpus)
+        disk, maxdisk = figures.disk or (0, stopped.maxdisk)
+        return msgspec.structs.replace(
+            stopped,
+            status="running",
+            qmpstatus=guest.status,
+            cpus=cpus,
+            cpu=min(1.0, guest.meter.cores / cpus),
+            mem=figures.memory,
+            swap=figures.swap,
+            disk=disk,
+            maxdisk=maxdisk,
+            diskread=figures.read,
+            diskwrite=figures.written,
+            netin=figures.net.received,
+            netout=figures.net.sent,
+            uptime=max(0, int(time.time() - guest.running_since)),
+            pid=guest.pid,
+        )
+
+
+def volumes_of(manager: GuestManager) -> ContainerVolumes:
+    """Returns the volumes of a node's containers."""
+    return cast("ContainerRunner", manager.runner(GuestType.CONTAINER)).volumes
+
+
+def attachment_of(manager: GuestManager, vmid: int) -> Attachment | None:
+    """Returns the volumes with which a container runs; ``None`` for a stopped one, and for a VM."""
+    return volumes_of(manager).in_use(vmid) if manager.type_of(vmid) is GuestType.CONTAINER else None
+
+
+async def disk_host(manager: GuestManager, vmid: int) -> DiskHost | None:
+    """Returns the QEMU that has a running guest's disks open, if there is one. Raises ``GuestError``."""
+    attachment = attachment_of(manager, vmid)
+    return manager.vm(vmid) if attachment is None else await attachment.host()

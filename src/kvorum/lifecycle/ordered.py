@@ -1,0 +1,150 @@
+"""Starts and shuts down several guests of a node.
+
+Their ``startup`` settings give the order and the delays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestLocked
+from kvorum.core.guest_types import GuestType
+from kvorum.guests.config.values import Startup
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.interface import TaskLog
+from kvorum.lifecycle import power
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.start_order import Group, backwards, groups
+
+WORKERS = 4
+"""The default number of guests that are started or shut down at the same time."""
+SHUTDOWN_TIMEOUT_S = 180
+"""The time limit for a guest's shutdown, if its ``startup`` setting has no ``down`` value."""
+GuestAction = Callable[[int, TaskLog], Awaitable[None]]
+Label = Callable[[int], str]
+"""Returns a guest's name in messages."""
+
+
+async def start_in_order(
+    manager: GuestManager,
+    vmids: Iterable[int],
+    origin: Origin,
+    who: str,
+    log: TaskLog,
+    workers: int = WORKERS,
+) -> None:
+    """Start guests. Skips those that are running, and those that have moved to another node meanwhile."""
+
+    async def start(vmid: int, log: TaskLog) -> None:
+        owner = manager.registry.owner(vmid)
+        if owner not in (None, manager.store.node):
+            log.line(f"{manager.label(vmid)} is now on node '{owner}'")
+            return
+        if manager.running(vmid) is None:
+            log.line(f"Starting {manager.label(vmid)}")
+        await power.start(manager, vmid, who, log, origin)
+
+    steps = groups({vmid: _startup(manager, vmid) for vmid in vmids})
+    await walk_groups(steps, workers, start, log, manager.label)
+
+
+async def shut_down_in_order(
+    manager: GuestManager,
+    vmids: Iterable[int],
+    origin: Origin,
+    who: str,
+    log: TaskLog,
+    workers: int = WORKERS,
+    *,
+    timeout_s: int = SHUTDOWN_TIMEOUT_S,
+    force: bool = True,
+) -> None:
+    """Shut down guests in reverse start order.
+
+    Each guest's time limit is the ``down`` value in its ``startup`` setting, and defaults to ``timeout_s``.
+    With ``force``, a guest that exceeds its limit is powered off.
+
+    The host's shutdown would end the guests anyway. So with ``Origin.HOST``, the function needs no quorum and
+    ignores locks. It also waits for a guest that is busy with another operation, up to that guest's limit.
+    """
+    host_shutdown = origin is Origin.HOST
+
+    async def shut_down(vmid: int, log: TaskLog) -> None:
+        down_s = _startup(manager, vmid).down_s
+        seconds = timeout_s if down_s is None else down_s
+        log.line(f"Stopping {manager.label(vmid)} (timeout = {seconds:g} seconds)")
+        deadline = time.monotonic() + seconds
+        operation = Operation(
+            Kind.SHUTDOWN, vmid, origin, who=who, timeout=seconds, force=force, without_quorum=host_shutdown
+        )
+        while True:
+            try:
+                await power.submit(manager, operation).run(log)
+                return
+            except GuestLocked as error:
+                if not host_shutdown or time.monotonic() > deadline:
+                    raise
+                log.line(f"{error}")  # no sleep: the attempt has already waited 10 s
+                if manager.running(vmid) is None:
+                    return
+
+    steps = backwards({vmid: _startup(manager, vmid) for vmid in vmids})
+    await walk_groups(steps, workers, shut_down, log, manager.label)
+
+
+async def walk_groups(
+    steps: Sequence[Group], workers: int, action: GuestAction, log: TaskLog, label: Label = GuestType.VM.label
+) -> None:
+    """Run ``action`` for each guest, one group after another."""
+    for number, group in enumerate(steps):
+        await walk(group.vmids, workers, action, log, label)
+        if group.pause_s and number + 1 < len(steps):
+            log.line(f"waiting {group.pause_s} s before the next guests")
+            await asyncio.sleep(group.pause_s)
+
+
+async def walk(
+    vmids: Sequence[int], workers: int, action: GuestAction, log: TaskLog, label: Label = GuestType.VM.label
+) -> None:
+    """Call ``action`` for each guest. At most ``workers`` calls run at once.
+
+    A ``KvorumError`` from one call is logged as a warning. The other calls continue.
+    """
+    slots, done = asyncio.Semaphore(workers), 0
+
+    async def run_action(vmid: int) -> None:
+        nonlocal done
+        async with slots:
+            try:
+                await action(vmid, log)
+            except KvorumError as error:
+                log.warn(f"{label(vmid)}: {error}")
+        done += 1
+        log.progress(done / len(vmids))
+
+    async with asyncio.TaskGroup() as group:
+        for vmid in vmids:
+            group.create_task(run_action(vmid), name=f"guest {vmid}")
+
+
+def starts_at_boot(manager: GuestManager, vmid: int) -> bool:
+    """Returns whether a guest has ``onboot`` and is not a template.
+
+    Also true if the configuration can't be read, so that the attempt to start the guest reports the error.
+    """
+    try:
+        config = manager.registry.config(vmid)
+    except KvorumError:
+        return True
+    return config.flag("onboot") and not config.template
+
+
+def _startup(manager: GuestManager, vmid: int) -> Startup:
+    """Returns a guest's ``startup`` setting, or an empty setting if its configuration can't be read."""
+    try:
+        return manager.registry.config(vmid).startup
+    except KvorumError:
+        return Startup(None, None, None)

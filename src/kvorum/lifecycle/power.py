@@ -1,0 +1,137 @@
+"""Turns a request to start, stop, pause or resume a guest into a task::
+
+    work = power.submit(manager, Operation(Kind.START, vmid, Origin.USER, who=who))
+
+Users, bulk actions, HA and the host's boot all use this function. If HA manages the guest, the task may be a
+request to HA.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+from kvorum.core.errors import Failure
+from kvorum.core.guest_errors import GuestConfigError, WritesLost
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.registry import SUSPENDED
+from kvorum.interface import TaskLog, Work
+from kvorum.lifecycle.manager import GuestManager
+
+_MANY_GUESTS = (Origin.BULK, Origin.HOST)
+"""The origins that skip a guest which is already in the wanted state."""
+
+
+def submit(manager: GuestManager, operation: Operation) -> Work:
+    """Returns the task that carries out the operation. Raises ``KvorumError`` if the operation can't run."""
+    vmid, kind = operation.vmid, operation.kind
+    manager.check_known(vmid)
+    if kind is Kind.RESUME and manager.registry.lock(vmid) == SUSPENDED and manager.running(vmid) is None:
+        work = submit(manager, replace(operation, kind=Kind.START))
+        return replace(work, type="qmresume") if work.type == "qmstart" else work
+    name, action = _ACTIONS[kind]
+
+    async def run(log: TaskLog) -> None:
+        if reason := _reason_to_skip(manager, operation):
+            log.line(reason)
+        else:
+            await action(manager, operation, log)
+
+    work = Work(manager.type_of(vmid).tasks + name, str(vmid), run)
+    if _reason_to_skip(manager, operation):
+        return manager.gate.take_over(operation) or work
+    work = manager.gate.submit(operation, work, lambda: _check(manager, operation))
+    is_asked_for = operation.origin in (Origin.USER, Origin.BULK)
+    return _ending_crash(manager, vmid, work) if kind is Kind.STOP and is_asked_for else work
+
+
+def _ending_crash(manager: GuestManager, vmid: int, stop: Work) -> Work:
+    """After a user's stop, a crashed guest is simply off. That also holds if HA carries the stop out."""
+
+    async def run(log: TaskLog) -> None:
+        await stop.run(log)
+        manager.crashes.end(vmid)
+        manager.notify_change()
+
+    return replace(stop, run=run)
+
+
+async def start(
+    manager: GuestManager, vmid: int, who: str, log: TaskLog, origin: Origin = Origin.USER
+) -> None:
+    """Start a guest as the last step of another task, such as a restore. Raises ``KvorumError``."""
+    await submit(manager, Operation(Kind.START, vmid, origin, who=who)).run(log)
+
+
+def _reason_to_skip(manager: GuestManager, operation: Operation) -> str:
+    vmid, runs = operation.vmid, manager.running(operation.vmid) is not None
+    if operation.origin not in _MANY_GUESTS or runs != (operation.kind is Kind.START):
+        return ""
+    return f"{manager.label(vmid)} is {'already' if runs else 'not'} running"
+
+
+def _check(manager: GuestManager, operation: Operation) -> None:
+    vmid = operation.vmid
+    if operation.kind is Kind.STOP:
+        return
+    if operation.kind is not Kind.START:
+        manager.require_running(vmid)
+        return
+    manager.check_off(vmid)
+    config = manager.registry.config(vmid)
+    if config.template:
+        error = GuestConfigError(f"{config.label} is a template; clone it and start the clone")
+        raise error.meaning(Failure.NEVER)
+    config.applied().check_complete()
+
+
+async def _start(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.gate.before_start(op, log)
+    await manager.start(op.vmid, origin=op.origin, skiplock=op.skiplock, log_line=log.line)
+
+
+async def _stop(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    loss = await manager.stop(
+        op.vmid, origin=op.origin, skiplock=op.skiplock, without_quorum=op.without_quorum, log_line=log.line
+    )
+    if loss:
+        log.warn(str(loss))
+
+
+async def _shut_down(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.shutdown(op, log.line)
+
+
+async def _reboot(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    start = Operation(Kind.START, op.vmid, op.origin, who=op.who, ends_reboot=True)
+    try:
+        await manager.shutdown(op, log.line)
+    except WritesLost as loss:
+        log.line(str(loss))  # the start may fail with an error of its own
+        await submit(manager, start).run(log)
+        raise
+    await submit(manager, start).run(log)
+
+
+async def _reset(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.reset(op.vmid, skiplock=op.skiplock)
+
+
+async def _suspend(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.suspend(op.vmid, origin=op.origin, skiplock=op.skiplock)
+
+
+async def _resume(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.resume(op.vmid, origin=op.origin, skiplock=op.skiplock)
+
+
+_ACTIONS: dict[Kind, tuple[str, Callable[[GuestManager, Operation, TaskLog], Awaitable[None]]]] = {
+    Kind.START: ("start", _start),
+    Kind.STOP: ("stop", _stop),
+    Kind.SHUTDOWN: ("shutdown", _shut_down),
+    Kind.REBOOT: ("reboot", _reboot),
+    Kind.RESET: ("reset", _reset),
+    Kind.SUSPEND: ("suspend", _suspend),
+    Kind.RESUME: ("resume", _resume),
+}
+"""For each kind: the end of its task's type, and what the task does."""

@@ -1,0 +1,1 @@
+"""Starts VMs, and attends to the running ones: consoles, balloons and devices."""

@@ -1,0 +1,63 @@
+"""Declares what guests need from the firewall: rules before a card's first packet, and after a migration."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Protocol
+
+from kvorum.core import property_string
+from kvorum.core.guest_errors import GuestError
+from kvorum.network.links.nic import Nic
+
+
+@dataclass(frozen=True, slots=True)
+class Port:
+    """A guest's network card, as the firewall sees it."""
+
+    name: str
+    """The card's interface on the node, such as ``tap100i0``."""
+    vmid: int
+    key: str
+    nic: Nic
+    addresses: Sequence[str] = ()
+    """A container's static addresses, without the lengths of their prefixes."""
+
+    @property
+    def has_firewall(self) -> bool:
+        """Whether the card has ``firewall=1``."""
+        return property_string.boolean(self.nic.options.get("firewall", "0"))
+
+    @property
+    def is_behind_nat(self) -> bool:
+        """Whether this is a VM's card without a bridge. QEMU itself sends its packets, past any filter."""
+        return self.nic.bridge is None and self.name.startswith("tap")
+
+
+class CardFilter(Protocol):
+    """Filters the cards of this node's guests."""
+
+    async def admit(self, port: Port) -> None:
+        """Put a card's rules in force. Call this before its interface is created or connected.
+
+        Raises ``GuestError`` if the card should be filtered, but can't be.
+        """
+
+    async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
+        """Copy a migrating guest's open connections to the target. A failure is only a warning."""
+
+
+@asynccontextmanager
+async def changing(card_filter: CardFilter, old: Port, new: Port) -> AsyncIterator[None]:
+    """Surrounds the change of a connected card. It stays filtered as long as either setting asks for that."""
+    if new.has_firewall:
+        await card_filter.admit(new)
+    try:
+        yield
+    except BaseException:
+        with suppress(GuestError):
+            await card_filter.admit(old)
+        raise
+    if not new.has_firewall:
+        await card_filter.admit(new)

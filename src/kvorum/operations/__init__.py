@@ -1,0 +1,1 @@
+"""Creates, changes, copies, moves and destroys guests, and has their API methods."""

@@ -1,0 +1,173 @@
+"""Converts a guest to a template: its disks become base images for linked clones, and it can't run again.
+
+The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
+never rolled back. If it is interrupted, the recovery converts the remaining disks.
+
+The user can limit the conversion to one disk. That choice is saved in a file (``Conversion``), so that it
+survives an interruption.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.intents import SUFFIX, Intent
+from kvorum.core.recovery import Urgency
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.config.references import check_own
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.interface import TaskLog
+from kvorum.lifecycle import next_start
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.clone import plan
+from kvorum.operations.volumes.settling import MarkedGuests
+from kvorum.storage import Storages
+from kvorum.storage.roles.clones import Bases
+
+
+class Conversion(msgspec.Struct, frozen=True):
+    """The content of a file that limits a template's conversion to one disk.
+
+    Without this file, all disks become base images.
+    """
+
+    disk: str
+
+
+class Templates:
+    """Converts this node's guests to templates. The caller has checked the permissions."""
+
+    def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
+        self._manager = manager
+        marked = MarkedGuests(
+            manager, Kind.TEMPLATE, "a template", self._is_converting, self._finish_conversion
+        )
+        self.finisher = marked.finisher(Urgency.BEFORE_REQUESTS)
+        self._registry = manager.registry
+        self._storages = storages
+        self._directory = directory
+
+    def check(self, vmid: int, disk: str = "") -> GuestConfig:
+        """Check that the guest can become a template, and return its configuration.
+
+        Raises ``KvorumError`` if the check fails. Changes nothing.
+        """
+        self._manager.gate.check(Operation(Kind.TEMPLATE, vmid, Origin.USER))
+        config = self._registry.config(vmid)
+        if self._manager.running(vmid) is not None:
+            noun = config.type.noun
+            raise GuestError(
+                f"you can't convert a {noun} to template if {noun} is running: stop {config.label} first"
+            ).because(ErrorCode.GUEST_RUNNING, vmid=vmid)
+        if snapshots := tree.snapshots(config):
+            raise GuestError(
+                f"unable to create template, because {config.label} contains snapshots "
+                f"({', '.join(sorted(snapshots))}); delete them first"
+            ).because(ErrorCode.GUEST_HAS_SNAPSHOTS, vmid=vmid, snapshots=", ".join(sorted(snapshots)))
+        check_own(
+            config,
+            f"{config.label} can't become a template",
+            lambda drive: not drive.key.startswith("unused") and disk in ("", drive.key),
+        )
+        drives = plan.drives(config.applied(), "")
+        if disk and disk not in drives:
+            raise GuestError(f"VM {vmid} has no disk '{disk}'; it has: {', '.join(drives) or 'none'}")
+        for key, drive in drives.items():
+            if drive.volume is not None and disk in ("", key):
+                kind = self._storages.of(drive.volume)
+                if kind.format(drive.volume) not in kind.capabilities.clones:
+                    raise GuestError(
+                        f"{key}: storage '{kind.id}' can't convert disks of format "
+                        f"{kind.format(drive.volume)} to template disks ('{drive.volume}')"
+                    )
+                Bases.of(kind).name_as_base(drive.volume)
+        return config
+
+    async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
+        """Convert a guest to a template. If ``disk`` is given, only that disk becomes a base image.
+
+        Raises ``KvorumError``. After an error, the guest may be a template with only some disks converted.
+        Call this again to convert the rest.
+        """
+        async with self._manager.gate.hold(Operation(Kind.TEMPLATE, vmid, Origin.USER)):
+            config = await next_start.applied(
+                self._registry, self._storages, self.check(vmid, disk), log.line
+            )
+            await self._manager.stale_locks.check_none_left(config)
+            locked = config.edit({"template": "1", "lock": plan.LOCK})
+            await self._record_disk(vmid, disk)
+            try:
+                await self._registry.replace(config, locked, who=who)
+                await self._convert(locked, disk, log)
+            except BaseException:
+                self.finisher.needs_recovery.set()
+                raise
+            await self._record_disk(vmid, "")
+
+    def _intent(self, vmid: int) -> Intent[Conversion]:
+        return Intent(self._directory / f"{vmid}{SUFFIX}", Conversion)
+
+    async def _record_disk(self, vmid: int, disk: str) -> None:
+        """Record in a file that only ``disk`` is to be converted. If ``disk`` is empty, remove that file."""
+        intent = self._intent(vmid)
+        try:
+            if disk:
+                await durable.in_thread(intent.write, Conversion(disk))
+            else:
+                await durable.in_thread(intent.remove)
+        except OSError as error:
+            raise GuestError(f"VM {vmid}: can't write to '{intent.path}': {error.strerror}") from error
+
+    # Clean-up
+
+    def _is_converting(self, vmid: int) -> bool:
+        config = self._registry.config(vmid)
+        return config.template and config.lock == plan.LOCK
+
+    async def _finish_conversion(self, vmid: int, log: TaskLog) -> None:
+        """Finish an interrupted conversion: turn the template's remaining disks into base images.
+
+        Errors are logged as warnings. The node retries as long as the guest has ``lock: clone``.
+        """
+        only_disk = ""
+        try:
+            if self._is_converting(vmid):
+                if conversion := await asyncio.to_thread(self._intent(vmid).read):
+                    only_disk = conversion.disk
+                await self._convert(self._registry.config(vmid), only_disk, log)
+                await self._record_disk(vmid, "")
+        except (KvorumError, TimeoutError) as error:
+            will_retry = self._is_converting(vmid)
+            type = self._registry.type_of(vmid)
+            command = f"{type.command} template {vmid}" + (f" --disk {only_disk}" if only_disk else "")
+            next_step = "the node tries again every minute" if will_retry else f"run '{command}' to finish"
+            log.warn(f"{type.label(vmid)} is only partly converted to a template: {error}; {next_step}")
+            if will_retry:
+                self.finisher.needs_recovery.set()
+
+    async def _convert(self, config: GuestConfig, only_disk: str, log: TaskLog) -> None:
+        """Convert the disks to base images, then save their new names and unlock the guest.
+
+        If one disk can't be converted, the guest is still unlocked, and the new names of the disks converted
+        so far are saved.
+        """
+        bases: dict[str, str] = {}
+        try:
+            for key, disk in plan.drives(config, "").items():
+                if disk.volume is not None and only_disk in ("", key) and not is_foreign(config.vmid, disk):
+                    base = await Bases.of(self._storages.of(disk.volume)).make_base(disk.volume)
+                    bases[key] = str(Disk(str(base), disk.options))
+                    log.line(f"{key}: '{base}' is now a template disk")
+        finally:
+            after = config.edit(bases, frozenset({"lock"}))
+            moved = {config.disks[key].file: after.disks[key].file for key in bases}
+            await self._registry.replace(config, after, who="root@pam", moved=moved)

@@ -1,0 +1,174 @@
+"""Creates a container, or replaces all of a container's volumes and settings::
+
+    work = await Creation(ctx).work(Plan(config, fill))
+
+The task makes the new volumes, lets ``fill`` write their files, and then commits with one write of the
+configuration. A failure, a cancellation or a crash before that write leaves everything as it was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+
+from kvorum.access import put_in_pool, read_users, rights_on
+from kvorum.container import inside
+from kvorum.container.volumes import ContainerVolumes
+from kvorum.core.errors import ParameterError
+from kvorum.core.features import CONTAINERS
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
+from kvorum.guests import firewall
+from kvorum.guests.config.model import sort_key
+from kvorum.guests.config.references import own_volumes
+from kvorum.guests.container_config import ROOT, Card, ContainerConfig
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.interface import Context, TaskLog, Work
+from kvorum.lifecycle import power
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.container.new_volumes import NewVolumes
+from kvorum.operations.destroy import Removal
+from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.volumes.creation import random_mac
+from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
+from kvorum.storage import Storages
+from kvorum.store.node_versions import node_versions
+
+Fill = Callable[[inside.Tree, ContainerConfig, TaskLog], Awaitable[Mapping[str, str]]]
+"""Writes a container's files to its new volumes. Returns further settings, such as ``ostype``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A container that is to be created or restored."""
+
+    config: ContainerConfig
+    """The unsaved configuration, without sections. A volume to create has the form ``STORAGE:GIB``."""
+    fill: Fill
+    source: str = ""
+    """The name of the template or the backup, for the log."""
+    data_bytes: int = 0
+    """The least that ``fill`` writes."""
+    replaces: ContainerConfig | None = None
+    """The container's present configuration. Its own volumes are removed, unless ``config`` names them."""
+    pool: str = ""
+    start: bool = False
+    is_restore: bool = False
+    chosen: Mapping[str, str] = field(default_factory=dict)
+    """The settings that the caller of a restore has given."""
+    source_vmid: int | None = None
+    """The existing container that the backup is of (see ``Request.source``)."""
+    identity: str = ""
+    """The former identity of a container that returns from its backup."""
+    firewall: str = ""
+    """The firewall rules in the backup."""
+    qcow2: frozenset[str] = frozenset()
+    """See ``NewVolumes``."""
+
+
+def with_macs(
+    settings: Mapping[str, str], prefix: str, present: Mapping[str, Card] | None = None
+) -> dict[str, str]:
+    """Returns the settings with each card in its standard form, and with a MAC address.
+
+    A card without one keeps the address that it has in ``present``, so that it keeps its DHCP lease.
+    """
+    result = dict(settings)
+    for key in (key for key in settings if sort_key(key)[0] == "net"):
+        card, before = Card.parse(settings[key]), (present or {}).get(key)
+        result[key] = str(card.with_mac(card.mac or (before.mac if before else "") or random_mac(prefix)))
+    return result
+
+
+class Creation:
+    """Creates containers on this node for one caller."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._manager = ctx.service(GuestManager)
+        self._storages = ctx.service(Storages)
+        self._unfinished = ctx.service(Unfinished)
+        self._volumes = ctx.service(ContainerVolumes)
+
+    async def work(self, plan: Plan) -> Work:
+        """Check a plan and the caller's rights, and return the task. Raises ``KvorumError``."""
+        ctx, config, vmid = self._ctx, plan.config, plan.config.vmid
+        kind, who = Kind.RESTORE if plan.is_restore else Kind.CREATE, ctx.identity.name
+        if config.document.sections:  # no check of rights would see their settings
+            raise GuestError(f"{config.label} can't be created with pending changes or snapshots")
+        request = Request(
+            kind, vmid, plan.replaces, chosen=plan.chosen if plan.is_restore else config.settings,
+            inherited=config.settings, raw=config.raw, source=plan.source_vmid, pool=plan.pool,
+            start=plan.start, type=GuestType.CONTAINER,
+        )  # fmt: skip
+        check_rights(ctx, request)
+        if message := node_versions(ctx.store).missing_feature_message(CONTAINERS):
+            raise GuestError(message)
+        operation = Operation(kind, vmid, Origin.USER, who=who)
+        await self._check_id(plan, operation)
+        self._manager.gate.check(operation)
+        new = NewVolumes(ctx.store, self._storages, self._volumes, vmid, config.settings, plan.qcow2)
+        if ROOT not in new.wanted:
+            raise ParameterError({ROOT: "a new container needs a new root volume; write STORAGE:GIB"})
+        config.check_distinct(config.settings)
+        await new.check()
+
+        async def run(log: TaskLog) -> None:
+            if plan.replaces is None and (rights := rights_on(read_users(ctx.store), request.path)):
+                log.line(f"{config.label}: these permissions already exist: {'; '.join(rights)}")
+            async with self._manager.gate.hold(operation):
+                await self._check_id(plan, operation)
+                await self._create(plan, operation, new, log)
+                if plan.is_restore and plan.replaces is not None:
+                    await firewall.overwrite(ctx.store, vmid, plan.firewall, who, log.line)
+            if plan.pool:
+                await put_in_pool(ctx.store, plan.pool, vmid, who=who)
+            if plan.start:
+                await power.start(self._manager, vmid, who, log)
+
+        return Work("vzrestore" if plan.is_restore else "vzcreate", str(vmid), run)
+
+    async def _check_id(self, plan: Plan, operation: Operation) -> None:
+        """Raise ``KvorumError`` unless the id is free, or has the container that the plan may replace."""
+        if plan.replaces is None:
+            self._manager.registry.check_free(operation.vmid, GuestType.CONTAINER)
+            self._manager.check_unused(operation.vmid)
+        else:
+            await Removal(self._manager, self._storages, self._unfinished).check(operation)
+            self._manager.registry.file_of(plan.replaces)  # the rights were checked against this version
+
+    async def _create(self, plan: Plan, operation: Operation, new: NewVolumes, log: TaskLog) -> None:
+        registry, vmid, before = self._manager.registry, operation.vmid, plan.replaces
+        old_volumes = own_volumes(before) if before is not None else []
+        async with (
+            self._storages.space.reserve(new.growth(plan.data_bytes, old_volumes)) as room,
+            self._unfinished.operation(
+                vmid,
+                operation.purpose,
+                volumes=old_volumes,
+                creates_guest=before is None,
+                type=GuestType.CONTAINER,
+                log=log,
+            ) as record,
+        ):
+            if before is None:
+                empty = ContainerConfig.parse(
+                    vmid, "", GuestType.CONTAINER.config_path(registry.store.node, vmid)
+                )
+                before = empty.edit(
+                    {"hostname": plan.config.hostname, "lock": CREATE_LOCK, "unprivileged": "1"}
+                )
+                await registry.create(before, operation.who, plan.identity, rules=plan.firewall)
+            config = plan.config.edit(await new.create(record, log.line))
+            if plan.source:
+                log.line(f"extracting archive '{plan.source}'")
+            further = await room.guard(self._fill(plan.fill, config, new, log))
+            await self._manager.gate.commit_new_disks(operation, before, config.edit(further))
+
+    async def _fill(
+        self, fill: Fill, config: ContainerConfig, new: NewVolumes, log: TaskLog
+    ) -> Mapping[str, str]:
+        """Mount the new volumes, and have their files written. A volume with earlier data is left alone."""
+        only_new = config.edit({}, frozenset(config.mounts.keys() - new.wanted.keys()))
+        async with self._volumes.tree(only_new, log.line) as mounted:
+            return await fill(inside.tree_of(config, mounted.volumes), config, log)

@@ -1,0 +1,52 @@
+"""API methods that connect a terminal to a container."""
+
+from __future__ import annotations
+
+from kvorum.core import lxc_commands
+from kvorum.core.guest_errors import GuestError
+from kvorum.interface import Context, Privilege, WebSocket, WebSocketHandler, Where, method
+from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.operations.parameters import ContainerPath
+from kvorum.tasks.consoles import (
+    ConsoleOffer,
+    ConsoleSettings,
+    ConsoleSocketParameters,
+    attach_handler,
+    offer,
+)
+from kvorum.tasks.terminal import run_in_terminal
+
+_BASE = "/nodes/{node}/lxc/{vmid}"
+_CONSOLE = Privilege("/vms/{vmid}", "VM.Console")
+
+
+class ContainerSocketParameters(ConsoleSocketParameters, ContainerPath):
+    """The parameters of the websocket for a container's console."""
+
+
+@method("POST", f"{_BASE}/termproxy", permission=_CONSOLE, where=Where.NODE, protected=True)
+async def terminal(ctx: Context, p: ContainerPath) -> ConsoleOffer:
+    """Open a console for a running container, and get the ticket and port to connect with.
+
+    The setting `cmode` chooses a free terminal with a login, /dev/console, or root's shell without a login.
+    """
+    guest = ctx.service(ContainerRunner).require(p.vmid)
+    config = guest.config
+    if {"tty": not config.ttys, "console": not config.has_console}.get(config.cmode):
+        raise GuestError(
+            f"{config.label} runs with '{config.cmode}: 0', so it has no such console; run 'pct set {p.vmid} "
+            "--cmode shell'"
+        )
+
+    async def relay(socket: WebSocket) -> str:
+        pid = guest.pid
+        await run_in_terminal(socket, lxc_commands.console(p.vmid, config.cmode))
+        return "" if guest.pid == pid else f"{config.label} has ended or rebooted"
+
+    return offer(ctx, ConsoleSettings(f"/vms/{p.vmid}", relay, id=str(p.vmid)))
+
+
+@method("GET", f"{_BASE}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True)
+async def websocket(ctx: Context, p: ContainerSocketParameters) -> WebSocketHandler:
+    """Connect by websocket to a console that ``termproxy`` has opened."""
+    return attach_handler(ctx, p, f"/vms/{p.vmid}")

@@ -1,0 +1,117 @@
+"""Creates the volumes that a container's new settings ask for, as in ``mp0: local:8,mp=/data``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+
+from kvorum.container.volumes import ContainerVolumes
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
+from kvorum.guests.claims import check_luns, references_of
+from kvorum.guests.config.devices import render_size
+from kvorum.guests.config.drives import parse_drives
+from kvorum.guests.container_config import ROOT
+from kvorum.operations.volumes.creation import whole_kib
+from kvorum.operations.volumes.unfinished import VolumeOperation
+from kvorum.storage import Storages, names
+from kvorum.storage.space import Need
+from kvorum.store import Store
+
+
+class NewVolumes:
+    """The volumes in one request's settings for a container."""
+
+    def __init__(
+        self,
+        store: Store,
+        storages: Storages,
+        volumes: ContainerVolumes,
+        vmid: int,
+        settings: Mapping[str, str],
+        qcow2: Collection[str] = (),
+    ) -> None:
+        """The volumes with the keys ``qcow2`` get that format where only it has snapshots."""
+        self._qcow2 = qcow2
+        self._store = store
+        self._storages = storages
+        self._volumes = volumes
+        self._vmid = vmid
+        self._disks = parse_drives(settings)
+        self.wanted: dict[str, tuple[str, int]] = {
+            key: (disk.volume.storage, whole_kib(gib * (1 << 30)))
+            for key, disk in self._disks.items()
+            if disk.volume is not None and (gib := disk.new_size_gib) is not None
+        }
+        """The storage and the size in bytes of each volume to create, by key."""
+
+    async def check(self) -> None:
+        """Raise ``KvorumError`` if a volume can't be created, or should exist and doesn't."""
+        errors, causes = {}, {}
+        for key, disk in self._disks.items():
+            try:
+                if key in self.wanted:
+                    self._volumes.check_new(*self.wanted[key])
+                elif disk.volume is not None:
+                    await self._storages.of(disk.volume).size(disk.volume)
+            except KvorumError as error:
+                errors[key], causes[key] = str(error), error.cause
+        if errors:
+            raise ParameterError(errors, causes=causes)
+        await check_luns(self._storages, self._vmid, self._disks, GuestType.CONTAINER)
+        await self._check_no_vm_waits()
+
+    async def _check_no_vm_waits(self) -> None:
+        """Refuse new volumes while a VM names a missing volume with the container's id.
+
+        A new volume could get that name, and the VM could then write its blocks.
+        """
+        for ref in references_of(self._store, GuestType.VM, f"-{self._vmid}-") if self.wanted else ():
+            if names.owner(ref.volume) == self._vmid and not await self._exists(ref.volume):
+                raise GuestError(
+                    f"CT {self._vmid} can't get a new volume, because VM {ref.vmid} names the missing volume "
+                    f"'{ref.volume}' as {ref.location}; remove that from the VM, or choose another id"
+                )
+
+    async def _exists(self, volume: VolumeId) -> bool:
+        try:
+            return await self._storages.of(volume).exists(volume)
+        except KvorumError:
+            return False
+
+    def growth(self, data_bytes: int, replaced: Collection[VolumeId]) -> list[Need]:
+        """Returns the space that the new volumes take while the root volume gets ``data_bytes`` of files.
+
+        That concerns only thin volumes. The others have all their space when they are created.
+        """
+        freed = {volume.storage for volume in replaced}
+        needs = (
+            self._storages.get(storage).need(
+                size, min(data_bytes, size) if key == ROOT else 0, replaces=storage in freed
+            )
+            for key, (storage, size) in self.wanted.items()
+        )
+        return [need for need in needs if need.grows]
+
+    async def create(self, operation: VolumeOperation, log_line: Callable[[str], None]) -> dict[str, str]:
+        """Create the new volumes. Returns the settings of all volumes, with their names and real sizes."""
+        await self._check_no_vm_waits()  # again, because only an existing container keeps VMs away
+        settings = {}
+        for key in sorted(self._disks, key=lambda key: key != ROOT):  # the root volume becomes disk-0
+            disk = self._disks[key]
+            volume = disk.volume
+            if key in self.wanted:
+                volume = await self._volumes.create(
+                    self._vmid, *self.wanted[key], operation.record_volume, self._format(key)
+                )
+            if volume is not None:
+                size = await self._storages.of(volume).size(volume)
+                settings[key] = str(disk.with_volume(volume, size))
+                if key in self.wanted:
+                    log_line(f"{key}: created '{volume}' with {render_size(size)}")
+        return settings
+
+    def _format(self, key: str) -> str | None:
+        with_snapshots = self._storages.get(self.wanted[key][0]).capabilities.snapshots
+        return "qcow2" if key in self._qcow2 and set(with_snapshots) == {"qcow2"} else None

@@ -1,0 +1,139 @@
+"""Restores a container from a backup. ``creation`` makes the volumes and commits."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvorum.container import inside
+from kvorum.container.inside import backups
+from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.gate import Kind
+from kvorum.guests.registry import Registry
+from kvorum.interface import Context, TaskLog, Work
+from kvorum.operations.cluster_options import mac_prefix
+from kvorum.operations.container.creation import Creation, Plan, with_macs
+from kvorum.operations.container.restore_plan import plan_of
+from kvorum.operations.rate import RateLimiter, rate_kib_s
+from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
+from kvorum.operations.rights import Request, check_target, kept_for_root
+from kvorum.operations.same_macs import note_same_macs
+from kvorum.storage import StorageEntry, Storages, identities
+
+
+class Backup(ABC):
+    """A container's backup."""
+
+    saved: backups.Saved
+
+    @abstractmethod
+    async def unpack(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
+        """Write the backup's files into a tree. Raises ``KvorumError``."""
+
+
+class BlockBackups(ABC):
+    """The interface of the service that reads restic and backup servers. ``kvorum.backup`` implements it."""
+
+    @abstractmethod
+    async def open(self, volume: VolumeId) -> Backup:
+        """Read a backup's configuration. Raises ``KvorumError``, also for the backup of a VM."""
+
+
+class RemoteBackups(ABC):
+    """The interface of the service that reads other nodes' backups. ``kvorum.backup`` implements it."""
+
+    @abstractmethod
+    async def open(self, ctx: Context, options: RestoreOptions) -> tuple[Backup, str] | None:
+        """Returns a restore's backup and its ``identity_of_backup``, or ``None`` if this node can read it.
+
+        Checks that the caller may read the backup. Raises ``KvorumError``, also for the backup of a VM.
+        """
+
+
+@dataclass(frozen=True, slots=True)
+class _Tar(Backup):
+    saved: backups.Saved
+    path: Path
+
+    async def unpack(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
+        await inside.unpack(
+            tree, self.path, log, ignore_errors=selection.ignore_errors, without=selection.without,
+            pace=selection.pace, only=selection.only,
+        )  # fmt: skip
+
+
+async def open_backup(ctx: Context, name: str, parameter: str) -> Backup:
+    """Check that the caller may read a backup, and read its configuration. Raises ``KvorumError``."""
+    found = await locate_archive(ctx, name, parameter)
+    if isinstance(found, Path):  # a user may have uploaded a file, so it is only ever read as a tar archive
+        return _Tar(await backups.read_saved(found), found)
+    return await ctx.service(BlockBackups).open(found)
+
+
+def usable_storages(ctx: Context) -> set[str]:
+    """Returns the storages that can have containers' volumes on this node."""
+    return {entry.id for entry in ctx.service(Storages).config().entries if _takes_containers(ctx, entry)}
+
+
+async def work(
+    ctx: Context, options: RestoreOptions, ignore_errors: bool, password: str, ssh_keys: str
+) -> Work:
+    """Check a request and the caller's rights, and return the task. Raises ``KvorumError``.
+
+    With ``ignore_errors``, a damaged archive gives warnings. Root's password and keys stay, unless they are
+    given.
+    """
+    registry, vmid, changes = Registry(ctx.store), options.vmid, options.changes or {}
+    present = registry.container_config(vmid) if options.force and registry.owner(vmid) else None
+    request = Request(Kind.RESTORE, vmid, present, source=vmid, pool=options.pool, type=GuestType.CONTAINER)
+    check_target(ctx, request)
+    backup, identity = await _source(ctx, options)
+    restored = plan_of(backup.saved.config, options, present, usable_storages(ctx).__contains__)
+    config, warnings = restored.config, list(restored.warnings)
+    if present is not None and (kept := kept_for_root(ctx, config.settings, present)):
+        warnings += [
+            f"{key}: the container keeps this setting, because only root can remove it" for key in kept
+        ]
+        config = config.edit(kept)
+    config = config.edit(with_macs(config.settings, mac_prefix(ctx)))
+    storages = {mount.volume.storage for mount in config.mounts.values() if mount.volume is not None}
+    rate = rate_kib_s(ctx, "restore", options.rate_kib_s, storages)
+
+    async def fill(tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
+        for warning in warnings:
+            log.warn(warning)
+        await note_same_macs(ctx, vmid, {key: card.nic for key, card in config.cards.items()}, log)
+        without, pace = (backups.FOLDER, *restored.untouched.values()), RateLimiter(rate * 1024).wait
+        await backup.unpack(tree, log, inside.Selection(".", without, ignore_errors, pace if rate else None))
+        if password or ssh_keys:
+            await inside.personalise(
+                tree, log, password=password, ssh_keys=ssh_keys, ostype=config.ostype, is_new=False
+            )
+        return {}
+
+    is_own = bool(identity) and identity == identities.token_of(ctx.store, vmid)
+    plan = Plan(
+        config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
+        is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
+        firewall=backup.saved.firewall, qcow2=restored.qcow2,
+    )  # fmt: skip
+    return await Creation(ctx).work(plan)
+
+
+async def _source(ctx: Context, options: RestoreOptions) -> tuple[Backup, str]:
+    """Returns a restore's backup, and the identity of that backup's container."""
+    if options.archive_node and (remote := await ctx.service(RemoteBackups).open(ctx, options)):
+        return remote
+    return await open_backup(ctx, options.archive, "ostemplate"), await identity_of_backup(ctx, options)
+
+
+def _takes_containers(ctx: Context, entry: StorageEntry) -> bool:
+    return (
+        "rootdir" in entry.content
+        and not entry.disabled
+        and ctx.store.node in (entry.nodes or {ctx.store.node})
+    )

@@ -1,0 +1,128 @@
+"""Plans the restore of a container: its settings, and where the archive's files go. Does no I/O.
+
+A backup is untrusted. So the new configuration is written afresh from the values that have passed their
+checks, and it names no volume that the backup names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from decimal import Decimal
+
+from kvorum.core.errors import Failure, ParameterError
+from kvorum.core.guest_errors import GuestConfigError, GuestError
+from kvorum.core.ids import VolumeId
+from kvorum.guests.config import Disk
+from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.references import own_volumes
+from kvorum.guests.container_config import ContainerConfig, Mount, Source
+from kvorum.guests.container_config.mounts import ROOT
+from kvorum.operations.restoring import RestoreOptions
+
+DEFAULT_STORAGE = "local"
+_MAX_FAULTS = 20
+_OMITTED = ("description", "lock", "parent", "snapstate", "snaptime", "template")
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """A container that is yet to be restored."""
+
+    config: ContainerConfig
+    """Its new volumes have the form ``STORAGE:GIB``."""
+    untouched: Mapping[str, str]
+    """The paths of the mount points that get no files, by key: bind mounts, devices and existing volumes."""
+    warnings: tuple[str, ...]
+    qcow2: frozenset[str]
+    """The keys of the volumes that were qcow2 images."""
+
+
+def plan_of(
+    text: str, options: RestoreOptions, present: ContainerConfig | None, has_storage: Callable[[str], bool]
+) -> Restored:
+    """Returns the plan for a backup whose configuration is ``text``. Raises ``KvorumError``.
+
+    ``present`` is the container that the restore overwrites. As in Proxmox VE, a ``rootfs`` among the changes
+    replaces all of the backup's mount points.
+    """
+    changes = dict(options.changes or {})
+    saved = ContainerConfig.parse(options.vmid, text, "pct.conf")
+    dropped = frozenset(
+        key for key in (*saved.settings, *saved.ignored) if ROOT in changes and is_disk_key(key)
+    )
+    merged = saved.edit(changes, dropped - changes.keys())
+    try:
+        merged.check_complete()
+    except GuestConfigError:
+        faults = sorted(merged.faults, key=lambda fault: not fault.essential)
+        raise GuestError(
+            f"the backup's configuration is invalid: {faults[0] if faults else 'it has no rootfs'}; give the "
+            "right value as an option of the restore"
+        ).meaning(Failure.NEVER) from None
+    warnings = [f"in the backup, {fault}; the restore leaves that out" for fault in merged.faults]
+    if len(warnings) > _MAX_FAULTS:
+        warnings[_MAX_FAULTS:] = [f"the restore leaves out {len(warnings) - _MAX_FAULTS} more invalid lines"]
+    settings = {k: v for k, v in merged.settings.items() if k not in _OMITTED and not k.startswith("unused")}
+    for key, mount in merged.mounts.items():
+        if key not in changes:
+            settings[key], warning = _from_backup(mount, options, present, has_storage)
+            warnings += [f"{key}: {warning}"] if warning else []
+    if options.unique:
+        cards = {key: card for key, card in merged.cards.items() if key not in changes}
+        settings |= {key: _without_mac(settings[key]) for key in cards}
+    if merged.template:
+        warnings.append(f"the backup is of a template; 'pct template {options.vmid}' makes it one again")
+    raw = "".join(f"{line.key}: {line.value}".rstrip() + "\n" for line in saved.document.raw_lines())
+    notes = {"description": notes} if (notes := merged.document.description) else {}
+    settings_text = ContainerConfig.parse(options.vmid, "").edit(settings | notes).document.render()
+    config = ContainerConfig.parse(options.vmid, settings_text + raw)
+    untouched = {key: mount.path for key, mount in config.mounts.items() if mount.disk.new_size_gib is None}
+    if ROOT in untouched:
+        raise ParameterError({ROOT: "a restore needs a new root volume; write STORAGE:GIB, such as local:8"})
+    backed_up = {mount.path for mount in saved.mounts.values() if mount.backup}
+    for key, top in untouched.items():
+        for path in sorted(path for path in backed_up if f"{path}/".startswith(f"{top}/")):
+            warnings.append(f"{key}: the backup's files in {path} are not restored, as this is no new volume")
+            backed_up.remove(path)
+    for volume in _kept_volumes(present, config, backed_up) if present else ():
+        warnings.append(f"'{volume}' is not in the backup, so the container keeps it as {config.free_unused}")
+        config = config.with_unused(Disk(str(volume), {}))
+    qcow2 = frozenset(key for key, mount in saved.mounts.items() if mount.disk.file.endswith(".qcow2"))
+    return Restored(config, untouched, tuple(warnings), qcow2)
+
+
+def _as_new(disk: Disk, storage: str, size_bytes: int) -> Disk:
+    """Returns a mount point with the same options that asks for a new volume."""
+    options = {key: value for key, value in disk.options.items() if key != "size"}
+    return Disk(f"{storage}:{Decimal(size_bytes) / (1 << 30):f}", options)
+
+
+def _from_backup(
+    mount: Mount, options: RestoreOptions, present: ContainerConfig | None, has_storage: Callable[[str], bool]
+) -> tuple[str, str]:
+    """Returns the setting for one of the backup's mount points, and a warning if it gets no files."""
+    if mount.source is not Source.VOLUME and mount.key != ROOT:
+        return str(mount.disk), ""
+    for old in present.mounts.values() if present and mount.key != ROOT and not mount.backup else ():
+        if old.path == mount.path and old.volume is not None:
+            return str(old.disk), f"{mount.path} is not in the backup, so the container keeps '{old.volume}'"
+    if not (size_bytes := mount.disk.size_bytes):
+        example = f"--{mount.key} STORAGE:GIB" + ("" if mount.key == ROOT else f",mp={mount.path}")
+        raise GuestError(f"{mount.key}: the backup does not say how large the volume is; add {example}")
+    original = mount.volume.storage if mount.volume is not None else ""
+    storage = options.storage or (original if has_storage(original) else DEFAULT_STORAGE)
+    is_empty = mount.key != ROOT and not mount.backup
+    warning = f"{mount.path} is not in the backup (backup=0), so its volume is empty" if is_empty else ""
+    return str(_as_new(mount.disk, storage, size_bytes)), warning
+
+
+def _without_mac(card: str) -> str:
+    return ",".join(part for part in card.split(",") if part.partition("=")[0].strip() != "hwaddr")
+
+
+def _kept_volumes(present: ContainerConfig, new: ContainerConfig, backed_up: set[str]) -> list[VolumeId]:
+    """Returns the overwritten container's volumes that are the last copy of their files, and not in use."""
+    replaced = {mount.volume for mount in present.mounts.values() if mount.path in {"/", *backed_up}}
+    attached = {mount.volume for mount in new.mounts.values()}
+    return [volume for volume in own_volumes(present) if volume not in replaced | attached]

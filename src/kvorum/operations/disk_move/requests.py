@@ -1,0 +1,48 @@
+"""Checks a request to move or reassign a disk, and returns its task."""
+
+from __future__ import annotations
+
+from kvorum.guests.config import Disk
+from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.interface import Context, TaskLog, Work
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.disk_move.options import DiskMoveOptions
+from kvorum.operations.disk_move.reassign import Reassigner, Reassignment
+from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.storage import Storages
+
+
+def move(ctx: Context, options: DiskMoveOptions, task: str) -> Work:
+    """Returns the task, of the type ``task``, that moves a disk. Raises ``KvorumError``."""
+    from kvorum.operations.disk_move.move import Mover  # lazy: pveproxy does not need it
+
+    manager, vmid, key = ctx.service(GuestManager), options.vmid, options.key
+    check_rights(ctx, Request(Kind.MOVE_DISK, vmid, storages=[options.storage]))
+    mover = Mover(manager, ctx.service(Storages), ctx.service(Unfinished))
+    if disk := mover.check(options).disks.get(key):
+        drives = {key: str(Disk(f"{options.storage}:0", disk.options))}
+        manager.gate.ask_participants(Operation(Kind.MOVE_DISK, vmid, Origin.USER, drives=drives))
+
+    async def run(log: TaskLog) -> None:
+        await mover.move(options, log)
+
+    return Work(task, str(vmid), run)
+
+
+def reassign(ctx: Context, request: Reassignment, task: str) -> Work:
+    """Returns the task that gives a disk to another guest of the same type. Raises ``KvorumError``."""
+    manager, target = ctx.service(GuestManager), request.target_vmid
+    check_rights(ctx, Request(Kind.REASSIGN_DISK, target))
+    reassigner = Reassigner(manager, ctx.service(Storages), ctx.service(Unfinished))
+    volume = reassigner.check(request)
+    check_rights(ctx, Request(Kind.REASSIGN_DISK, target, storages=[volume.storage]))
+    if is_disk_key(request.target_key):
+        drives = {request.target_key: manager.registry.config(request.vmid).settings[request.key]}
+        manager.gate.ask_participants(Operation(Kind.REASSIGN_DISK, target, Origin.USER, drives=drives))
+
+    async def run(log: TaskLog) -> None:
+        await reassigner.reassign(request, log)
+
+    return Work(task, str(request.vmid), run)

@@ -1,0 +1,50 @@
+"""Migrates a running container: shuts it down, migrates it like a stopped guest, and starts it again.
+
+With a replica on the target, the data goes first, and only the last changes follow the shutdown.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+
+from kvorum.core.current_task import report_downtime
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.interface import TaskLog
+from kvorum.operations.migration.options import MigrationOptions
+from kvorum.operations.migration.restarts import Restarts
+from kvorum.operations.migration.source import Migration, Services
+from kvorum.operations.volumes.settling import run_to_completion
+
+
+async def migrate(services: Services, restarts: Restarts, options: MigrationOptions, log: TaskLog) -> None:
+    """Raises ``KvorumError``. HA starts its own containers, and this function all others."""
+    manager, copies, vmid, target = services.manager, services.copies, options.vmid, options.target
+    shutdown = Operation(
+        Kind.SHUTDOWN, vmid, options.origin, who=options.who, timeout=options.timeout_s, force=True
+    )
+    async with contextlib.AsyncExitStack() as stack:
+        async with manager.gate.lead_up(options.operation):
+            migration, start = Migration(services, replace(options, online=False), log), None
+            await migration.check_before_shutdown()
+            await services.peers.call(target, "POST", f"/kvorum/nodes/{target}/incoming/{vmid}/files", {})
+            replica = await copies.renew(vmid, target, log) if migration.copies_disks else None
+            await migration.check_before_shutdown()  # time has passed
+            runs = manager.running(vmid) is not None  # somebody may have stopped it meanwhile
+            if runs and options.origin is not Origin.HA:
+                start = await stack.enter_async_context(restarts.afterwards(vmid, log))
+            stopped_at = time.monotonic()
+            if runs:
+                log.line(f"shutting CT {vmid} down")
+                await run_to_completion(manager.shutdown(shutdown, log.line))  # it can't be taken back
+            replica = await copies.renew(vmid, target, log) if replica else None
+        await migration.run_after_shutdown(replica, start and partial(_start_timed, start, stopped_at, log))
+
+
+async def _start_timed(start: Callable[[], Awaitable[None]], stopped_at: float, log: TaskLog) -> None:
+    """Start the container, and report the time since its shutdown began."""
+    await start()
+    report_downtime(log, round((time.monotonic() - stopped_at) * 1000))

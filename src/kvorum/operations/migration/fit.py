@@ -1,0 +1,88 @@
+"""Collects on a migration's source what ``placement`` needs to know about a guest and its targets."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from kvorum.core.errors import KvorumError
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.migration import processors
+from kvorum.placement import Code, Finding, Guest, Node, Offer, Run, Verdict, Way, judge, offers
+from kvorum.qemu.guest import RunningGuest
+from kvorum.storage import Storages
+from kvorum.store.node_versions import node_versions
+from kvorum.vm.machine.cpu import model_of
+
+
+async def needed_processor(manager: GuestManager, guest: RunningGuest) -> Processor | None:
+    """Returns what a guest needs of a processor, or ``None`` if it is emulated. Raises ``GuestError``."""
+    record = guest.record
+    if record.accelerator != "kvm":
+        return None
+    result = await guest.monitor.execute(EXPANSION, expansion_arguments(model_of(record.cpu)))
+    features, facts = expanded_features(result), manager.starter.facts
+    # KVM may have become unusable for new guests. The node's processor is then unknown.
+    own = facts.processor if facts.accelerator == "kvm" else Processor(features, address_bits=64)
+    return processors.needs(guest.config, record.cpu, features, own)
+
+
+def verdict_at_source(
+    manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
+) -> Verdict:
+    """Judges a migration by what its source knows for certain. The target then adds its own, fresh facts.
+
+    An older target can't judge a setting that it does not know, so its version counts here.
+    """
+    guest = _guest(manager, storages, config, None)
+    way = Way.LIVE if guest.run else Way.OFFLINE
+    verdict = judge(guest, Node(target, storages=mapping), way)
+    published = judge(guest, Node(target, offers.of_node(manager.store, target), storages=mapping), way)
+    is_early = way is Way.LIVE and guest.now.moves_by_restart  # the target is asked only after the shutdown
+    too_old = (found for found in published.obstacles if is_early or found.code is Code.VERSION)
+    return replace(verdict, obstacles=(*too_old, *verdict.obstacles))
+
+
+def warnings_at_source(
+    manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
+) -> list[Finding]:
+    """Returns what would trouble a later start on the target, by the facts that it has published.
+
+    A target without KVM is no news if this node has none either.
+    """
+    guest = _guest(manager, storages, config, None)
+    node = Node(target, offers.of_node(manager.store, target), storages=mapping)
+    warnings = judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE).warnings
+    has_kvm = manager.starter.facts.accelerator == "kvm"
+    return [found for found in warnings if has_kvm or found.code is not Code.ACCELERATOR]
+
+
+async def verdicts(
+    manager: GuestManager, storages: Storages, config: GuestConfig, nodes: Sequence[str]
+) -> dict[str, Verdict]:
+    """Judges a migration to each of the nodes, by the facts that they have published."""
+    running, needed = manager.vm(config.vmid), None
+    if running is not None and running.responsive.is_set():
+        with contextlib.suppress(KvorumError):
+            needed = await needed_processor(manager, running)
+    guest = _guest(manager, storages, config, needed)
+    published, way = offers.read(manager.store), Way.LIVE if guest.run else Way.OFFLINE
+    by_node = {name: judge(guest, Node(name, published.get(name, Offer())), way) for name in nodes}
+    if not (too_old := node_versions(manager.store).too_old_message("a migration")):
+        return by_node
+    message, _, remedy = too_old.partition("; ")
+    obstacles = (Finding(Code.VERSION, message, remedy.removesuffix(".")),)
+    return {name: replace(verdict, obstacles=obstacles) for name, verdict in by_node.items()}
+
+
+def _guest(manager: GuestManager, storages: Storages, config: GuestConfig, needed: Processor | None) -> Guest:
+    run = None
+    if (running := manager.vm(config.vmid)) is not None:
+        record = running.record
+        run = Run(record.accelerator, record.cpu, needed, record.machine, record.version)
+    elif manager.running(config.vmid) is not None:
+        run = Run("")
+    return Guest(config, manager.store.node, {entry.id: entry for entry in storages.config().entries}, run)

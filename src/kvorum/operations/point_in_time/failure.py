@@ -1,0 +1,69 @@
+"""Explains why a running guest's point in time can't be read any more.
+
+QEMU does not report why its copy-before-write filter gave up. There are three causes: the scratch file can't
+be written, the guest's disk can't be read, or a copy took too long. This module tells them apart.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+from kvorum.blocks.nbd import NbdError
+from kvorum.operations.point_in_time import running
+
+INVALID_VIEW = errno.EINVAL
+"""The error that QEMU's NBD server gives for every read after the filter has given up."""
+_PROBE_BYTES = 1 << 20
+"""The size of QEMU's largest write to a scratch file."""
+_PREFIX = "its disks can't be read any further"
+_FREE_SPACE = "free some space there, or try again when the VM writes less"
+
+
+def unreadable(error: NbdError) -> str:
+    """Returns the message for a failed read from a point in time that is still valid."""
+    return f"{error}; check the VM's storage"
+
+
+def little_space(scratch: Path, free_bytes: int) -> str:
+    """Returns the message for a point in time that was ended to protect the node's file system."""
+    return (
+        f"{_PREFIX}: the old content of the blocks that the VM overwrites is saved in '{scratch}', and only "
+        f"{free_bytes >> 20} MiB are left; {_FREE_SPACE}"
+    )
+
+
+def not_preserved(scratch: Path, scratch_error: str, age_s: float) -> str:
+    """Returns the message for a point in time that QEMU has given up.
+
+    ``scratch_error`` is the result of ``write_error``. ``age_s`` is how long the point in time has existed.
+    """
+    if scratch_error:
+        return (
+            f"{_PREFIX}: the old content of the blocks that the VM overwrites must be saved, but '{scratch}' "
+            f"can't be written ({scratch_error}); {_FREE_SPACE}"
+        )
+    if age_s < running.COPY_DEADLINE_S:
+        return (
+            f"{_PREFIX}: QEMU could not read the old content of blocks that the VM overwrote; check the VM's "
+            "storage"
+        )
+    return (
+        f"{_PREFIX}: a write of the VM would have waited more than {running.COPY_DEADLINE_S} s for the old "
+        "content to be saved, because the VM overwrote gigabytes at once, or its storage is slow or failing; "
+        "check the VM's storage, or try again when the VM writes less"
+    )
+
+
+def write_error(scratch_file: int) -> str:
+    """Returns why a scratch file takes no more data, or "" if it does. This call blocks.
+
+    The function appends to the file, so use it only after the point in time has failed.
+    """
+    try:
+        for _ in range(2):  # a nearly full file system takes a part of the first write without an error
+            os.pwrite(scratch_file, os.urandom(_PROBE_BYTES), os.fstat(scratch_file).st_size)
+    except OSError as error:
+        return error.strerror or str(error)
+    return ""

@@ -1,0 +1,19 @@
+"""Checks the caller's rights on everything that an operation brings into a guest.
+
+An API method describes its request, and never checks a setting or a volume itself::
+
+    check_rights(ctx, Request(Kind.CREATE, vmid, chosen=settings, pool=pool))
+
+Only this package imports its modules ``settings``, ``volumes`` and ``containers``.
+"""
+
+from kvorum.operations.rights.requests import (
+    CHECKS,
+    MAY_CLONE,
+    Request,
+    check_rights,
+    check_target,
+    kept_for_root,
+)
+
+__all__ = ["CHECKS", "MAY_CLONE", "Request", "check_rights", "check_target", "kept_for_root"]

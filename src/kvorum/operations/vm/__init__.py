@@ -1,0 +1,1 @@
+"""Has the operations and API methods that only VMs have."""

@@ -1,0 +1,136 @@
+"""Cleans up the work that an earlier daemon left inside the QEMUs that this daemon has found running.
+
+The two finishers handle each guest in this order, and each holds the guest's mutex meanwhile:
+
+1. ``finisher`` removes frozen views of disks, cancels the mirror jobs of clones, and resumes a guest that was
+   left paused. It leaves a migration alone.
+2. ``migrations_finisher`` ends an interrupted migration from this node (``migration.recovery``).
+
+A guest whose QEMU does not answer waits until it does, without delaying the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import Finisher, Log, Pending, Urgency
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.vm.attach import stop_if_half_started
+from kvorum.operations.clone.running import cancel_stale_clone_jobs
+from kvorum.operations.migration.recovery import recover_source
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.vm.hibernate.hibernation import Hibernator
+from kvorum.qemu.guest import RunningGuest
+
+log = logging.getLogger(__name__)
+
+STEP_DEADLINE_S = 10.0
+POLL_S = 0.5
+"""How long to wait before looking again at a guest that was busy or did not answer."""
+MIGRATION_RETRY_S = 5.0
+
+_Guests = dict[int, RunningGuest]
+
+
+class FoundRunning:
+    """The guests that were running when the daemon started, until they are cleaned up."""
+
+    def __init__(
+        self, manager: GuestManager, hibernator: Hibernator, points: PointsInTime, unlock_stopped: Finisher
+    ) -> None:
+        """``unlock_stopped`` takes over a migrating guest whose QEMU ends before it is cleaned up."""
+        self._manager = manager
+        self._hibernator = hibernator
+        self._points = points
+        self._unlock_stopped = unlock_stopped
+        self._unchecked: _Guests = {}
+        self._sources: _Guests = {}
+        """The guests that have passed ``finisher``, and may have been migrating away."""
+        self.finisher = Finisher(
+            "clean-up inside running guests", self._finish, self._pending, asyncio.Event(),
+            Urgency.BEFORE_REQUESTS, needs_quorum=False, retry_s=POLL_S,
+        )  # fmt: skip
+        self.migrations_finisher = Finisher(
+            "clean-up after a live migration", self._finish_migrations, self._pending_migrations,
+            asyncio.Event(), needs_quorum=False, retry_s=MIGRATION_RETRY_S,
+        )  # fmt: skip
+
+    def note(self, guests: Iterable[RunningGuest]) -> None:
+        """Record the guests that the daemon has just attached to."""
+        self._unchecked = {guest.vmid: guest for guest in guests}
+        self.finisher.needs_recovery.set()
+
+    async def _finish(self, task_log: Log | None) -> None:
+        await self._for_each(self._unchecked, self._clean_up, self.finisher)
+
+    async def _finish_migrations(self, task_log: Log | None) -> None:
+        await self._for_each(
+            self._sources, lambda guest: recover_source(self._manager, guest), self.migrations_finisher
+        )
+
+    async def _for_each(
+        self, guests: _Guests, work: Callable[[RunningGuest], Awaitable[None]], finisher: Finisher
+    ) -> None:
+        """Do ``work`` for all guests at once. A guest stays in ``guests`` until its work has succeeded."""
+
+        async def attempt(guest: RunningGuest) -> None:
+            if self._manager.qemu(guest.vmid) is not guest:
+                self._unlock_stopped.needs_recovery.set()
+            elif guest.responsive.is_set():
+                await work(guest)
+            else:
+                finisher.needs_recovery.set()
+                return
+            del guests[guest.vmid]
+
+        for result in await asyncio.gather(*map(attempt, list(guests.values())), return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+
+    async def _clean_up(self, guest: RunningGuest) -> None:
+        manager, vmid = self._manager, guest.vmid
+        async with manager.gate.hold(Operation(Kind.UNFREEZE, vmid, Origin.RECOVERY, "clean up")):
+            if manager.qemu(vmid) is not guest or await stop_if_half_started(manager, guest):
+                return
+            if not manager.gate.runs(vmid, Kind.READ_DISKS):  # otherwise the nodes are this daemon's
+                await _log_errors(vmid, self._points.remove_stale_nodes(guest))
+            await _log_errors(vmid, cancel_stale_clone_jobs(manager, guest))
+            await _log_errors(vmid, self._hibernator.resume_left_paused([guest]))
+        if not guest.record.incoming:
+            self._sources[vmid] = guest
+            self.migrations_finisher.needs_recovery.set()
+
+    async def _pending(self) -> list[Pending]:
+        return [
+            Pending(f"an interrupted operation has left VM {guest.vmid} paused or frozen", guest.vmid)
+            for guest in self._idle(self._unchecked)
+            if guest.record.needs_resume or guest.record.needs_thaw
+        ]
+
+    async def _pending_migrations(self) -> list[Pending]:
+        return [
+            Pending(f"a migration of VM {guest.vmid} was not completed", guest.vmid)
+            for guest in self._idle(self._unchecked | self._sources)
+            if self._manager.registry.lock(guest.vmid) == "migrate"
+        ]
+
+    def _idle(self, guests: _Guests) -> list[RunningGuest]:
+        running, busy = self._manager.running, self._manager.gate.busy
+        return [guest for vmid, guest in guests.items() if running(vmid) is guest and not busy(vmid)]
+
+
+async def _log_errors(vmid: int, step: Awaitable[None]) -> None:
+    """Run one step and log its errors instead of raising them, so that the other steps continue."""
+    try:
+        async with asyncio.timeout(STEP_DEADLINE_S):
+            await step
+    except KvorumError as error:
+        log.error("VM %d: clean-up after the restart failed: %s", vmid, error)
+    except TimeoutError:
+        log.error("VM %d: clean-up after the restart takes longer than %g s", vmid, STEP_DEADLINE_S)
+    except Exception:
+        log.exception("VM %d: clean-up after the restart failed", vmid)

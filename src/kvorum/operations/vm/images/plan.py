@@ -1,0 +1,85 @@
+"""Chooses a new VM's size, storage, bridge and settings. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from kvorum.operations.vm.images.catalogue import Image
+from kvorum.storage import Capabilities
+
+DEFAULT_BRIDGE = "vmbr0"
+CLOUDINIT_DRIVE = "scsi1"
+"""Debian's cloud kernel has no driver for the SATA controller that q35 has in place of IDE."""
+
+
+@dataclass(frozen=True, slots=True)
+class Size:
+    """A VM's resources."""
+
+    cores: int
+    memory_mib: int
+    disk_gib: int
+
+
+SIZES = {"small": Size(1, 2048, 16), "medium": Size(2, 4096, 32), "large": Size(4, 8192, 80)}
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A storage that could take the VM's disk."""
+
+    storage: str
+    has_snapshots: bool
+    avail_bytes: int
+
+
+def best_storage(candidates: Iterable[Candidate]) -> str:
+    """Returns a storage with snapshots if there is one, and among those the emptiest; or "" for none.
+
+    A storage that was added for guests beats ``local`` on the system's disk, as long as it has room.
+    """
+
+    def rank(each: Candidate) -> tuple[bool, bool, int]:
+        has_room = each.avail_bytes >= SIZES["small"].disk_gib << 30
+        return each.has_snapshots, each.storage != "local" and has_room, each.avail_bytes
+
+    best = max(candidates, key=rank, default=None)
+    return best.storage if best else ""
+
+
+def best_bridge(bridges: Collection[str]) -> str:
+    """Returns the default bridge if it is among these, or else the first; or "" for none."""
+    return DEFAULT_BRIDGE if DEFAULT_BRIDGE in bridges else min(bridges, default="")
+
+
+def snapshot_format(capabilities: Capabilities, default: str) -> str:
+    """Returns a format with snapshots, preferably ``default``. Without snapshots, returns ``default``."""
+    return default if default in capabilities.snapshots else min(capabilities.snapshots, default=default)
+
+
+def settings(
+    image: Image, size: Size, given: Mapping[str, str], *, vmid: int, storage: str, format: str, bridge: str
+) -> dict[str, str]:
+    """Returns the VM's settings. The system disk is a request for a new, empty one.
+
+    The caller's settings (``given``) win over the image's, and those over the defaults.
+    """
+    chosen = {
+        "name": f"{image.name}-{vmid}",
+        "ostype": "l26",
+        "scsihw": "virtio-scsi-single",
+        "serial0": "socket",  # cloud images write their console there
+        "net0": f"virtio,bridge={bridge}",
+        "boot": f"order={image.disk}",
+    }
+    if image.has_cloudinit:
+        chosen |= {CLOUDINIT_DRIVE: f"{storage}:cloudinit", "ipconfig0": "ip=dhcp"}
+        chosen |= {"ciuser": image.user} if image.user else {}
+    chosen |= image.settings
+    for key, least in (("cores", size.cores), ("memory", size.memory_mib)):
+        if (text := chosen.get(key, "0")).isdigit():
+            chosen[key] = str(max(least, int(text)))
+    if chosen.get("bios") == "ovmf":
+        chosen["efidisk0"] = f"{storage}:1,efitype=4m,format={format}"
+    return {**chosen, **given, image.disk: f"{storage}:{size.disk_gib},discard=on,format={format}"}

@@ -1,0 +1,375 @@
+"""API methods that create, configure, unlock and destroy guests, and show their configurations."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Annotated
+
+from pydantic import Field
+
+from kvorum.access import put_in_pool, read_users, rights_on
+from kvorum.core.errors import ParameterError
+from kvorum.core.guest_types import GuestType
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.claims import check_luns
+from kvorum.guests.config import Disk, pending
+from kvorum.guests.config.changes import ConfigChange, reverted
+from kvorum.guests.config.drives import is_disk_key, parse_drives
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.registry import SUSPENDED, Registry
+from kvorum.guests.running import LogLine
+from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models, options
+from kvorum.interface import (
+    Boolean,
+    Command,
+    Context,
+    Fields,
+    LoggedIn,
+    Privilege,
+    RootOnly,
+    TaskLog,
+    Where,
+    Work,
+    method,
+)
+from kvorum.lifecycle import power
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.cluster_options import mac_prefix
+from kvorum.operations.destroy import destroy_work
+from kvorum.operations.parameters import SkipLock, VmPath, emptied, settings_of, words
+from kvorum.operations.rate import import_rates_kib_s
+from kvorum.operations.restoring import RestoreOptions, Restoring
+from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.vm.change import Changes
+from kvorum.operations.vm.hibernate.hibernation import Hibernator
+from kvorum.operations.vm.methods.settings import (
+    CONFIG_OWN,
+    CREATE_OWN,
+    ConfigBase,
+    ConfigParameters,
+    CreateParameters,
+)
+from kvorum.operations.volumes.creation import VolumeCreator, new_identity, with_generated_values
+from kvorum.operations.volumes.preconditions import check_drives
+from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
+from kvorum.placement import offers
+from kvorum.qemu.disks import Drive
+from kvorum.qemu.host_resources import Link
+from kvorum.storage import Storages
+from kvorum.vm.cloudinit import given_passwords
+from kvorum.vm.cloudinit.settings import MASK
+from kvorum.vm.machine import machine_versions
+from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
+from kvorum.vm.machine.devices import Extras, devices_of
+
+_BASE = "/nodes/{node}/qemu/{vmid}"
+_CONFIG = Privilege(
+    "/vms/{vmid}", "VM.Config.Disk", "VM.Config.CDROM", "VM.Config.CPU", "VM.Config.Memory",
+    "VM.Config.Network",
+    "VM.Config.HWType", "VM.Config.Options", "VM.Config.Cloudinit", any_of=True,
+)  # fmt: skip
+
+
+class ReadParameters(VmPath):
+    current: Boolean = Field(
+        False,
+        description=(
+            "Show the values that are in effect. By default, pending changes are shown as if they were "
+            "applied."
+        ),
+    )
+    snapshot: str | None = Field(
+        None, description="Show the settings that are saved in the snapshot with this name."
+    )
+
+
+class ShowCommandParameters(VmPath):
+    pretty: Boolean = Field(False, description="Print each option on its own line.")
+    snapshot: str | None = Field(None, description="Show the command line for this snapshot.")
+
+
+class DestroyParameters(VmPath):
+    purge: Boolean = Field(
+        False,
+        description="Also remove the VM's HA resource and replication jobs, and take it out of backup jobs.",
+    )
+    destroy_unreferenced_disks: Boolean = Field(
+        False,
+        alias="destroy-unreferenced-disks",
+        description=(
+            "Also destroy disk images on this node's storages that carry the VMID but are not in the VM's "
+            "configuration."
+        ),
+    )
+    skiplock: SkipLock = False
+
+
+ConfigRow = Annotated[
+    dict[str, object],
+    Fields({"digest": str, "description": str | None, "kvorum-trouble": str | None}, others=str | float),
+]
+"""A VM's settings under their names in its file."""
+
+
+@method(
+    "POST",
+    "/nodes/{node}/qemu",
+    permission=LoggedIn(),
+    where=Where.NODE,
+    protected=True,
+    task=True,
+    commands=(Command("qm create", "vmid"),),
+)
+async def create(ctx: Context, p: CreateParameters) -> Work:
+    """Create a VM with the given settings, or restore one from the backup in ``archive``."""
+    if p.archive:
+        return await _restore_work(ctx, p, p.archive)
+    restore_flags = {"force": p.force, "live-restore": p.live_restore, "archive-node": p.archive_node}
+    if misused := [name for name, value in restore_flags.items() if value]:
+        raise ParameterError(dict.fromkeys(misused, "can only be used with 'archive'"))
+    given = settings_of(p, CREATE_OWN)
+    settings = with_generated_values(p.vmid, given, mac_prefix(ctx))
+    check_rights(ctx, Request(Kind.CREATE, p.vmid, chosen=settings, pool=p.pool or ""))
+    manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
+    unfinished = ctx.service(Unfinished)
+    creation = Operation(Kind.CREATE, p.vmid, Origin.USER)
+    manager.gate.check(creation)
+    settings = {**new_identity(manager.starter.facts.version), **settings}
+    settings |= hardware_for(ctx, VmConfig.parse(p.vmid, ""), settings)
+    rates = import_rates_kib_s(ctx, settings, p.bwlimit)
+    manager.registry.check_free(p.vmid, GuestType.VM)
+    manager.check_unused(p.vmid)
+    await check_drives(storages, settings)
+    await check_luns(storages, p.vmid, parse_drives(settings))
+
+    async def run(log: TaskLog) -> None:
+        if rights := rights_on(read_users(ctx.store), f"/vms/{p.vmid}"):
+            log.line(f"VM {p.vmid}: these permissions already exist: {'; '.join(rights)}")
+        empty = VmConfig.parse(p.vmid, "", manager.registry.path(p.vmid))
+        async with (
+            manager.gate.hold(creation),
+            unfinished.operation(p.vmid, "create", creates_guest=True, log=log) as operation,
+        ):
+            await manager.registry.create(empty.edit({"lock": CREATE_LOCK}), who)
+            with_volumes = await VolumeCreator(storages, p.vmid, operation, log.line, rates).create_volumes(
+                settings
+            )
+            passwords = given_passwords(given, settings)
+            await manager.registry.edit(
+                p.vmid, with_volumes, frozenset({"lock"}), who=who, passwords=passwords
+            )
+        if p.pool:
+            await put_in_pool(ctx.store, p.pool, p.vmid, who=who)
+        if p.start:
+            await power.start(manager, p.vmid, who, log)
+
+    return Work("qmcreate", str(p.vmid), run)
+
+
+async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work:
+    given = settings_of(p, CREATE_OWN)
+    if drives := [key for key in given if is_disk_key(key) or key == "cdrom"]:
+        raise ParameterError(
+            dict.fromkeys(drives, "the disks come from the backup; add others after the restore")
+        )
+    changes = with_generated_values(p.vmid, given, mac_prefix(ctx))
+    options = RestoreOptions(
+        p.vmid, archive, p.storage or "", unique=p.unique, force=p.force, start=p.start, live=p.live_restore,
+        pool=p.pool or "", rate_kib_s=p.bwlimit, changes=changes, passwords=given_passwords(given, changes),
+        archive_node=p.archive_node or "",
+    )  # fmt: skip
+    return await ctx.service(Restoring).work(ctx, options)
+
+
+@method("GET", f"{_BASE}/config", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
+        commands=(Command("qm config", "vmid", output="qm_config"),))  # fmt: skip
+async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
+    """Get a VM's settings and the digest of its configuration. ``cipassword`` is masked."""
+    registry = Registry(ctx.store)
+    file = registry.file(p.vmid)
+    config = registry.vm_config(p.vmid)
+    if p.snapshot:
+        settings = _snapshot_config(config, p.snapshot).settings
+        description = config.document.section_description(p.snapshot)
+    else:
+        description = config.document.description
+        settings = config.settings if p.current else config.applied().settings
+    faults = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
+    return {**shown_settings(settings, description), **faults, "digest": file.digest}
+
+
+@method("GET", f"{_BASE}/pending", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
+        commands=(Command("qm pending", "vmid", output="qm_pending"),))  # fmt: skip
+async def read_pending(ctx: Context, p: VmPath) -> list[pending.Row]:
+    """List a VM's settings, each with the value in effect and any pending change."""
+    config = Registry(ctx.store).vm_config(p.vmid)
+    notes = {"description": config.document.description} if config.document.description else {}
+    rows = pending.rows(config.schema, {**config.settings, **notes}, config.pending)
+    for row in rows:
+        for name in ("value", "pending"):
+            if row["key"] == "cipassword" and name in row:
+                row[name] = MASK
+    return rows
+
+
+@method("PUT", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True,
+        commands=(Command("qm set", "vmid"),))  # fmt: skip
+async def update(ctx: Context, p: ConfigParameters) -> None:
+    """Change or remove settings of a VM.
+
+    The answer comes when the change is done. For changes that create disks, prefer the POST method, which
+    runs as a task.
+    """
+    change = _options(ctx, p)
+    drives = {key: value for key, value in change.changes.items() if is_disk_key(key)}
+    cds = {key: value for key, value in drives.items() if Disk.parse(value).is_cdrom}
+    await check_drives(ctx.service(Storages), cds)  # disks are checked by ``_change``
+    await _change(ctx, p, change, lambda text: None)
+
+
+@method("POST", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True, task=True)
+async def update_task(ctx: Context, p: ConfigParameters) -> Work:
+    """Change or remove settings of a VM in a task, which suits slow changes such as new disks."""
+    manager = ctx.service(GuestManager)
+    manager.registry.check_digest(p.vmid, p.digest)
+    change = _options(ctx, p)
+    change.check()
+    manager.gate.check(Operation(Kind.CONFIGURE, p.vmid, Origin.USER, skiplock=p.skiplock))
+    await check_drives(ctx.service(Storages), change.changes)
+
+    async def run(log: TaskLog) -> None:
+        await _change(ctx, p, change, log.line)
+
+    return Work("qmconfig", str(p.vmid), run)
+
+
+@method("DELETE", _BASE, permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE, protected=True,
+        task=True, commands=(Command("qm destroy", "vmid"),))  # fmt: skip
+async def destroy(ctx: Context, p: DestroyParameters) -> Work:
+    """Remove a stopped VM: its configuration and all volumes that it owns."""
+    operation = Operation(Kind.DESTROY, p.vmid, Origin.USER, purge=p.purge, skiplock=p.skiplock)
+    return await destroy_work(ctx, operation, unreferenced=p.destroy_unreferenced_disks)
+
+
+@method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/unlock", permission=RootOnly(), where=Where.NODE,
+        protected=True, commands=(Command("qm unlock", "vmid"),))  # fmt: skip
+async def unlock(ctx: Context, p: VmPath) -> None:
+    """Remove a VM's lock if no operation is using the VM.
+
+    Unlocking a hibernated VM discards its saved memory.
+    """
+    manager = ctx.service(GuestManager)
+    async with manager.gate.hold(Operation(Kind.UNLOCK, p.vmid, Origin.USER)):
+        lock = manager.registry.vm_config(p.vmid).lock
+        if lock == SUSPENDED and manager.qemu(p.vmid) is None:
+            await ctx.service(Hibernator).forget(p.vmid, ctx.identity.name)
+        elif lock:
+            await manager.registry.edit(p.vmid, {}, frozenset({"lock"}), who=ctx.identity.name)
+
+
+@method("GET", "/kvorum/nodes/{node}/qemu/{vmid}/showcmd", permission=RootOnly(), where=Where.NODE,
+        protected=True, commands=(Command("qm showcmd", "vmid", output="qm_showcmd"),))  # fmt: skip
+async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | list[str]]:
+    """Show the command line that starts the VM.
+
+    With ``snapshot``, the command line is built from that snapshot's settings. ``pretty`` puts each option on
+    its own line. The file descriptors that QEMU would inherit are numbered from 3 upwards.
+    """
+    manager, storages = ctx.service(GuestManager), ctx.service(Storages)
+    config = manager.registry.vm_config(p.vmid)
+    config = _snapshot_config(config, p.snapshot) if p.snapshot else config.applied()
+    numbers = {name: 3 + index for index, name in enumerate(socket_names(config))}
+    drives = {}
+    for key, disk in config.disks.items():
+        if (volume := disk.volume) is not None:
+            kind = storages.of(volume)
+            drives[key] = Drive(kind.location(volume), kind.format(volume))
+    links, next_fd = {}, 3 + len(numbers)
+    for key, nic in config.nics.items():
+        taps = nic.queues if nic.bridge else 0
+        links[key] = Link(tuple(range(next_fd, next_fd + taps)))
+        next_fd += taps
+    tpm = next_fd if "tpmstate0" in config.disks else None
+    extras = Extras()
+    for device in devices_of(config):
+        device.preview(config, manager.starter.host_devices, extras)
+    wiring = Wiring(numbers, drives, links, tpm, extra=extras.arguments, shares_memory=extras.shares_memory)
+    arguments = command_line(manager.starter.with_cpu_model(config), manager.starter.facts, wiring)
+    return [*_by_option(arguments)] if p.pretty else [*arguments]
+
+
+def _snapshot_config(config: VmConfig, snapshot: str) -> VmConfig:
+    """Returns the configuration stored in a snapshot. Raises ``GuestError`` if there is no such snapshot."""
+    settings = tree.snapshot(config, snapshot).settings
+    return VmConfig.parse(config.vmid, "", config.document.file).edit(settings)
+
+
+def shown_settings(settings: Mapping[str, str], description: str) -> dict[str, object]:
+    """Returns the settings and the description, converted to the API's types. Masks ``cipassword``."""
+    values = {key: options.SCHEMA.shown(key, value) for key, value in settings.items()}
+    secret = {"cipassword": MASK} if "cipassword" in settings else {}
+    return {**values, **secret, **({"description": description} if description else {})}
+
+
+def _by_option(arguments: Sequence[str]) -> Iterator[list[str]]:
+    """Split a command line into groups: first the program, then one group for each option and its values."""
+    line: list[str] = []
+    for word in arguments:
+        if word.startswith("-") and line:
+            yield line
+            line = []
+        line.append(word)
+    yield line
+
+
+def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
+    """Returns the requested changes. Raises ``KvorumError`` if they are invalid or not permitted."""
+    given = settings_of(p, CONFIG_OWN)
+    settings = with_generated_values(p.vmid, given, mac_prefix(ctx))
+    if getattr(p, "cipassword", None) == MASK:  # the client has sent back what it has read
+        del settings["cipassword"]
+    delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
+    manager = ctx.service(GuestManager)
+    config = manager.registry.vm_config(p.vmid)
+    check_rights(ctx, Request(Kind.CONFIGURE, p.vmid, config, chosen=settings, removed=delete | revert))
+    if settings.get("template") == "1":
+        manager.gate.ask_participants(Operation(Kind.TEMPLATE, p.vmid, Origin.USER))
+    files = {disk.file for disk in config.disks.values() if disk.flag("replicate", True)}
+    new = {k: v for k, v in settings.items() if is_disk_key(k) and Disk.parse(v).file not in files}
+    manager.gate.ask_participants(Operation(Kind.CONFIGURE, p.vmid, Origin.USER, drives=new))
+    if {"cpu", "machine", "ostype"} & {*settings, *delete}:
+        pinned = hardware_for(ctx, reverted(config, revert).applied(), settings, delete)
+        if "machine" not in revert:  # the pin is no change of the caller's, so it needs no right
+            delete -= pinned.keys() - settings.keys()
+            settings |= pinned
+    rates = import_rates_kib_s(ctx, settings, None)
+    return ConfigChange(settings, delete, revert, p.force, rates, given_passwords(given, settings))
+
+
+def hardware_for(
+    ctx: Context, config: VmConfig, changes: Mapping[str, str], delete: Collection[str] = ()
+) -> dict[str, str]:
+    """Returns the machine version that a change of ``config`` pins for Windows.
+
+    Raises ``ParameterError`` if the change names a custom CPU model that does not exist.
+    """
+    starter = ctx.service(GuestManager).starter
+    if changes.get("cpu", config.text("cpu")) != config.text("cpu"):
+        cpu = Cpu.parse(changes["cpu"])
+        if cpu_models.resolve(cpu, starter.cpu_models()) is None:
+            raise ParameterError({"cpu": "; ".join(cpu_models.missing(cpu.type))})
+    if {"ostype", "machine"}.isdisjoint((*changes, *delete)):
+        return {}
+    return machine_versions.pin(config, changes, delete, offers.common_machine_types(ctx.store, starter))
+
+
+async def _change(ctx: Context, p: ConfigBase, change: ConfigChange, log_line: LogLine) -> None:
+    await check_luns(ctx.service(Storages), p.vmid, parse_drives(change.changes))
+    await changes_of(ctx).make(
+        p.vmid, change, who=ctx.identity.name, digest=p.digest or "", skiplock=p.skiplock, log_line=log_line
+    )
+
+
+def changes_of(ctx: Context) -> Changes:
+    """Returns the object that changes guests' configurations and disks."""
+    return Changes(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))

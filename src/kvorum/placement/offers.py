@@ -1,0 +1,115 @@
+"""Publishes what this node offers to guests, and reads what the other nodes have published.
+
+A node that is off publishes nothing, so its facts are unknown.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+import zlib
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core.errors import KvorumError
+from kvorum.guests.fit import Offer
+from kvorum.guests.vm_config import cpu_models
+from kvorum.storage import Storages
+from kvorum.store import VALUE_BYTES, Store
+from kvorum.vm.machine.machine_versions import common_types
+from kvorum.vm.machine.starter import QemuStarter
+
+KEY = "offer"
+INTERVAL_S = 10.0
+REPEAT_S = 30.0
+TTL_S = 90.0
+LIST_DEADLINE_S = 5.0
+_CONTENT = ("iso", "snippets")
+
+
+def encode(offer: Offer) -> bytes:
+    """Serialize an offer for the store. The lists of files are left out if they don't fit."""
+    data = zlib.compress(msgspec.msgpack.encode(offer, order="deterministic"))
+    if len(data) <= VALUE_BYTES or not offer.files:
+        return data
+    return encode(msgspec.structs.replace(offer, files={}))
+
+
+def decode(published: Mapping[str, bytes]) -> dict[str, Offer]:
+    """Returns each node's offer, from the result of ``Store.published``."""
+    offers = {}
+    for node, data in published.items():
+        with contextlib.suppress(msgspec.MsgspecError, zlib.error):  # a later version may use another format
+            offers[node] = msgspec.msgpack.decode(zlib.decompress(data), type=Offer)
+    return offers
+
+
+def read(store: Store) -> dict[str, Offer]:
+    """Returns the offer of each node that has published one."""
+    return decode(store.published(KEY))
+
+
+def of_node(store: Store, node: str) -> Offer:
+    """Returns one node's offer. If it has published none, all of its facts are unknown."""
+    data = store.published(KEY).get(node)
+    return decode({node: data} if data else {}).get(node, Offer())
+
+
+def own(starter: QemuStarter) -> Offer:
+    """Returns this node's accelerator, processor, bridges, machine version and custom CPU models."""
+    facts = starter.facts
+    return Offer(
+        facts.accelerator, facts.reason, facts.processor, starter.resources.bridges(), has_layouts=True,
+        newest_machine=facts.machines.get("pc", ""), cpu_models=starter.cpu_models(),
+    )  # fmt: skip
+
+
+def common_machine_types(store: Store, starter: QemuStarter) -> list[str]:
+    """Returns the versioned machine types that every node of the cluster can run, newest first."""
+    facts, published = starter.facts, read(store)
+    others = (published.get(node, Offer()) for node in store.membership.nodes if node != store.node)
+    return common_types({*facts.machine_types, *facts.machines.values()}, (o.newest_machine for o in others))
+
+
+async def publish_forever(store: Store, starter: QemuStarter, storages: Storages) -> None:
+    """Publish this node's offer whenever it has changed, and before it expires."""
+    published, repeat_at = b"", 0.0
+    devices = starter.host_devices
+    while True:
+        devices.changed.clear()
+        with contextlib.suppress(KvorumError):
+            files = await local_files(store.node, storages)
+            data = encode(
+                msgspec.structs.replace(own(starter), files=files, mappings=await devices.offered())
+            )
+            if data != published or time.monotonic() >= repeat_at:
+                await store.publish(KEY, data, TTL_S)
+                published, repeat_at = data, time.monotonic() + REPEAT_S
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(INTERVAL_S):  # no event tells about a new bridge or a copied file
+                await devices.changed.wait()
+
+
+async def watch_cpu_models(store: Store, starter: QemuStarter) -> None:
+    """Wake ``publish_forever`` after each change of the custom CPU models, until the task is cancelled."""
+    async for _ in store.watch(f"{Path(cpu_models.FILE).parent}/"):
+        starter.host_devices.changed.set()
+
+
+async def local_files(node: str, storages: Storages) -> dict[str, frozenset[str]]:
+    """Returns the ISO images and snippets of each local storage that answers."""
+    files = {}
+    for entry in storages.config().entries:
+        if not entry.shared and entry.available_on(node) and set(_CONTENT) & set(entry.content):
+            with contextlib.suppress(KvorumError, TimeoutError):
+                async with asyncio.timeout(LIST_DEADLINE_S):
+                    volumes = await storages.content(entry.id, content=_CONTENT)
+                names = {volume.volid.partition(":")[2] for volume in volumes}
+                # A start also finds a file whose type of content is not enabled, but no listing does.
+                files[entry.id] = frozenset(
+                    names | {f"{type}/" for type in _CONTENT if type in entry.content}
+                )
+    return files

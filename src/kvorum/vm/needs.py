@@ -1,0 +1,151 @@
+"""Says what a VM needs of a node: its processor, its QEMU and its mapped devices. Does no I/O."""
+
+from __future__ import annotations
+
+from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.fit import Code, Finding, Findings, Needs, Offer, Run
+from kvorum.guests.obstacles import Obstacle
+from kvorum.guests.processor import Processor
+from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models, layout
+from kvorum.guests.vm_config.cloud import INSTANCE_KEY, custom
+from kvorum.vm.machine import cpu, spice
+from kvorum.vm.machine.devices import devices_of
+from kvorum.vm.passthrough.mappings import Kind
+from kvorum.vm.passthrough.model import no_entry
+
+_SHUT_DOWN = "shut the VM down before you migrate it"
+_PORTABLE_TYPES = frozenset({"host", "max", "kvm32", "kvm64", "qemu32", "qemu64"})
+"""The CPU types that boot on every processor."""
+
+
+class VmNeeds(Needs):
+    """The needs of one VM."""
+
+    def __init__(self, config: VmConfig) -> None:
+        super().__init__(config, {device.key: device.needs() for device in devices_of(config)})
+        self._config, self._cpu = config, config.cpu
+        if "cicustom" in config.settings and any(map(is_cloudinit, config.disks.values())):
+            self.snippets[:0] = [("cicustom", volume) for volume in custom(config.text("cicustom")).values()]
+
+    def newer_part(self) -> tuple[str, str] | None:
+        if layout.is_named(self._config):
+            return layout.KEY, layout.KEY
+        return (INSTANCE_KEY, INSTANCE_KEY) if INSTANCE_KEY in self._config.settings else None
+
+    def check_device(self, found: Findings, key: str, failures: list[Finding]) -> None:
+        if mapping := self.devices[key].mapping:
+            self._check_mapping(found, key, mapping, failures)
+        else:
+            super().check_device(found, key, failures)
+
+    def check_boot(self, found: Findings, failures: list[Finding]) -> None:
+        resolved = self._resolved_cpu(found, self._cpu, failures)
+        if resolved is not None and self._config.flag("kvm", True):
+            self._check_cpu_type(found, resolved, self._cpu.type, failures)
+
+    def run_on(self, offer: Offer) -> Run:
+        """Only QEMU knows what a VM needs of a processor. With the CPU type ``host``, it is the node's."""
+        accelerator = offer.accelerator if self._config.flag("kvm", True) else "tcg"
+        return Run(accelerator, processor=offer.processor if cpu.follows_host(self._cpu.type) else None)
+
+    def _resolved_cpu(self, found: Findings, wanted: Cpu, failures: list[Finding]) -> Cpu | None:
+        """Returns the CPU that the guest gets, or ``None`` if the node may lack its custom model."""
+        offer = found.node.offer
+        if (resolved := cpu_models.resolve(wanted, offer.cpu_models or {})) is not None:
+            return resolved
+        if offer.cpu_models is not None:
+            message, remedy = cpu_models.missing(wanted.type)
+            failures.append(Finding(Code.PROCESSOR, f"cpu: {message}", remedy, "cpu", wanted.type))
+        elif offer.accelerator:
+            message = f"cpu: the Kvorum on node '{found.node.name}' is too old for the CPU type {wanted.type}"
+            failures.append(Finding(Code.VERSION, message, "upgrade it", "cpu", wanted.type))
+        else:
+            found.not_known(Code.PROCESSOR, f"can run the CPU type {wanted.type}", "try a start there")
+        return None
+
+    def _check_mapping(self, found: Findings, key: str, id: str, failures: list[Finding]) -> None:
+        offer, node = found.node.offer, found.node.name
+        kind, _, name = id.partition("/")
+        noun = Kind(kind).noun
+        if offer.mappings is None:
+            found.not_known(Code.MAPPING, f"can use {noun} '{name}'", "check the mapping", key, name)
+            return
+        wanted = sum(device.exclusive and device.mapping == id for device in self.devices.values())
+        if (state := offer.mappings.get(id)) is None:
+            obstacle = no_entry(noun, name, node)
+        elif not state.works:
+            obstacle = state.obstacles[0]
+        elif state.free is not None and state.free + state.users.count(self._config.vmid) < wanted:
+            others = ", ".join(f"VM {vmid}" for vmid in sorted({*state.users} - {self._config.vmid}))
+            obstacle = Obstacle(
+                f"{noun} '{name}' has too few free devices on node '{node}'",
+                f"stop {others} there" if others else "add another one",
+            )
+        else:
+            return
+        failures.append(Finding(Code.MAPPING, f"{key}: {obstacle.message}", obstacle.remedy, key, name))
+
+    def _check_cpu_type(self, found: Findings, wanted: Cpu, type: str, failures: list[Finding]) -> None:
+        """``type`` is the name that the guest's configuration has for ``wanted``."""
+        offer, name = found.node.offer, found.node.name
+        if offer.accelerator not in ("", "kvm"):
+            message = f"node '{name}' can't use KVM ({offer.reason}), so a VM that starts there is emulated"
+            found.warnings.append(Finding(Code.ACCELERATOR, message, "see 'pvenode problems' there"))
+            return
+        level, features = cpu.level_features(wanted), offer.processor.features
+        if offer.accelerator and (missing := (level or frozenset()) - features):
+            message = (
+                f"the processor of node '{name}' lacks features of the CPU type {type} "
+                f"({', '.join(sorted(missing))})"
+            )
+            failures.append(
+                Finding(Code.PROCESSOR, message, f"choose the CPU type {cpu.best_level(offer.processor)}")
+            )
+            return
+        # Only QEMU knows the features of a named model, and the other names of a flag.
+        added = {flag[1:] for flag in wanted.flags if flag[0] == "+"}
+        known = wanted.type in _PORTABLE_TYPES or (level is not None and bool(offer.accelerator))
+        if not known or (added - features and wanted.type not in ("host", "max")):
+            found.not_known(Code.PROCESSOR, f"can run the CPU type {type}", "try a start there")
+
+    def check_live(self, found: Findings, source: str, run: Run) -> None:
+        node, config = found.node, self._config
+        for key in self.devices:
+            message = f"{key} is a device of node '{source}'"
+            found.obstacles.append(Finding(Code.DEVICE, message, f"remove it first, or {_SHUT_DOWN}", key))
+        if run.accelerator == "kvm":
+            self._check_processor(found, run.processor)
+        if node.machine_types is None:
+            found.not_known(Code.QEMU, "has a QEMU that can take the VM", "the migration checks that")
+        elif run.machine not in node.machine_types:
+            message = (
+                f"QEMU {node.qemu_version} on node '{node.name}' does not support the machine type "
+                f"'{run.machine}' (this node has QEMU {run.qemu_version})"
+            )
+            found.obstacles.append(Finding(Code.QEMU, message, "upgrade QEMU there"))
+        if node.has_spice is False and spice.wanted(config):
+            message = f"the VM has a SPICE display, which QEMU on node '{node.name}' does not support"
+            remedy = f"install {spice.PACKAGE} there and restart pvedaemon"
+            found.obstacles.append(Finding(Code.QEMU, message, remedy))
+
+    def _check_processor(self, found: Findings, needed: Processor | None) -> None:
+        offer, name = found.node.offer, found.node.name
+        if offer.accelerator not in ("", "kvm"):
+            message = f"the VM runs with KVM, which node '{name}' does not support: {offer.reason}"
+            found.obstacles.append(Finding(Code.ACCELERATOR, message, f"repair KVM there, or {_SHUT_DOWN}"))
+            return
+        if needed is None or not offer.accelerator:
+            found.not_known(Code.PROCESSOR, "can give the VM its CPU", "the migration checks that")
+            return
+        lacks, offered = [], offer.processor
+        if missing := needed.features - offered.features:
+            lacks.append(f"lacks features that the VM uses ({', '.join(sorted(missing))})")
+        other = f"the CPU type {cpu.best_level(offered)}" if missing else "a CPU type"
+        if needed.address_bits > offered.address_bits:
+            lacks.append(f"has {offered.address_bits} address bits, but the VM uses {needed.address_bits}")
+            other += f" with phys-bits={offered.address_bits}"
+        if lacks:
+            message = f"the processor of node '{name}' {' and '.join(lacks)}"
+            found.obstacles.append(
+                Finding(Code.PROCESSOR, message, f"{_SHUT_DOWN}, or restart it with {other}")
+            )

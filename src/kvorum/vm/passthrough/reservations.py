@@ -1,0 +1,85 @@
+"""Records the PCI functions that stay with vfio-pci while no guest has them.
+
+A function is reserved when a guest's start takes it, and until no configuration names it. Merely naming it
+reserves nothing, because a restored or copied configuration may name a device that the node depends on. The
+record outlasts the node's boot, so that the node can take the functions again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Collection, Mapping
+from functools import cached_property
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.vm.passthrough.claims import Binding
+from kvorum.vm.passthrough.sysfs import Sysfs, text
+
+log = logging.getLogger(__name__)
+
+
+class Reservation(msgspec.Struct, frozen=True):
+    """One reserved function."""
+
+    vmid: int
+    """The guest that has taken it from the node."""
+    ids: str
+    """``VENDOR:DEVICE``. After a boot, another device may have the address."""
+    former: Binding
+    boot: str
+    """The id of the boot in which the function went to vfio-pci."""
+
+
+class Reservations:
+    """The reserved functions of this node, by address."""
+
+    def __init__(self, path: Path, sysfs: Sysfs) -> None:
+        self._path, self._sysfs = path, sysfs
+        self._mutex = asyncio.Lock()
+
+    @cached_property
+    def _boot(self) -> str:
+        return text(self._sysfs.root / "proc/sys/kernel/random/boot_id")
+
+    @cached_property
+    def _all(self) -> dict[str, Reservation]:
+        with contextlib.suppress(OSError, msgspec.MsgspecError):
+            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, Reservation])
+        return {}
+
+    def of_this_boot(self) -> dict[str, Reservation]:
+        """Returns the functions that have gone to vfio-pci since the node's boot."""
+        return {address: each for address, each in self._all.items() if each.boot == self._boot}
+
+    def of_earlier_boot(self) -> dict[str, Reservation]:
+        """Returns the functions that the node's boot has given back to their drivers."""
+        return {address: each for address, each in self._all.items() if each.boot != self._boot}
+
+    async def add(self, vmid: int, former: Mapping[str, Binding]) -> None:
+        """Reserve functions. One that is reserved keeps its former driver."""
+        async with self._mutex:
+            new = {
+                address: Reservation(vmid, function.ids, binding, self._boot)
+                for address, binding in former.items()
+                if (function := self._sysfs.function(address)) is not None
+            }
+            await self._save(self._all | new | self.of_this_boot())
+
+    async def remove(self, addresses: Collection[str]) -> None:
+        """Forget functions."""
+        async with self._mutex:
+            await self._save({key: each for key, each in self._all.items() if key not in addresses})
+
+    async def _save(self, reservations: dict[str, Reservation]) -> None:
+        if reservations == self._all:
+            return
+        self._all = reservations
+        try:
+            await durable.in_thread(durable.write, self._path, msgspec.json.encode(reservations))
+        except OSError as error:  # a full disk must not keep a guest from starting
+            log.warning("%s can't be written: %s", self._path, error.strerror)
