@@ -109,7 +109,7 @@ class NodeView(Store):
         finally:
             self._shared.writer = ""
 
-    def watch(self, prefix: str = "") -> AsyncIterator[Change]:
+    def watch(self, prefix: str | tuple[str, ...] = "") -> AsyncIterator[Change]:
         return self._shared.watch(prefix)
 
     def watch_membership(self) -> AsyncIterator[Membership]:
@@ -125,7 +125,19 @@ class NodeView(Store):
         return self._shared.holder(name)
 
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
-        self._published.setdefault(key, {})[self._node] = value
+        self.keep_published(key, value)
+
+    def keep_published(self, key: str, value: bytes | None, ttl: float = 30.0) -> None:
+        by_node = self._published.setdefault(key, {})
+        if by_node.get(self._node) != value:
+            self._shared.value_changed[key].notify()
+        if value is None:
+            by_node.pop(self._node, None)
+        else:
+            by_node[self._node] = value
+
+    def watch_published(self, key: str) -> AsyncIterator[None]:
+        return self._shared.watch_published(key)
 
     def published(self, key: str) -> Mapping[str, bytes]:
         return dict(self._published.get(key, {}))  # a copy, as from a real store: caches compare it later

@@ -52,5 +52,9 @@ class PatientLoop(asyncio.SelectorEventLoop):
         self._clock = _Selector()
         super().__init__(self._clock)
 
+    def skip(self, seconds: float) -> None:
+        """Jump ahead. Unlike ``driven_clock.elapse``, this also ends deadlines and published values."""
+        self._clock.now += seconds
+
     def time(self) -> float:
         return self._clock.now

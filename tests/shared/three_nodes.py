@@ -152,15 +152,15 @@ class _View(NodeView):
         expect = [Expect(one.path, one.version) if one.path == _STORAGES else one for one in expect]
         return await super().transact(operations, expect, **options)
 
-    async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
+    def keep_published(self, key: str, value: bytes | None, ttl: float = 30.0) -> None:
         if self.alive:
-            await super().publish(key, value, ttl)
+            super().keep_published(key, value, ttl)
 
     def die(self) -> None:
         """Refuse all writes from now on, and withdraw what the node has published."""
+        for key in self._published:
+            self.keep_published(key, None)
         self.alive = False
-        for by_node in self._published.values():
-            by_node.pop(self.node, None)
 
 
 class _Descriptors(DescriptorStore):

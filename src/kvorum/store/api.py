@@ -12,15 +12,17 @@ from __future__ import annotations
 import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import Conflict
+from kvorum.core.errors import Conflict, KvorumError
 
 if TYPE_CHECKING:
+    from kvorum.core.reconciler import Source
     from kvorum.store.ipc.messages import Revision
 
 
@@ -244,7 +246,7 @@ class Store(ABC):
         """
 
     @abstractmethod
-    def watch(self, prefix: str = "") -> AsyncIterator[Change]:
+    def watch(self, prefix: str | tuple[str, ...] = "") -> AsyncIterator[Change]:
         """Yields each future change whose path starts with ``prefix``, once and in order."""
 
     @abstractmethod
@@ -255,8 +257,29 @@ class Store(ABC):
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
         """Send a value to all nodes. They keep it in memory only, for ``ttl`` seconds.
 
-        Readers find the value in ``published(key)``, under this node's name.
+        Readers find the value in ``published(key)``, under this node's name. Use this only where the expiry
+        itself tells something, as in a sign of life. Otherwise use ``keep_published``.
         """
+
+    @abstractmethod
+    def keep_published(self, key: str, value: bytes | None, ttl: float = 30.0) -> None:
+        """Publish a value that lasts while this process is connected and its node is a member.
+
+        Afterwards it expires within ``ttl`` seconds, so it outlasts a daemon's restart. ``None`` withdraws
+        the value. An unchanged value costs nothing. Raises ``KvorumError`` only if the value is too large.
+        """
+
+    @abstractmethod
+    def watch_published(self, key: str) -> AsyncIterator[None]:
+        """Yields at once, and whenever the result of ``published`` changes, also by an expiry."""
+
+    def on_files(self, *prefixes: str) -> Source:
+        """Returns a reconciler's source for the changes of paths that start with one of the prefixes."""
+        return partial(self.watch, prefixes)
+
+    def on_published(self, key: str) -> Source:
+        """Returns a reconciler's source for the changes of a published key."""
+        return partial(self.watch_published, key)
 
     @abstractmethod
     def published(self, key: str) -> Mapping[str, bytes]:
@@ -336,3 +359,9 @@ def expect_digest(file: File | None, path: str, digest: str) -> Expect:
             ErrorCode.EDITED
         )
     return Expect.of(file)
+
+
+def check_value(key: str, value: bytes) -> None:
+    """Raise ``KvorumError`` if a value is too large to publish."""
+    if len(value) > VALUE_BYTES:
+        raise KvorumError(f"'{key}' has {len(value)} bytes; at most {VALUE_BYTES} can be published")

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum
-from kvorum.store.api import Change, Expect, File, Member, Membership, Operation, Store
+from kvorum.core.reconciler import Signal
+from kvorum.store.api import Change, Expect, File, Member, Membership, Operation, Store, check_value
 from kvorum.store.ipc.messages import Revision
 from kvorum.store.names import check_lease
 from kvorum.store.tree import Tree
@@ -31,13 +34,14 @@ class MemoryStore(Store):
             quorate=True,
             version=1,
         )
-        self._watchers: set[asyncio.Queue[Change]] = set()
+        self._watchers: dict[asyncio.Queue[Change], str | tuple[str, ...]] = {}
         self._membership_changed = asyncio.Event()
         self.writer = ""
         """The node that the history names for a change, if several nodes share this store."""
         self._revisions: list[tuple[str, Revision]] = []
         self._leases: dict[str, tuple[str, float]] = {}
         self._published: dict[str, dict[str, tuple[bytes, float]]] = {}
+        self.value_changed: defaultdict[str, Signal] = defaultdict(Signal)
 
     @property
     def node(self) -> str:
@@ -81,20 +85,19 @@ class MemoryStore(Store):
         for change, old in zip(changes, before, strict=True):
             self._add_revision(change, old, who)
         for change in changes:
-            for queue in self._watchers:
-                queue.put_nowait(change)
+            for queue, prefix in self._watchers.items():
+                if change.path.startswith(prefix):
+                    queue.put_nowait(change)
         return self._version
 
-    async def watch(self, prefix: str = "") -> AsyncIterator[Change]:
+    async def watch(self, prefix: str | tuple[str, ...] = "") -> AsyncIterator[Change]:
         queue: asyncio.Queue[Change] = asyncio.Queue()
-        self._watchers.add(queue)
+        self._watchers[queue] = prefix
         try:
             while True:
-                change = await queue.get()
-                if change.path.startswith(prefix):
-                    yield change
+                yield await queue.get()
         finally:
-            self._watchers.discard(queue)
+            del self._watchers[queue]
 
     async def watch_membership(self) -> AsyncIterator[Membership]:
         while True:
@@ -147,7 +150,21 @@ class MemoryStore(Store):
         return lease[0] if lease else None
 
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
-        self._published.setdefault(key, {})[self._node] = (value, time.monotonic() + ttl)
+        self.publish_for(self._node, key, value, ttl)
+
+    def keep_published(self, key: str, value: bytes | None, ttl: float = 30.0) -> None:
+        check_value(key, value or b"")
+        self.publish_for(self._node, key, value)
+
+    def publish_for(self, node: str, key: str, value: bytes | None, ttl: float = math.inf) -> None:
+        """Simulate a value of any node, or with ``None`` its expiry."""
+        if self.published(key).get(node) != value:
+            self.value_changed[key].notify()
+        until = 0.0 if value is None else time.monotonic() + ttl
+        self._published.setdefault(key, {})[node] = (value or b"", until)
+
+    def watch_published(self, key: str) -> AsyncIterator[None]:
+        return self.value_changed[key].watch()
 
     def published(self, key: str) -> Mapping[str, bytes]:
         now = time.monotonic()

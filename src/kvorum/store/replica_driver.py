@@ -17,8 +17,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 import kvorum
-from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
-from kvorum.store.api import VALUE_BYTES, Expect, Operation
+from kvorum.core.errors import NoQuorum, OutcomeUnknown
+from kvorum.store.api import Expect, Operation, check_value
 from kvorum.store.disk.database import load
 from kvorum.store.disk.disk import Disk
 from kvorum.store.group.group import Group
@@ -61,7 +61,7 @@ from kvorum.store.protocol import (
     Wire,
     Withdraw,
 )
-from kvorum.store.published_values import PublishedValues
+from kvorum.store.published_values import RENEWAL, PublishedValues
 from kvorum.store.tree import Tree, TreeConflict
 
 log = logging.getLogger(__name__)
@@ -112,6 +112,8 @@ class ReplicaDriver:
         self._listeners: list[Callable[[ListenerEvent], None]] = []
         self._stopping = False
         self.values = PublishedValues()
+        self.renewing: set[str] = set()
+        """The nodes that have sent a renewal of their values since the members last changed."""
         self._own_values = PublishedValues()
         """The newest values that this node has published, kept so that they can be sent to new members.
 
@@ -270,8 +272,7 @@ class ReplicaDriver:
 
     def publish(self, key: str, value: bytes, ttl: float) -> None:
         """Publish a value to all nodes. Raises ``KvorumError`` if it is larger than 32 KiB."""
-        if len(value) > VALUE_BYTES:
-            raise KvorumError(f"'{key}' has {len(value)} bytes; at most {VALUE_BYTES} can be published")
+        check_value(key, value)
         self._own_values.add(self.node, key, value, ttl)
         self.feed(PublishLocal(key, value, ttl))
 
@@ -332,19 +333,21 @@ class ReplicaDriver:
                     log.warning("%s", text)
                 case Published(node, key, value, ttl):
                     self.values.add(node, key, value, ttl)
+                    self.renewing.update([node] if key == RENEWAL else ())
                     self._notify_listeners(effect)
                 case StatusChanged(status):
-                    refusing = not (status.writable or status.changing)
-                    log.log(
-                        logging.WARNING if refusing else logging.INFO,
-                        "store: %s",
-                        status.reason or "writable",
-                    )
-                    if status.members - old_members:
-                        self._loop.call_soon(self._publish_again)
+                    self._on_status(status, old_members)
                     self._notify_listeners(effect)
                 case LeaseTaken():
                     self._notify_listeners(effect)
+
+    def _on_status(self, status: Status, old_members: frozenset[int]) -> None:
+        refusing = not (status.writable or status.changing)
+        log.log(logging.WARNING if refusing else logging.INFO, "store: %s", status.reason or "writable")
+        if status.members != old_members:
+            self.renewing.clear()
+        if status.members - old_members:
+            self._loop.call_soon(self._publish_again)
 
     def _apply_group_effect(self, effect: SetPeers | Leave | Withdraw | Rejoin) -> None:
         match effect:

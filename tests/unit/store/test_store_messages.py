@@ -18,7 +18,7 @@ from kvorum.store.ipc import messages
 FIRST = {
     messages.Hello: (1, "mark"),
     messages.Transact: (2, "id operations expect who timeout"),
-    messages.PublishValue: (3, "id key value ttl"),
+    messages.PublishValue: (3, "id key value ttl keep"),
     messages.Adopt: (4, "id"),
     messages.ReadHistory: (5, "id path number most"),
     messages.Hold: (6, "id name owner seconds"),
@@ -67,7 +67,7 @@ async def test_a_request_of_a_newer_package_is_refused_and_the_connection_goes_o
     paths = Paths.under(tmp_path)
     async with running_store(paths, node="n1", fuse=False, corosync=False):
         reader, writer = await asyncio.open_unix_connection(paths.store_socket)
-        writer.write(array(99, 7, "new") + array(3, 8, "key", b"value", 9.0, "a new field"))
+        writer.write(array(99, 7, "new") + array(3, 8, "key", b"value", 9.0, False, "a new field"))
         answers = [messages.server_decoder.decode(await messages.read_frame(reader)) for _ in range(2)]
         writer.close()
     refused, done = answers

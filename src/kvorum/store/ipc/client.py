@@ -12,10 +12,11 @@ from typing import Self
 import msgspec
 
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown, Unreachable
-from kvorum.store.api import Change, Delete, Expect, File, Membership, Operation, Store, Write
+from kvorum.store.api import Change, Delete, Expect, File, Membership, Operation, Store, Write, check_value
 from kvorum.store.ipc import messages
 from kvorum.store.ipc.messages import Revision
 from kvorum.store.names import check_lease
+from kvorum.store.published_values import PublishedValues
 from kvorum.store.tree import Tree
 
 log = logging.getLogger(__name__)
@@ -44,9 +45,9 @@ class StoreClient(Store):
         self._tree = Tree()
         self._membership = Membership(None, (), False, 0, "the store (pve-cluster) has not answered yet")
         self._membership_changed = asyncio.Event()
-        self._watchers: set[asyncio.Queue[Change]] = set()
-        self._values: dict[str, dict[str, tuple[bytes, float]]] = {}
-        """The published values with their expiry, by key and node."""
+        self._watchers: dict[asyncio.Queue[Change], str | tuple[str, ...]] = {}
+        self._values = PublishedValues()
+        self._kept: dict[str, messages.PublishValue] = {}
         self._writer: asyncio.StreamWriter | None = None
         self._connected = asyncio.Event()
         self._snapshot: list[messages.Snapshot] = []
@@ -149,11 +150,25 @@ class StoreClient(Store):
         return Expect.of(file) if file is not None and file.version == expect.version else expect
 
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
+        self._kept.pop(key, None)
         writer = await self._wait_connected(_GRACE_SECONDS)
         self._last_request_id += 1
         await self._request(
             writer, messages.PublishValue(self._last_request_id, key, value, ttl), _GRACE_SECONDS
         )
+
+    def keep_published(self, key: str, value: bytes | None, ttl: float = 30.0) -> None:
+        check_value(key, value or b"")
+        message = messages.PublishValue(
+            0, key, value or b"", 0.0 if value is None else ttl, value is not None
+        )
+        if self._kept.get(key) != message:
+            self._kept[key] = message
+            if self._writer is not None and not self._writer.is_closing():
+                self._writer.write(messages.frame(message))
+
+    def watch_published(self, key: str) -> AsyncIterator[None]:
+        return self._values.watch(key)
 
     async def hold(self, name: str, owner: str, seconds: float) -> float:
         check_lease(name, owner, seconds)
@@ -216,19 +231,16 @@ class StoreClient(Store):
         )
 
     def published(self, key: str) -> Mapping[str, bytes]:
-        now = asyncio.get_running_loop().time()
-        return {node: value for node, (value, until) in self._values.get(key, {}).items() if until > now}
+        return self._values.of(key)
 
-    async def watch(self, prefix: str = "") -> AsyncIterator[Change]:
+    async def watch(self, prefix: str | tuple[str, ...] = "") -> AsyncIterator[Change]:
         queue: asyncio.Queue[Change] = asyncio.Queue()
-        self._watchers.add(queue)
+        self._watchers[queue] = prefix
         try:
             while True:
-                change = await queue.get()
-                if change.path.startswith(prefix):
-                    yield change
+                yield await queue.get()
         finally:
-            self._watchers.discard(queue)
+            del self._watchers[queue]
 
     async def watch_membership(self) -> AsyncIterator[Membership]:
         while True:
@@ -305,6 +317,7 @@ class StoreClient(Store):
         try:
             self._snapshot = []
             writer.write(messages.frame(messages.Hello(self._mark)))
+            writer.write(b"".join(map(messages.frame, self._kept.values())))
             self._writer = writer
             while True:
                 self._on_message(messages.read_server_message(await messages.read_frame(reader)))
@@ -336,16 +349,14 @@ class StoreClient(Store):
             case messages.Holders(owners):
                 self._holders = owners
             case messages.Value(node, key, value, ttl):
-                self._values.setdefault(key, {})[node] = (value, asyncio.get_running_loop().time() + ttl)
+                self._values.add(node, key, value, ttl)
             case messages.Members(membership):
                 # The server sends this message after the tree, so the mirror is complete now.
                 self._connected.set()
                 self._retry_delay_s = _RETRY_MIN
                 if membership != self._membership:
                     self._membership = membership
-                    for by_node in self._values.values():
-                        for node in by_node.keys() - membership.nodes:
-                            del by_node[node]
+                    self._values.forget_others(membership.nodes)
                     self._membership_changed.set()
                     self._membership_changed = asyncio.Event()
             case messages.Snapshot():
@@ -381,8 +392,9 @@ class StoreClient(Store):
             [c.file for c in changes if c.file is not None],
         )
         for change in changes:
-            for queue in self._watchers:
-                queue.put_nowait(change)
+            for queue, prefix in self._watchers.items():
+                if change.path.startswith(prefix):
+                    queue.put_nowait(change)
 
     def _apply_snapshot(self) -> None:
         """Replace the client's copy of the store with the received snapshot. Tell watchers what changed."""

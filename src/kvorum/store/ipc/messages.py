@@ -46,6 +46,8 @@ class PublishValue(msgspec.Struct, frozen=True, array_like=True, tag=3):
     key: str
     value: bytes
     ttl: float
+    keep: bool = False
+    """Whether pve-cluster renews the value while this client is connected."""
 
 
 class Adopt(msgspec.Struct, frozen=True, array_like=True, tag=4):

@@ -25,11 +25,13 @@ import msgspec
 
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import running
 from kvorum.store.api import File
 from kvorum.store.disk.revisions import read_history
 from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.ipc import messages as stream
+from kvorum.store.ipc.kept_values import KeptValues
 from kvorum.store.names import is_hidden
 from kvorum.store.protocol import Changed, DiskSynced, LeaseTaken, Published, StatusChanged
 from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
@@ -54,7 +56,7 @@ _UNSUPPORTED_TEXT = (
     "nothing was changed. Run: systemctl restart pve-cluster"
 )
 
-_Request: TypeAlias = stream.Transact | stream.PublishValue | stream.Adopt | stream.ReadHistory | stream.Hold
+_Request: TypeAlias = stream.Transact | stream.Adopt | stream.ReadHistory | stream.Hold
 
 
 class _Client:
@@ -103,6 +105,7 @@ class Server:
         self._on_disk = False
         """Whether the queued changes are on disk."""
         self._holders: dict[str, str] = {}
+        self._kept = KeptValues(driver)
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -115,7 +118,8 @@ class Server:
             os.chown(self._path, -1, grp.getgrnam("www-data").gr_gid)
         unsubscribe = self._driver.listen(self._on_event)
         try:
-            yield
+            async with running(self._kept.reconciler):
+                yield
         finally:
             unsubscribe()
             server.close()
@@ -276,6 +280,7 @@ class Server:
             )
         finally:
             self._clients.discard(client)
+            self._kept.drop_all_of(client)
             for task in client.requests:
                 task.cancel()
             writer.transport.abort()
@@ -293,6 +298,10 @@ class Server:
             )
             client.send(stream.frame(stream.Reply(message.id, 0, "error", f"only root may {action}")))
             return
+        if isinstance(message, stream.PublishValue):
+            # The reply waits a turn, so that a standalone node's client has its value by then.
+            self._loop.call_soon(client.send, stream.frame(self._publish(client, message)))
+            return
         if len(client.requests) >= _MAX_REQUESTS:
             text = (
                 f"{_MAX_REQUESTS} requests of this connection are already waiting; nothing was changed, try "
@@ -301,6 +310,17 @@ class Server:
             client.send(stream.frame(stream.Reply(message.id, 0, "error", text)))
             return
         start_task(self._handle_request(client, message), keep_in=client.requests)
+
+    def _publish(self, client: _Client, message: stream.PublishValue) -> stream.Reply:
+        try:
+            self._driver.publish(message.key, message.value, message.ttl)
+        except KvorumError as error:
+            return stream.Reply(message.id, 0, stream.error_name(error), str(error))
+        if message.keep:
+            self._kept.add(client, message.key, message.value, message.ttl)
+        else:
+            self._kept.drop(message.key)
+        return stream.Reply(message.id, 0)
 
     async def _handle_request(self, client: _Client, message: _Request) -> None:
         try:
@@ -319,8 +339,6 @@ class Server:
                     return
                 case stream.Transact(_, operations, expect, who, timeout):
                     version = await self._driver.transact(operations, expect, who, timeout)
-                case stream.PublishValue(_, key, value, ttl):
-                    self._driver.publish(key, value, ttl)
                 case stream.Adopt(_, without_quorum):
                     self._driver.adopt(without_quorum=without_quorum)
             reply = stream.Reply(message.id, version)
