@@ -1,22 +1,16 @@
-"""Compares our commands' wall time with corosync-quorumtool's: ``python bench/commands.py [NODE]``.
-
-Forms the cluster if there is none yet. The timer runs inside the node, so the overhead of ``lab exec`` is not
-counted.
-"""
+"""Measures the wall time of commands, and of the main daemon's start. The timer runs inside the node."""
 
 from __future__ import annotations
 
 import json
-import sys
 
-from figures import median, ratio, show
+from contenders import compare
+from figures import median, show
 
-from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab
 from kvorum.lab.demo import DemoCluster
 
-ROUNDS = 21
-GOAL_MS = 150
+ROUNDS, RESTARTS = 21, 3
 TIMER = """
 import json, subprocess, sys, time
 commands, took = json.loads(sys.argv[2]), {}
@@ -31,25 +25,24 @@ print(json.dumps(took))
 """
 
 
-def main(node: str = "n1") -> None:
-    """Runs the commands alternately, so that all see the same machine load."""
-    lab = Lab()
-    try:
-        DemoCluster(lab).form_cluster()
-    except KvorumError as error:
-        sys.exit(str(error))
-    commands = {
-        "pvecm status": ["pvecm", "status"],
-        "qm list": ["qm", "list"],
-        "corosync-quorumtool -s": ["corosync-quorumtool", "-s"],
-    }
-    timer = ["python3", "-c", TIMER, str(ROUNDS), json.dumps(commands)]
-    took = json.loads(lab.exec(node, timer, timeout_s=300, check=True).stdout)
-    figures = {name: median(values) for name, values in took.items()}
-    baseline = figures.pop("corosync-quorumtool -s")
-    ratios = {name: ratio(value, baseline) for name, value in figures.items()}
-    show("commands", unit="ms", ours=figures, baseline=baseline, ratio=ratios, goal=GOAL_MS)
+def measure(lab: Lab, machine: str, name: str, rounds: int, *commands: str) -> None:
+    """Run the commands alternately, so that all see the same machine load."""
+    timer = ["python3", "-c", TIMER, str(rounds), json.dumps({each: each.split() for each in commands})]
+    took = json.loads(lab.exec(machine, timer, timeout_s=300, check=True).stdout)
+    show("commands", of=name, ms={command: median(values) for command, values in took.items()})
+
+
+def kvorum(version: str, cluster: DemoCluster) -> None:
+    """Measure a release of Kvorum, and Corosync's own tool."""
+    measure(cluster.lab, "n1", version, ROUNDS, "pvecm status", "qm list", "corosync-quorumtool -s")
+    measure(cluster.lab, "n3", version, RESTARTS, "systemctl stop pvedaemon", "systemctl start pvedaemon")
+
+
+def incus(lab: Lab) -> None:
+    """Measure Incus."""
+    measure(lab, "p1", "incus", ROUNDS, "incus info", "incus list")
+    measure(lab, "p3", "incus", RESTARTS, "systemctl stop incus", "systemctl start incus")
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    compare(__doc__, kvorum, incus)

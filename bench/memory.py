@@ -1,23 +1,36 @@
-"""Measures our daemons' memory and CPU usage on an idle node: ``python bench/memory.py [NODE]``.
+"""Measures the memory and the processor time of an idle node's daemons, for one minute each time.
 
-Memory is measured as PSS (proc_pid_smaps_rollup(5)), which divides each shared page among the processes that
-use it. The figures are compared with fixed budgets instead of a measured baseline.
+The node is n1 of a cluster of three. It is first empty. Then it is HA's manager and runs a VM that is
+replicated every 15 minutes, and a browser has opened the overview, the node and the VM. Corosync and QEMU
+don't count. Incus is empty, and in no cluster.
+
+Memory is PSS (proc_pid_smaps_rollup(5)), which divides each shared page among its users, also across nodes.
 """
 
 from __future__ import annotations
 
 import json
-import sys
+import shutil
+import time
+from collections.abc import Sequence
 
-from figures import ratio, show
+from contenders import PAGE_PORT, compare
+from figures import show
+from playwright.sync_api import sync_playwright
 
 from kvorum.lab import Lab
+from kvorum.lab.demo import DemoCluster
 
-BUDGETS_MIB = {"pve-cluster": 45, "pvedaemon": 70, "pveproxy": 55, "pve-ha-crm": 25, "pve-ha-lrm": 25}
-TOGETHER_MIB = 220
-IDLE_S = 30
-IDLE_CPU_PERCENT = 1
-"""The goal for the CPU usage on an idle node, in percent of one core."""
+UNITS = ("pve-cluster", "pvedaemon", "pveproxy", "pve-ha-crm", "pve-ha-lrm")
+SETTLE_S, IDLE_S = 20, 60
+PROTECT = """
+systemctl enable --now pve-ha-crm
+qm create 100 --memory 32 --vga none --scsi0 local:1,format=qcow2
+pvesr create-local-job 100-0 n2 --schedule '*/15'
+pvesr run --id 100-0
+ha-manager add vm:100
+until ha-manager status | grep -q 'vm:100.*started' && qm status 100 | grep -q running; do sleep 1; done
+"""
 PROBE = """
 import json, os, sys, time
 from pathlib import Path
@@ -35,7 +48,7 @@ def processes(unit):
 
 def cpu_s(process):
     fields = (process / "stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 def pss_kib(process):
     for line in (process / "smaps_rollup").read_text().splitlines():
@@ -56,23 +69,45 @@ print(json.dumps({
 """
 
 
-def main(node: str = "n1") -> None:
-    """Samples the running daemons twice, half a minute apart."""
-    probe = ["python3", "-c", PROBE, json.dumps(list(BUDGETS_MIB)), str(IDLE_S)]
-    usage = json.loads(Lab().exec(node, probe, timeout_s=IDLE_S + 60, check=True).stdout)
-    memory = {unit: round(figures["pss_mib"], 1) for unit, figures in usage.items()}
-    together = round(sum(memory.values()), 1)
-    show(
-        "memory",
-        unit="MiB PSS",
-        ours={**memory, "together": together},
-        baseline={**BUDGETS_MIB, "together": TOGETHER_MIB},
-        ratio=ratio(together, TOGETHER_MIB),
-        idle_cpu_percent={unit: round(figures["cpu_percent"], 2) for unit, figures in usage.items()},
-        idle_cpu_goal_percent=IDLE_CPU_PERCENT,
-        not_running=sorted(set(BUDGETS_MIB) - set(usage)),
-    )
+def sample(lab: Lab, machine: str, units: Sequence[str], **names: str) -> None:
+    """Print the figures of the units that run."""
+    time.sleep(SETTLE_S)
+    probe = ["python3", "-c", PROBE, json.dumps(units), str(IDLE_S)]
+    usage = json.loads(lab.exec(machine, probe, timeout_s=IDLE_S + 60, check=True).stdout)
+    figures = {}
+    for figure in ("pss_mib", "cpu_percent"):
+        by_unit = {unit: round(each[figure], 2) for unit, each in usage.items()}
+        figures[figure] = {**by_unit, "together": round(sum(by_unit.values()), 2)}
+    show("memory", **names, **figures)
+
+
+def visit_page(password: str) -> None:
+    """Log in, and open the main views."""
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        page = browser.new_page(ignore_https_errors=True)
+        page.goto(url := f"https://127.0.0.1:{PAGE_PORT}/")
+        page.locator("#password").fill(password)
+        page.keyboard.press("Enter")
+        for view in ("#/node/n1", "#/guest/100", "#/"):
+            page.locator("#main h1").wait_for()
+            page.wait_for_timeout(2000)
+            page.goto(url + view)
+        browser.close()
+
+
+def kvorum(version: str, cluster: DemoCluster) -> None:
+    """Measure both states."""
+    sample(cluster.lab, "n1", UNITS, of=version, state="empty")
+    cluster.run("n1", "sh", "-ec", PROTECT)
+    visit_page(cluster.lab.password)
+    sample(cluster.lab, "n1", UNITS, of=version, state="protected")
+
+
+def incus(lab: Lab) -> None:
+    """Measure Incus' daemon."""
+    sample(lab, "p1", ["incus"], of="incus", state="empty")
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    compare(__doc__, kvorum, incus)
