@@ -132,10 +132,23 @@ class World:
         server.process.detach()
 
     async def assert_equal_disks(self) -> None:
-        """Pause the guest, and compare all bytes of its disks with those of the replica."""
-        node, target = self.cluster.node_of(100), self.state.node
-        guest = self.cluster[node].service(GuestManager).require_running(100)
+        """Pause the guest, and compare all bytes of its disks with those of the replica.
+
+        The guest may leave sync by itself, as for the removal of restore points after a migration. So only a
+        comparison counts during which one session has stood in the record.
+        """
+        guest = self.cluster[self.cluster.node_of(100)].service(GuestManager).require_running(100)
         await guest.pause()
+        session, differences = "", []
+        while not session or session != self.session:
+            await until(lambda: self.session)
+            session = self.session
+            differences = await self.differences()
+        assert not differences
+        await guest.resume()
+
+    async def differences(self) -> list[str]:
+        node, target, found = self.cluster.node_of(100), self.state.node, []
         receiver = self.cluster[target].service(Receiver)
         async with receiver.exclusive(JOB, while_served=True):
             await receiver.sessions.settle(JOB)  # during a run, overlays have the latest writes
@@ -143,8 +156,9 @@ class World:
                 disk = self.cluster.config(100).disks[key].volume
                 assert disk is not None
                 images = self.cluster.image(node, disk), self.cluster.image(target, VolumeId.parse(name))
-                subprocess.run(["qemu-img", "compare", "-U", *images], check=True, capture_output=True)
-        await guest.resume()
+                done = subprocess.run(["qemu-img", "compare", "-U", *images], capture_output=True, text=True)
+                found += [f"{key}: {done.stdout}{done.stderr}"] if done.returncode else []
+        return found
 
 
 @contextlib.contextmanager

@@ -52,7 +52,8 @@ async def test_every_device_keeps_its_log_through_operations_while_the_guest_wri
     await world.operate("POST", "status/start")
     await world.operate("POST", "status/suspend")
     await cluster.run_replication(100)
-    await world.assert_equal_disks()
+    await until(lambda: mode != "sync" or world.session)
+    assert not await world.differences()
     await copies(cluster, kind="last-state")
 
 

@@ -22,6 +22,8 @@ from kvorum.operations.migration import target as incoming
 from kvorum.operations.migration.sequence import Do
 from kvorum.operations.migration.source import Migration
 from kvorum.replication.copies import failover
+from kvorum.replication.copies.keeper import CopyKeeper
+from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer.target import Receiver
 
@@ -248,6 +250,29 @@ async def test_a_daemon_restarts_in_the_middle(
     assert len(world.witness.boots) == 1
 
 
+async def test_a_clean_up_that_takes_the_guest_out_of_sync_withdraws_the_session_first(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    remove, cleaned, checked = CopyKeeper._remove, asyncio.Event(), asyncio.Event()
+
+    async def out_of_sync(keeper: CopyKeeper, replica: Any, *, stays_in_sync: bool) -> None:
+        async with keeper._manager.gate.hold(removal(100)):
+            cleaned.set()
+            await checked.wait()
+        await remove(keeper, replica, stays_in_sync=False)
+
+    await world.start()
+    monkeypatch.setattr(CopyKeeper, "_remove", out_of_sync)
+    migration = asyncio.create_task(migrate(world, "n2"))
+    await until(cleaned.is_set)
+    await world.witness.sees_writes("n2")
+    assert await world.differences() and not world.session
+    checked.set()
+    await migration
+    await settled(world)
+    await world.assert_equal_disks()
+
+
 async def test_a_qemu_that_a_migration_has_left_behind_does_not_prevent_a_failover(world: World) -> None:
     cluster = world.cluster
     await world.start()
@@ -255,7 +280,7 @@ async def test_a_qemu_that_a_migration_has_left_behind_does_not_prevent_a_failov
     async with halted_after(world, Do.RESUME_TARGET) as goes_on:
         with pytest.MonkeyPatch.context() as patch:
             for step in ("migration.source.Migration._attempt", "volumes.unfinished.Unfinished._clean_up"):
-                patch.setattr(f"kvorum.guests.{step}", AsyncMock(side_effect=asyncio.CancelledError))
+                patch.setattr(f"kvorum.operations.{step}", AsyncMock(side_effect=asyncio.CancelledError))
             goes_on.set()
             await cluster["n1"]._stop_daemon()
     await world.witness.sees_writes("n2")
