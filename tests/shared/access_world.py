@@ -24,7 +24,6 @@ from kvorum.access import (
 )
 from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Work, plain
 from kvorum.node.resource_rows import ResourceRows
-from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import ClusterLog, Member, Membership
 from kvorum.store.cluster_files import ClusterFiles
@@ -86,7 +85,7 @@ class World:
         services.add(SecondFactor, self.factor)
         services.add(ResourceRows, ResourceRows(store))
         services.add(Throttle, Throttle(first_delay_s=0.0))
-        self.router = Router(packages.methods())
+        self.router = Router.generated()
         self.tasks = Tasks()
         self.caller = Caller(
             store, services, self.authority, self.tasks, AuditLog(audit, self.clock) if audit else NoAudit()

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import functools
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
-from unittest import mock
 from unittest.mock import AsyncMock
 
 import pytest
@@ -18,10 +16,10 @@ from kvorum.core.errors import Unreachable
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
 from kvorum.guests.gate import Participant
-from kvorum.interface import Method, Peers, Router, Services
+from kvorum.interface import Peers, Services
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.server import packages, pvedaemon
+from kvorum.server import pvedaemon
 from kvorum.server.build import Daemon, build
 from kvorum.server.machine import Machine
 from kvorum.store import Store
@@ -42,12 +40,6 @@ class Nobody(Peers):
         raise Unreachable(f"node '{node}' can't be reached")
 
 
-@functools.lru_cache(2)
-def _router(methods: Callable[[], Iterable[Method]]) -> Router:
-    """All daemons share their router, which never changes and is most of the cost of building one."""
-    return Router(methods())
-
-
 def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None) -> Daemon:
     """Returns a daemon that keeps all its files below ``root``, and runs QEMU as the test's user."""
 
@@ -66,12 +58,7 @@ def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers |
         find_accelerator=find_accelerator,
         root=root / "host",
     )
-    router = _router(packages.methods)
-    with (
-        mock.patch("kvorum.server.build.Router", lambda methods: router),
-        mock.patch.object(packages, "methods", tuple),
-    ):
-        daemon = build(store, Paths.under(root), machine, lambda authentication: peers or Nobody())
+    daemon = build(store, Paths.under(root), machine, lambda authentication: peers or Nobody())
     return daemon
 
 

@@ -14,11 +14,10 @@ from built import add_participant, substitute
 from kvorum.core.errors import Unreachable
 from kvorum.guests.gate import Operation, Participant
 from kvorum.interface import Caller, Identity, NoAudit, Peers, Router, Work
-from kvorum.server import packages
 from kvorum.tasks import TaskRunner
 
 SMALL = "memory: 32\nvga: none\n"
-ROUTER = Router(packages.methods())
+ROUTER = Router.generated()
 ROOT, USER = Identity("root@pam"), Identity("user@pve")
 
 

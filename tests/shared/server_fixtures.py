@@ -34,6 +34,8 @@ from kvorum.interface import (
     Peers,
     Privilege,
     Requirement,
+    Route,
+    Router,
     Services,
     TaskLog,
     ViewerFile,
@@ -42,7 +44,7 @@ from kvorum.interface import (
     Where,
     Work,
 )
-from kvorum.server import packages, pvedaemon, pveproxy
+from kvorum.server import pvedaemon, pveproxy
 from kvorum.server.page import BuiltPage
 from kvorum.store import Member, Membership, Store
 from kvorum.store.memory import MemoryStore
@@ -317,11 +319,10 @@ def ticket_key() -> dict[str, bytes]:
 async def cluster(
     tmp_path: Path, page: BuiltPage, monkeypatch: pytest.MonkeyPatch, ticket_key: dict[str, bytes]
 ) -> AsyncIterator[Cluster]:
-    monkeypatch.setattr(packages, "METHODS", ("access", "tasks", "server"))
     only_tasks_in_pvedaemon(monkeypatch)
-    real = packages.methods()
-    selected = tuple(m for m in real if not m.path.startswith(("/storage", "/nodes/{node}/qemu")))
-    monkeypatch.setattr(packages, "methods", lambda: (*selected, *TEST_METHODS))
+    real = [r for r in Router.generated().routes if not r.path.startswith(("/storage", "/nodes/{node}/qemu"))]
+    router = Router([*real, *map(Route.of, TEST_METHODS)])
+    monkeypatch.setattr(Router, "generated", lambda: router)
     port = free_port()
     nodes: list[Node] = []
     first: MemoryStore | None = None

@@ -9,12 +9,11 @@ from file_server import FileServer
 
 from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Services
-from kvorum.server import packages
 from kvorum.storage import Storages
 from kvorum.storage.mounts import Mounts
 from kvorum.store.memory import MemoryStore
 
-ROUTER = Router(packages.methods())
+ROUTER = Router.generated()
 
 
 class AllowAll:

@@ -9,11 +9,10 @@ from stand_ins import Lines
 
 from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Upload, Work
-from kvorum.server import packages
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.store.memory import MemoryStore
 
-ROUTER = Router(packages.methods())
+ROUTER = Router.generated()
 ROOT = Identity("root@pam")
 UPLOADER = ("Datastore.AllocateTemplate", "Sys.AccessNetwork")
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from command_lines import FACTS
 from guests_world import MemoryStore, Node
 
+from kvorum.cli.declarations import all_methods
 from kvorum.interface import Context, Identity
-from kvorum.server import packages
 
 MINE, THEIRS, TEMPLATE = 100, 200, 300
 
@@ -53,7 +53,7 @@ class Tenants:
         Returns the method's result. If that is a task, the task has not been started.
         """
         node = self.node
-        method = next(m for m in packages.methods() if f"{m.verb} {m.path}" == name)
+        method = next(m for m in all_methods() if f"{m.verb} {m.path}" == name)
         ctx = Context(node.store, node.services, Identity("owner@pve"), Rights(privileges))
         vmid = {"vmid": MINE} if "vmid" in method.parameters.model_fields else {}
         return await method.handler(

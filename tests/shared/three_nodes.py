@@ -66,8 +66,8 @@ from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import sid_in
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
-from kvorum.interface import Identity, Page, Peers, Where, plain, to_json
-from kvorum.interface.router import Route
+from kvorum.interface import Identity, Page, Peers, plain, to_json
+from kvorum.interface.router import Trait
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.process import start_time
 from kvorum.server.peers import form_fields
@@ -315,6 +315,7 @@ class Node(Peers):
 
         async def handle() -> object:
             match, pairs = self.daemon.router.match(verb, path), form_fields(parameters or {})
+            await match.load()
             self.daemon.caller.authorise(match, identity, pairs)
             result, said = await self.daemon.caller.answer(match, identity, pairs)
             if warnings is not None:
@@ -453,7 +454,7 @@ class ThreeNodes:
         """Returns the node that runs a request which arrives at ``on``, or at the first node that is up."""
         node = self[on] if on else next(node for node in self.nodes.values() if node.is_up)
         match = node.daemon.router.match(verb, path)
-        if isinstance(match.target, Route) and match.target.method.where is Where.NODE:
+        if match.has(Trait.ON_NODE):
             node = self.nodes.get(match.values["node"], node)
         return node
 

@@ -1,8 +1,8 @@
 """Writes all files that are generated from the declared API methods: ``python -m kvorum.cli.generate``.
 
-The files are commands.json, the bash completion and the OpenAPI document. In a checkout of the repository,
-docs/api, docs/reference/commands.md and the web page's types are written too. With ``--check``, nothing is
-written, and the files that are out of date are listed.
+The files are routes.txt, commands.json, the bash completion and the OpenAPI document. In a checkout of the
+repository, docs/api, docs/reference/commands.md and the web page's types are written too. With ``--check``,
+nothing is written, and the files that are out of date are listed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from kvorum.cli import reference as commands_reference
 from kvorum.cli import table
 from kvorum.cli.completion import script
 from kvorum.cli.declarations import all_methods, build, render
-from kvorum.interface import openapi, reference, typescript
+from kvorum.interface import openapi, reference, router, typescript
 from kvorum.node.event_data import EVENTS
 
 COMPLETION = Path(__file__).with_name("completion.bash")
@@ -32,6 +32,7 @@ def texts() -> dict[Path, str]:
     commands, document = build(methods), openapi.document(methods, kvorum.__version__, EVENTS)
     files = {
         table.FILE: render(commands),
+        router.TABLE: "".join(router.Route.of(method).line() for method in methods),
         COMPLETION: script(commands),
         OPENAPI: openapi.render(document),
     }

@@ -54,8 +54,8 @@ from kvorum.interface.requirements import (
     RootOnly,
     UserPrivilege,
 )
-from kvorum.interface.result_schema import Beside, Fields, Opaque, is_picture, is_viewer_file
-from kvorum.interface.router import Listing, Match, Route, Router
+from kvorum.interface.result_schema import Beside, Fields, Opaque
+from kvorum.interface.router import Listing, Match, Route, Router, Trait
 
 __all__ = [
     "ALLOCATES",
@@ -109,6 +109,7 @@ __all__ = [
     "TaskLog",
     "TaskStarter",
     "TextList",
+    "Trait",
     "Upload",
     "UserPrivilege",
     "ViewerFile",
@@ -119,8 +120,6 @@ __all__ = [
     "Work",
     "authorise",
     "declared",
-    "is_picture",
-    "is_viewer_file",
     "list_of",
     "method",
     "on_behalf_of",

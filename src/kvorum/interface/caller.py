@@ -27,7 +27,7 @@ from kvorum.interface.declare import (
 from kvorum.interface.decode import Pairs
 from kvorum.interface.permission import ROOT, authorise
 from kvorum.interface.requirements import Anyone, LoggedIn
-from kvorum.interface.router import Listing, Match, Route
+from kvorum.interface.router import Listing, Match, Route, Trait
 from kvorum.store import Store
 
 NOBODY = Identity(user="nobody@none")
@@ -100,8 +100,9 @@ class Caller:
         self._auditor = auditor
 
     def authorise(self, match: Match, identity: Identity | None, pairs: Pairs) -> None:
-        """Check that the caller may call the method. Do this before handling or forwarding the request.
+        """Check that the caller may call the method. Do this before handling the request.
 
+        Await ``match.load`` first, unless the caller is not logged in.
         Raises ``AuthenticationError`` or ``PermissionDenied``.
         """
         try:
@@ -112,7 +113,7 @@ class Caller:
 
     def _authorise(self, match: Match, identity: Identity | None, pairs: Pairs) -> None:
         target = match.target
-        if isinstance(target, Listing):
+        if isinstance(target, Listing) or (identity is None and not match.has(Trait.PUBLIC)):
             authorise(LoggedIn(), identity, self._authority, {})
             return
         method = target.method
@@ -137,6 +138,7 @@ class Caller:
         parameters and checks the permission again. Raises ``ParameterError``, ``PermissionDenied`` and
         whatever the method raises.
         """
+        await match.load()
         try:
             answer = await self._call(match, identity, pairs, upload)
         except HandledBy:
@@ -159,16 +161,17 @@ class Caller:
     def _audit(
         self, match: Match, identity: Identity | None, pairs: Pairs, status: int, outcome: str
     ) -> None:
-        if not isinstance(match.target, Route) or match.target.method.verb == "GET":
+        route = match.target
+        if not isinstance(route, Route) or route.verb == "GET":
             return
-        method = match.target.method
         path = "/".join(
             match.values.get(part[1:-1], part) if part.startswith("{") else part
-            for part in method.path.split("/")
+            for part in route.path.split("/")
         )
-        declared = {field.alias or name for name, field in method.parameters.model_fields.items()}
+        fields = route.method.parameters.model_fields if pairs else {}  # a forwarded method is not loaded
+        declared = {field.alias or name for name, field in fields.items()}
         parameters = {name: text for name, text in pairs if name in declared and name not in match.values}
-        self._auditor.note(identity or NOBODY, method.verb, path, parameters, status, outcome)
+        self._auditor.note(identity or NOBODY, route.verb, path, parameters, status, outcome)
 
     async def _call(
         self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None

@@ -20,6 +20,7 @@ runs as a task, and the caller gets the task's id (UPID).
 from __future__ import annotations
 
 import enum
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Protocol, TypeVar
@@ -46,8 +47,7 @@ class Parameters(BaseModel):
     Each field is named after its parameter. For names with dashes, use an alias:
     ``Field(alias="target-node")``.
 
-    Pydantic builds the validator for these fields only when the method is first called. This saves 7 MB
-    of memory in pveproxy, which loads all methods but calls few of them.
+    Pydantic builds the validator for these fields only when the method is first called.
     """
 
     model_config = ConfigDict(
@@ -384,9 +384,19 @@ class Method:
     """Whether a request from the network must come over a new connection. An older one is closed."""
     option_groups: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False)
     """For the help: headings, each with the names and descriptions of parameters that apply in that case."""
+    module: str = __name__
+    """The module whose import declares the method. The handler may come from another module."""
 
 
-_METHODS: dict[tuple[str, str], Method] = {}
+DECLARED: dict[tuple[str, str], Method] = {}
+"""The methods of the imported modules, by verb and path."""
+
+
+def _module_being_imported() -> str:
+    frame = sys._getframe()
+    while frame.f_code.co_name != "<module>" and frame.f_back:
+        frame = frame.f_back
+    return str(frame.f_globals["__name__"])
 
 
 def method(
@@ -416,8 +426,8 @@ def method(
     ) -> Callable[[Context, Any], Awaitable[Any]]:
         parameters, result = read_signature(function)
         key = (verb, path)
-        assert key not in _METHODS, f"{verb} {path} declared twice"
-        _METHODS[key] = Method(
+        assert key not in DECLARED, f"{verb} {path} declared twice"
+        DECLARED[key] = Method(
             verb=verb,
             path=path,
             handler=function,
@@ -435,6 +445,7 @@ def method(
             websocket=websocket,
             new_connection=new_connection,
             option_groups=option_groups or {},
+            module=_module_being_imported(),
         )
         return function
 
@@ -443,4 +454,4 @@ def method(
 
 def declared() -> tuple[Method, ...]:
     """Returns all methods that the imported modules declare, sorted by path and verb."""
-    return tuple(_METHODS[key] for key in sorted(_METHODS, key=lambda k: (k[1], k[0])))
+    return tuple(DECLARED[key] for key in sorted(DECLARED, key=lambda k: (k[1], k[0])))

@@ -1,7 +1,7 @@
 """Finds the API method for a request's path.
 
-Each method declares a path template, such as ``/nodes/{node}/qemu``. The router builds a tree of these
-templates once.
+Each method declares a path template, such as ``/nodes/{node}/qemu``. ``make generate`` lists the templates
+in ``routes.txt``, so that a daemon imports a method's module only at the method's first call.
 
 A literal path segment has priority over a parameter. If a path has no GET method of its own, a GET request
 lists the path's children. If a template ends with ``{volume}`` or ``{cidr}``, that parameter takes the
@@ -10,33 +10,89 @@ rest of the path, since volume ids and networks contain slashes.
 
 from __future__ import annotations
 
+import enum
+import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
+from importlib import import_module
+from pathlib import Path
 from urllib.parse import unquote
 
+from kvorum.core import loading
 from kvorum.core.errors import NotImplementedHere
-from kvorum.interface.declare import Method
+from kvorum.interface.declare import DECLARED, Method, Where
 from kvorum.interface.decode import Decoder
-from kvorum.interface.requirements import NodeOnly
+from kvorum.interface.requirements import Anyone, NodeOnly
+from kvorum.interface.result_schema import is_picture, is_viewer_file
+
+TABLE = Path(__file__).with_name("routes.txt")
 
 _GREEDY = ("volume", "cidr")
 _NO_VALUES: Mapping[str, str] = {}
 
 
-@dataclass(frozen=True)
-class Route:
-    """One method with its decoder."""
+class Trait(enum.StrEnum):
+    """A fact from a method's declaration that a daemon needs in order to forward or refuse a request."""
 
-    method: Method
+    PUBLIC = enum.auto()
+    FOR_NODES = enum.auto()
+    ON_NODE = enum.auto()
+    PROTECTED = enum.auto()
+    WORKS_OFFLINE = enum.auto()
+    UPLOAD = enum.auto()
+    NEW_CONNECTION = enum.auto()
+    PICTURE = enum.auto()
+    VIEWER_FILE = enum.auto()
+
+
+@dataclass
+class Route:
+    """One line of the table of routes."""
+
+    verb: str
+    path: str
+    module: str
+    traits: tuple[Trait, ...]
+
+    @classmethod
+    def of(cls, method: Method) -> Route:
+        """Returns the route of a method that is loaded."""
+        traits = {
+            Trait.PUBLIC: isinstance(method.permission, Anyone),
+            Trait.FOR_NODES: isinstance(method.permission, NodeOnly),
+            Trait.ON_NODE: method.where is Where.NODE,
+            Trait.PROTECTED: method.protected,
+            Trait.WORKS_OFFLINE: method.works_offline,
+            Trait.UPLOAD: method.upload,
+            Trait.NEW_CONNECTION: method.new_connection,
+            Trait.PICTURE: is_picture(method.result),
+            Trait.VIEWER_FILE: is_viewer_file(method.result),
+        }
+        route = cls(method.verb, method.path, method.module, tuple(filter(traits.get, traits)))
+        route.method = method
+        return route
+
+    @classmethod
+    def parse(cls, line: str) -> Route:
+        """Returns the route that a line of the table describes."""
+        verb, path, module, *traits = map(sys.intern, line.split())
+        return cls(verb, path, module, tuple(map(Trait, traits)))
+
+    def line(self) -> str:
+        """Returns the route's line in the table."""
+        return " ".join((self.verb, self.path, self.module, *self.traits)) + "\n"
+
+    @cached_property
+    def method(self) -> Method:
+        """The declaration. In a daemon, await ``Match.load`` first, or the import stops the event loop."""
+        import_module(self.module)
+        return DECLARED[self.verb, self.path]
 
     @cached_property
     def decoder(self) -> Decoder:
-        """The decoder of the method's parameters.
-
-        It is built on first use, because a daemon loads all methods but calls few of them.
-        """
-        return Decoder(self.method.parameters, clears=self.method.verb == "PUT")
+        """The decoder of the method's parameters."""
+        return Decoder(self.method.parameters, clears=self.verb == "PUT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +118,15 @@ class Match:
 
     target: Route | Listing
     values: Mapping[str, str]
+
+    def has(self, trait: Trait) -> bool:
+        """Returns whether the target is a method with this trait."""
+        return isinstance(self.target, Route) and trait in self.target.traits
+
+    async def load(self) -> None:
+        """Import the method's module, unless it is loaded."""
+        if isinstance(self.target, Route):
+            await loading.load(self.target.module)
 
 
 @dataclass(slots=True)
@@ -89,12 +154,26 @@ class _Node:
 class Router:
     """Finds declared methods by verb and path."""
 
-    def __init__(self, methods: Iterable[Method]) -> None:
+    def __init__(self, routes: Iterable[Route]) -> None:
+        self.routes = tuple(routes)
         self._root = _Node()
-        for method in methods:
-            self._add(method)
+        for route in self.routes:
+            self._add(route)
         self._fixed: dict[tuple[str, str], Match] = {}
         self._collect(self._root, "")
+
+    @staticmethod
+    @cache
+    def generated() -> Router:
+        """Returns the router for the whole API. It imports no method."""
+        return Router(map(Route.parse, TABLE.read_text("utf-8").splitlines()))
+
+    async def preload(self, *packages: str) -> None:
+        """Import the methods that packages such as ``replication`` offer to other nodes."""
+        prefixes = tuple(f"kvorum.{package}." for package in packages)
+        for route in self.routes:
+            if Trait.FOR_NODES in route.traits and route.module.startswith(prefixes):
+                await loading.load(route.module)
 
     def match(self, verb: str, path: str) -> Match:
         """Find the API method or directory index that answers a request, such as ``GET /nodes``.
@@ -128,11 +207,11 @@ class Router:
             return child.match(verb, values | {child.name: "/".join(segments[position:])})
         return self._walk(child, verb, segments, position + 1, values | {child.name: segment})
 
-    def _add(self, method: Method) -> None:
+    def _add(self, route: Route) -> None:
         node = self._root
-        is_listed = not isinstance(method.permission, NodeOnly)
+        is_listed = Trait.FOR_NODES not in route.traits
         node.is_listed |= is_listed
-        for segment in method.path.split("/"):
+        for segment in route.path.split("/"):
             if not segment:
                 continue
             if segment.startswith("{"):
@@ -140,13 +219,13 @@ class Router:
                 if node.parameter is None:
                     node.parameter = _Node(name=name)
                 assert node.parameter.name == name, (
-                    f"{method.path}: '{name}' is called '{node.parameter.name}' by another method"
+                    f"{route.path}: '{name}' is called '{node.parameter.name}' by another method"
                 )
                 node = node.parameter
             else:
                 node = node.static.setdefault(segment, _Node())
             node.is_listed |= is_listed
-        node.routes[method.verb] = Route(method)
+        node.routes[route.verb] = route
 
     def _collect(self, node: _Node, path: str) -> None:
         """Index all paths that have no parameters, so that ``match`` finds them in one dict look-up."""

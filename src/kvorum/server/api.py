@@ -24,17 +24,14 @@ from kvorum.core.errors import AuthenticationError, HandledBy, KvorumError, NotI
 from kvorum.core.features import SIGNED_PARAMETERS
 from kvorum.core.ids import Upid
 from kvorum.interface import (
-    Anyone,
     Caller,
     Identity,
     Match,
     Pairs,
     Route,
     Router,
+    Trait,
     WebSocketHandler,
-    Where,
-    is_picture,
-    is_viewer_file,
     read_form,
     read_json,
 )
@@ -149,23 +146,28 @@ class Api:
         if (refusal := _refuse_old_connection(request, match, response_format)) is not None:
             return refusal
         creds = credentials.read(request.headers)
-        if creds.token and self._daemon is not None and not _is_public(match):
+        if creds.token and self._daemon is not None and not match.has(Trait.PUBLIC):
             return await self._forward_token_request(request, creds, self._daemon)
         identity = self._identify(request, path, creds, match)
         target = match.target
-        if isinstance(target, Route):
-            if target.method.where is Where.NODE:
-                match = self._resolve_node(match)
-                node = match.values["node"]
-                if node != self._store.node and not (target.method.works_offline and self._is_offline(node)):
-                    return await self._forward_to_node(request, node, creds, identity, target)
-            if target.method.protected and self._daemon is not None:
-                self._require_login(identity, target)
-                body = (
-                    await _read_anonymous_body(request) if _is_public(match) and request.body_exists else None
-                )
-                return await self._daemon.forward(request, _address(request), body)
-        if isinstance(target, Route) and target.method.upload:
+        if match.has(Trait.ON_NODE):
+            match = self._resolve_node(match)
+            node = match.values["node"]
+            if node != self._store.node and not (match.has(Trait.WORKS_OFFLINE) and self._is_offline(node)):
+                self._require_login(identity, match)
+                self._check_not_forwarded(request, node)
+                return await self._nodes.forward(request, node, self._local_command_headers(creds, identity))
+        if match.has(Trait.PROTECTED) and self._daemon is not None:
+            self._require_login(identity, match)
+            body = (
+                await _read_anonymous_body(request)
+                if match.has(Trait.PUBLIC) and request.body_exists
+                else None
+            )
+            return await self._daemon.forward(request, _address(request), body)
+        if identity is not None:
+            await match.load()
+        if match.has(Trait.UPLOAD):
             # Check the permission before the client sends a file. The path names the object.
             self._caller.authorise(match, identity, read_form(query))
             fields, file = await UploadedFile.begin(request, BODY_TIMEOUT_S)
@@ -173,7 +175,7 @@ class Api:
             return replies.result(
                 await self._caller.call(match, identity, upload_parameters, file), response_format
             )
-        anonymous = self._daemon is not None and (identity is None or _is_public(match))
+        anonymous = self._daemon is not None and (identity is None or match.has(Trait.PUBLIC))
         parameters = await self._parameters(request, query, short=anonymous)
         if creds.node_ticket:
             self._authentication.check_parameters(
@@ -230,8 +232,10 @@ class Api:
         address = _address(request)
         if not creds:
             trusted = self._trusted(request)
-            return trusted or (Identity(user="nobody@none", address=address) if _is_public(match) else None)
-        if _is_public(match) and not creds.node_ticket:
+            return trusted or (
+                Identity(user="nobody@none", address=address) if match.has(Trait.PUBLIC) else None
+            )
+        if match.has(Trait.PUBLIC) and not creds.node_ticket:
             # A client that logs in again may still send its old cookie. Ignore it.
             return Identity(user="nobody@none", address=address)
         return self._authentication.identify(
@@ -250,7 +254,7 @@ class Api:
         """
 
         def recheck() -> None:
-            if _is_public(match) or identity is None:
+            if match.has(Trait.PUBLIC) or identity is None:
                 return
             if not self._authentication.still_valid(creds, identity):
                 raise AuthenticationError("you were logged out")
@@ -294,13 +298,13 @@ class Api:
         self._events.require(identity, Right(f"/nodes/{node}", "Sys.Audit", upid.user))
         return await self._events.follow(request, identity, self._follow(task), identify)
 
-    def _require_login(self, identity: Identity | None, route: Route) -> None:
+    def _require_login(self, identity: Identity | None, match: Match) -> None:
         """Reject a client that is not logged in, before any resources are spent on forwarding its request.
 
         Permissions are checked later, by the daemon that runs the method.
         """
-        if not isinstance(route.method.permission, Anyone) and identity is None:
-            self._caller.authorise(Match(route, {}), None, ())
+        if identity is None and not match.has(Trait.PUBLIC):
+            self._caller.authorise(match, None, ())
 
     def _resolve_node(self, match: Match) -> Match:
         node = match.values["node"]
@@ -316,18 +320,6 @@ class Api:
 
     def _is_offline(self, node: str) -> bool:
         return not self._store.membership.is_online(node)
-
-    async def _forward_to_node(
-        self,
-        request: web.BaseRequest,
-        node: str,
-        creds: Credentials,
-        identity: Identity | None,
-        route: Route,
-    ) -> web.StreamResponse:
-        self._require_login(identity, route)
-        self._check_not_forwarded(request, node)
-        return await self._nodes.forward(request, node, self._local_command_headers(creds, identity))
 
     def _check_not_forwarded(self, request: web.BaseRequest, node: str) -> None:
         """Raise ``TooManyRedirections`` if another node has already forwarded the request."""
@@ -398,15 +390,10 @@ def _parse_body(content_type: str, body: bytes) -> Pairs:
 
 def _check_format(match: Match, response_format: str) -> None:
     """Raise ``NotImplementedHere`` if the method does not support the requested response format."""
-    result = match.target.method.result if isinstance(match.target, Route) else None
-    if response_format == replies.PNG and not is_picture(result):
+    if response_format == replies.PNG and not match.has(Trait.PICTURE):
         raise NotImplementedHere("this method returns no picture; use /api2/json")
-    if response_format == replies.SPICE and not is_viewer_file(result):
+    if response_format == replies.SPICE and not match.has(Trait.VIEWER_FILE):
         raise NotImplementedHere("this method returns no file for a viewer; use /api2/json")
-
-
-def _is_public(match: Match) -> bool:
-    return isinstance(match.target, Route) and isinstance(match.target.method.permission, Anyone)
 
 
 def _is_non_browser_upload(request: web.BaseRequest, match: Match) -> bool:
@@ -415,15 +402,14 @@ def _is_non_browser_upload(request: web.BaseRequest, match: Match) -> bool:
     Such an upload is accepted without a CSRF token, because existing clients send none. This is safe, since
     CSRF only affects browsers. A browser is recognised by its ``Origin`` header.
     """
-    route = match.target
-    return isinstance(route, Route) and route.method.upload and hdrs.ORIGIN not in request.headers
+    return match.has(Trait.UPLOAD) and hdrs.ORIGIN not in request.headers
 
 
 def _refuse_old_connection(
     request: web.BaseRequest, match: Match, response_format: str
 ) -> web.Response | None:
     """Returns an error that closes the connection, if the method needs a newer one."""
-    if not (isinstance(match.target, Route) and match.target.method.new_connection and request.remote):
+    if not (match.has(Trait.NEW_CONNECTION) and request.remote):
         return None
     if time.monotonic() - cast(Connection, request.protocol).opened <= NEW_CONNECTION_S:
         return None

@@ -226,7 +226,6 @@ from kvorum.rolling.packages import NodePackages
 from kvorum.rolling.spreading import Spreader
 from kvorum.rolling.survey import Survey
 from kvorum.rolling.worker import Worker
-from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES, add_file_checks
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.server.machine import Machine
@@ -337,7 +336,7 @@ def build(
 
     ``other_nodes`` returns the connection to the other nodes. Its argument signs this node's calls.
     """
-    services, router = Services(), Router(packages.methods())
+    services, router = Services(), Router.generated()
     authority, authentication = _access(store, machine, services)
     tasks, cluster_log, tasks_part = _tasks(store, paths, services)
     caller = Caller(store, services, authority, tasks, AuditLog(paths.audit_log))

@@ -77,6 +77,7 @@ class NodePeers(Peers):
     async def _local(self, verb: str, path: str, pairs: list[tuple[str, str]]) -> object:
         match = self._router.match(verb, path)
         identity = Identity(user=f"{self._store.node}@node", node=self._store.node, address="local")
+        await match.load()
         self._caller.authorise(match, identity, pairs)
         result = await self._caller.call(match, identity, pairs)
         return plain(result.rows if isinstance(result, Page) else result)

@@ -22,7 +22,6 @@ from kvorum.interface import Caller, NoAudit, NoTasks, Router, Services
 from kvorum.metrics.collector import Collector
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.server import packages
 from kvorum.server.api import METRICS, PREFIX, Api
 from kvorum.server.certificates import Certificates
 from kvorum.server.cluster_files import add_file_checks
@@ -62,7 +61,7 @@ async def running(
         Caller(store, services, authority, NoTasks(), NoAudit()),
         Events(store, authority, services.get(ResourceRows)),
     )
-    api = Api(Router(packages.methods()), store, caller, authentication, nodes, daemon, events=events)
+    api = Api(Router.generated(), store, caller, authentication, nodes, daemon, events=events)
     web_page = page or BuiltPage()
 
     async def handle(request: web.BaseRequest) -> web.StreamResponse:

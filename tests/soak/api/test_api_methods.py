@@ -11,8 +11,8 @@ from lab_cluster import Cluster, GuestFactory, address
 from proxmoxer import ProxmoxAPI
 from proxmoxer.core import AuthenticationError, ResourceException
 
+from kvorum.cli.declarations import all_methods as methods
 from kvorum.interface import Method, NodeOnly
-from kvorum.server.packages import methods
 
 GETS = [m for m in methods() if m.verb == "GET" and not isinstance(m.permission, NodeOnly)]
 QUERY = {"timeframe": "hour", "schedule": "*/15", "hostname": "198.18.10.2", "path": "storage.cfg"}

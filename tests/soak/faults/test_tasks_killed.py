@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 import pytest
 from depth import SOAK
 
-from kvorum.server import packages
+from kvorum.cli.declarations import all_methods
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster
@@ -631,7 +631,7 @@ NOT_KILLED = {
 
 
 def test_no_declared_task_is_left_out() -> None:
-    declared = {f"{method.verb} {method.path}" for method in packages.methods() if method.task}
+    declared = {f"{method.verb} {method.path}" for method in all_methods() if method.task}
     assert declared == {kind.declared for kind in KINDS.values()} | NOT_KILLED.keys()
 
 

@@ -21,16 +21,16 @@ from publishers import DEBIAN, NEWEST, UBUNTU, Publishers, qcow2_of, serving
 from stand_ins import Everything
 from tenants import Rights
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Context, Identity, Work
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.vm.images import downloads
 from kvorum.operations.vm.images.launch import Launcher
-from kvorum.server import packages
 from kvorum.storage import NoSpace, StorageStatus
 from kvorum.storage.kinds.zfspool import storage as zfspool
 
-METHODS = {f"{method.verb} {method.path}": method for method in packages.methods()}
+METHODS = {f"{method.verb} {method.path}": method for method in all_methods()}
 LAUNCH, IMAGES = "/kvorum/nodes/{node}/launch", "/kvorum/nodes/{node}/vm-images"
 VM = "/nodes/{node}/qemu/{vmid}"
 KEY = quote("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ0h6kQm1cY0xT0tP1c3v9o7xw8s5n1Lr4yqkz2b7D9e me\n", safe="")

@@ -15,11 +15,10 @@ from kvorum.guests.config.values import Startup
 from kvorum.guests.gate import Operation, Participant
 from kvorum.interface import Caller, Identity, NoAudit, Router, Work
 from kvorum.lifecycle.start_order import Group, backwards, groups
-from kvorum.server import packages
 
 pytestmark = needs_qemu
 SMALL = "memory: 32\nvga: none\n"
-ROUTER = Router(packages.methods())
+ROUTER = Router.generated()
 ROOT = Identity("root@pam")
 
 

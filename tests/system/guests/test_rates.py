@@ -15,11 +15,10 @@ from kvorum.operations.clone.clone import Clones
 from kvorum.operations.disk_move.move import Mover
 from kvorum.operations.migration import source
 from kvorum.operations.volumes.creation import with_generated_values
-from kvorum.server import packages
 from kvorum.storage.images import operations
 from kvorum.vm.machine.commandline import NodeFacts
 
-ROUTER = Router(packages.methods())
+ROUTER = Router.generated()
 ROOT, USER = Identity("root@pam"), Identity("kim@pve")
 FACTS = NodeFacts("qemu-system-x86_64", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 

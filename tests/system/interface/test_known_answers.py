@@ -14,6 +14,7 @@ from built import daemon_in, substitute
 from known_api import Facts, allowed_values, known_methods, needs_schema
 
 from kvorum.access import AccessAuthority
+from kvorum.cli.declarations import all_methods
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
 from kvorum.core.host_files import HostFiles
@@ -21,7 +22,6 @@ from kvorum.core.paths import Paths
 from kvorum.guests.vm_config import options
 from kvorum.interface import Caller, Identity, Method, NoAudit, NoTasks, Route, Router, success, to_json
 from kvorum.node.facts import Sampler
-from kvorum.server import packages
 from kvorum.store import MakeDirectory
 from kvorum.store.memory import MemoryStore
 
@@ -47,7 +47,7 @@ LEFT_OUT = {
 }
 GET = [
     method
-    for method in packages.methods()
+    for method in all_methods()
     if method.verb == "GET" and (method.verb, method.path) in known_methods() and method.path not in LEFT_OUT
 ]
 DISK = "local:100/vm-100-disk-0.raw"
@@ -95,7 +95,7 @@ async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
     substitute(services, HostFiles, HostFiles())
     async with daemon.running():
         services.get(Sampler).sample()
-        yield Caller(store, services, authority, NoTasks(), NoAudit()), Router(packages.methods())
+        yield Caller(store, services, authority, NoTasks(), NoAudit()), Router.generated()
 
 
 def faults(value: Any, facts: Facts, where: str) -> Iterator[str]:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 from known_api import allowed_values, known_methods, needs_schema, schema_cases
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import ParameterError
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.container_config import ContainerConfig
@@ -16,10 +17,9 @@ from kvorum.guests.vm_config import options
 from kvorum.interface import Method
 from kvorum.interface.decode import Decoder
 from kvorum.operations.vm.methods.disks import ResizeParameters
-from kvorum.server import packages
 
 PATH = {"node": "n1", "vmid": "100", "storage": "local"}
-HERE = [method for method in packages.methods() if (method.verb, method.path) in known_methods()]
+HERE = [method for method in all_methods() if (method.verb, method.path) in known_methods()]
 BETWEEN_NODES = {"migration_type", "with-conntrack-state"}
 REFUSED = {
     "POST /nodes/{node}/lxc/{vmid}/migrate": {"online"},
@@ -121,7 +121,7 @@ def test_every_documented_value_of_a_containers_setting_is_taken() -> None:
 
 
 def test_a_pattern_is_about_the_whole_value() -> None:
-    for method in packages.methods():
+    for method in all_methods():
         for key, field in method.parameters.model_fields.items():
             for pattern in filter(
                 None, (getattr(constraint, "pattern", None) for constraint in field.metadata)

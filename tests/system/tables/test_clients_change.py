@@ -12,9 +12,9 @@ from api_schema import template_of
 from depth import SOAK
 from three_nodes import NAMES, ThreeNodes
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.interface.decode import read_json
-from kvorum.server import packages
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -121,7 +121,7 @@ async def check_changes(client: Client, kind: Kind) -> None:
 
 
 def test_every_put_has_an_example() -> None:
-    puts = {method.path for method in packages.methods() if method.verb == "PUT"}
+    puts = {method.path for method in all_methods() if method.verb == "PUT"}
     by_hand = {"/access/tfa/{userid}/{id}", "/nodes/{node}/storage/{storage}/content/{volume}"}
     by_hand |= {path for path in puts if "/firewall/" in path}  # in test_firewall_api.py
     by_hand.add("/kvorum/nodes/{node}/update-package")  # it takes a file, and has no settings

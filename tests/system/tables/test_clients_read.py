@@ -16,10 +16,10 @@ from sample_vmware import write_vm
 from three_nodes import ThreeNodes
 
 from kvorum.acme.accounts import Account
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Method, NodeOnly
 from kvorum.node.facts import Sampler
-from kvorum.server import packages
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -80,7 +80,7 @@ BAD_PARAMETER = re.compile(r".*/(network|tokens)/.*")
 """Matches the paths that report a missing object with the status 400. Proxmox VE's interfaces do so too."""
 METHODS = [
     method
-    for method in packages.methods()
+    for method in all_methods()
     if not OUT_OF_REACH.fullmatch(method.path) and not isinstance(method.permission, NodeOnly)
 ]
 

@@ -19,13 +19,13 @@ from guests_world import World
 from skips import needs_qemu
 from stand_ins import Everything
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import MigrationFailed
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_foreign, owned
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Work
-from kvorum.server import packages
 from kvorum.storage.names import owner
 
 pytestmark = needs_qemu
@@ -81,9 +81,7 @@ TOUCH_NO_VOLUMES = frozenset({
 
 @functools.cache
 def declared() -> dict[str, object]:
-    methods = {
-        f"{method.verb} {method.path}": method for method in packages.methods() if method.verb != "GET"
-    }
+    methods = {f"{method.verb} {method.path}": method for method in all_methods() if method.verb != "GET"}
     node_wide = [f"POST /kvorum/nodes/{{node}}/{name}" for name in ("rescan", "leftovers")]
     return {
         name: method

@@ -13,9 +13,9 @@ from three_nodes import ThreeNodes
 
 import kvorum
 from kvorum.access.files.names import AREAS
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict
 from kvorum.interface import Identity
-from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit
 from kvorum.store.cluster_files import RemovedNode
@@ -84,7 +84,7 @@ def test_every_acl_path_with_a_name_has_a_rule() -> None:
 
 def test_every_method_that_deletes_has_a_rule() -> None:
     patterns = " ".join(DELETIONS.values()).split()
-    paths = [method.path for method in packages.methods() if method.verb == "DELETE"]
+    paths = [method.path for method in all_methods() if method.verb == "DELETE"]
     assert [path for path in paths if not any(re.fullmatch(each, path) for each in patterns)] == []
 
 

@@ -24,12 +24,12 @@ from backup_server import TOKEN, USER, Failure, backup_server, key_file
 from stream_server import tcp_server
 from three_nodes import ThreeNodes, until
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.journal import SafeFormatter
 from kvorum.ha.daemons import fence_agents
 from kvorum.notifications import Event, presets, states
 from kvorum.notifications.notifier import Notifier
-from kvorum.server import packages
 
 MARK = "Zq7mark"
 SECRET = f'{MARK}/+"@ö'
@@ -84,7 +84,7 @@ EXEMPT = {
 def test_every_parameter_that_looks_like_a_secret_is_planted_or_exempt() -> None:
     unknown = [
         f"{method.path}: {name}"
-        for method in packages.methods()
+        for method in all_methods()
         for name in (field.alias or key for key, field in method.parameters.model_fields.items())
         if re.search(r"pass(w|phrase)|token$|secret|keys?$|proxy|credential", name)
         and not any(

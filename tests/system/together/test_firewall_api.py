@@ -13,6 +13,7 @@ from api_schema import answer_faults
 from known_api import known_methods, shape_faults
 from three_nodes import ThreeNodes, until
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core import features
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.firewall import lockout, stored, trial
@@ -20,7 +21,6 @@ from kvorum.firewall.loader import Loader, State
 from kvorum.firewall.methods import trial as trial_methods
 from kvorum.firewall.model import CLUSTER_FILE
 from kvorum.interface import Identity
-from kvorum.server import packages
 from kvorum.store import Delete
 
 DC, HOST, TRIAL = "/cluster/firewall", "/nodes/n2/firewall", "/kvorum/firewall/trial"
@@ -65,7 +65,7 @@ async def test_a_client_creates_reads_changes_and_removes_everything(three_nodes
         objects[f"{base}/options"] = first, {"policy_in": "REJECT"} if base == DC else {"ndp": 0}
 
     names = {"node": "n2", "pos": "0", "group": "web", "cidr": "10.0.0.0%2F8"}
-    for method in packages.methods():
+    for method in all_methods():
         known = known_methods().get((method.verb, method.path))
         if method.verb == "GET" and "/firewall/" in method.path and known and "/log" not in method.path:
             name, vmid = (
@@ -99,7 +99,7 @@ async def test_a_client_creates_reads_changes_and_removes_everything(three_nodes
 
 
 def test_every_method_of_the_published_api_exists() -> None:
-    declared = {(method.verb, method.path) for method in packages.methods()}
+    declared = {(method.verb, method.path) for method in all_methods()}
     wanted = {key for key in known_methods() if "/firewall/" in key[1] and "/sdn/" not in key[1]}
     assert wanted <= declared
 

@@ -11,11 +11,11 @@ from three_nodes import ThreeNodes, until
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.lifecycle import start_problems
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.placement import Code, Guest, Node, Offer, Way, judge
-from kvorum.server import packages
 
 PATH = "nodes/n1/lxc/200.conf"
 TEXT = """hostname: dns
@@ -57,7 +57,7 @@ async def test_the_lists_of_the_cluster_show_a_container_also_while_its_node_is_
 
 async def test_what_only_vms_have_refuses_a_container_and_changes_nothing(three_nodes: ThreeNodes) -> None:
     manager = await with_container(three_nodes)
-    for method in packages.methods():
+    for method in all_methods():
         if method.verb != "GET" and method.path.startswith("/nodes/{node}/qemu/{vmid}"):
             with pytest.raises(KvorumError, match="200 is a container"):
                 method.parameters.model_construct(vmid=200).check_objects(three_nodes.store)

@@ -18,6 +18,7 @@ import pytest
 
 from kvorum.access import AccessAuthority
 from kvorum.access.files.user_cfg import Grant, Group, Role, Token, User, UserConfig
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import PermissionDenied
 from kvorum.interface import (
     ALLOCATES,
@@ -31,7 +32,6 @@ from kvorum.interface import (
     Route,
     Services,
 )
-from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
 
 SCHEMA = {
@@ -48,7 +48,7 @@ GROUP = "staff"
 VALUES = {"node": "n1", "vmid": "100", "newid": "200", "userid": OTHER, "path": "/vms/100", "groups": GROUP}
 """The values of the parameters in permission expressions. An unlisted parameter has its name as its value."""
 
-METHODS = {(m.verb, m.path): m for m in packages.methods()}
+METHODS = {(m.verb, m.path): m for m in all_methods()}
 BOTH = sorted(SCHEMA.keys() & METHODS.keys())
 
 
@@ -130,7 +130,7 @@ def is_admitted(method: Method, user_config: UserConfig, identity: Identity = Id
     in_path = {name: value for name, value in values.items() if "{" + name + "}" in method.path}
     pairs = [(name, value) for name, value in values.items() if name not in in_path]
     try:
-        caller.authorise(Match(Route(method), in_path), identity, pairs)
+        caller.authorise(Match(Route.of(method), in_path), identity, pairs)
     except PermissionDenied:
         return False
     return True

@@ -15,10 +15,9 @@ from kvorum.cli.failures import CommandFailure
 from kvorum.cli.main import local_node, main
 from kvorum.cli.table import Table
 from kvorum.interface import Route, Router
-from kvorum.server import packages
 from kvorum.storage.kinds.registry import KINDS
 
-ROUTER = Router(packages.methods())
+ROUTER = Router.generated()
 _LINES = Path(__file__).with_name("documented-lines.txt").read_text("utf-8").splitlines()[3:]
 EXPECTED_CALLS = list(zip(_LINES[::2], (call.strip() for call in _LINES[1::2]), strict=True))
 

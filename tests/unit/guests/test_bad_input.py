@@ -13,10 +13,10 @@ import pytest
 from guests_world import World
 from stand_ins import Everything
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Context, Identity, Method
 from kvorum.interface.decode import Decoder
-from kvorum.server import packages
 from kvorum.vm.machine.commandline import NodeFacts
 
 TEXTS = (
@@ -35,7 +35,7 @@ OUTSIDE = (
 )
 METHODS = [
     method
-    for method in packages.methods()
+    for method in all_methods()
     if method.handler.__module__.startswith("kvorum.guests") and method.handler.__module__ not in OUTSIDE
 ]
 

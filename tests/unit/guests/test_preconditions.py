@@ -17,10 +17,10 @@ from fake_qemu import Qemu
 from guests_world import Node, World
 from stand_ins import Everything, Lines
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
 from kvorum.interface import Context, Identity, Method, Work
-from kvorum.server import packages
 from kvorum.vm.machine.commandline import NodeFacts
 
 DISK = "local:100/vm-100-disk-0.raw"
@@ -92,7 +92,7 @@ These methods are not tested here, because their tasks log a warning for each gu
 """
 BEGIN_TASKS = {
     f"{method.verb} {method.path}": method
-    for method in packages.methods()
+    for method in all_methods()
     if method.task
     and method.handler.__module__.startswith(("kvorum.operations.methods", "kvorum.vm"))
     and not any(word in method.path for word in MANY)

@@ -30,7 +30,6 @@ from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, WatchdogRep
 from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
 from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.record import Failover
-from kvorum.server import packages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRecord
@@ -71,7 +70,7 @@ class Api:
         self.store, services = store, services_in(path, store)
         self._caller, self._router = (
             Caller(store, services, Everything(), NoTasks(), NoAudit()),
-            Router(packages.methods()),
+            Router.generated(),
         )
 
     async def __call__(self, verb: str, path: str, /, **parameters: object) -> Any:

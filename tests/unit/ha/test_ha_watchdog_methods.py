@@ -23,7 +23,6 @@ from kvorum.ha.model import Mode
 from kvorum.ha.status.reports import LRM, LrmReport, WatchdogReport, encode, lrm_reports
 from kvorum.interface import Caller, Identity, Match, NoAudit, Router, Services, Work
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.server import packages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -69,7 +68,7 @@ class Node:
         await self.store.publish(LRM, encode(LrmReport(state, Mode.ACTIVE, 1, watchdog=watchdog)))
 
     async def __call__(self, verb: str, path: str, user: str = "root@pam", **parameters: object) -> Any:
-        match = Router(packages.methods()).match(verb, path)
+        match = Router.generated().match(verb, path)
         assert isinstance(match, Match)
         return await self._caller.call(match, Identity(user), [(k, str(v)) for k, v in parameters.items()])
 

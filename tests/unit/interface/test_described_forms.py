@@ -11,9 +11,9 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Decoder
-from kvorum.server import packages
 
 ASCII = st.characters(min_codepoint=32, max_codepoint=126)
 MOST = 0.5
@@ -45,7 +45,7 @@ def text_schema(schema: dict[str, Any]) -> dict[str, Any] | None:
 def texts() -> Iterator[Any]:
     """Yields each kind of text once, with a method that uses it. Guest settings have their own tests."""
     seen = set()
-    for method in packages.methods():
+    for method in all_methods():
         if "/qemu" in method.path:
             continue
         described = method.parameters.model_json_schema(by_alias=True)["properties"]

@@ -16,6 +16,7 @@ from kvorum.interface import (
     NodeOnly,
     Page,
     Parameters,
+    Route,
     Router,
     Vmid,
     Where,
@@ -109,7 +110,7 @@ def test_every_directory_is_described_and_answers_alike_and_nodes_own_paths_are_
     assert index == {
         "/": ("nodes", "open"), "/nodes": (), "/nodes/{node}": ("x",), "/nodes/{node}/x": ("list",),
     }  # fmt: skip
-    router = Router(METHODS)
+    router = Router(map(Route.of, METHODS))
     for path, names in index.items():
         assert router.match("GET", path).target.names == names  # type: ignore[union-attr]
     described = document(METHODS, "1")["paths"]

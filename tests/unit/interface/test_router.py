@@ -28,7 +28,8 @@ def method(verb: str, path: str) -> Method:
 
 
 router = Router(
-    [
+    Route.of(each)
+    for each in [
         method("GET", "/version"),
         method("GET", "/nodes/{node}/qemu"),
         method("GET", "/nodes/{node}/qemu/{vmid}/status/current"),
@@ -82,4 +83,4 @@ def test_an_undeclared_method_is_not_implemented(verb: str, path: str) -> None:
 def test_two_names_for_one_parameter_are_a_mistake_of_ours() -> None:
     other = dataclasses.replace(method("GET", "/nodes/{name}/x"), permission=Anyone())
     with pytest.raises(AssertionError, match="is called 'node'"):
-        Router([method("GET", "/nodes/{node}/qemu"), other])
+        Router(map(Route.of, [method("GET", "/nodes/{node}/qemu"), other]))

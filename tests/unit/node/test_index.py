@@ -10,14 +10,13 @@ from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Service
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows
-from kvorum.server import packages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
 RECORD = NodeRecord(cpu=0.25, maxcpu=4, mem=1, maxmem=2, disk=3, maxdisk=4, uptime=5, version="1")
 MEMBERS = (Member("n1", 1, "192.0.2.1", True), Member("n2", 2, "192.0.2.2", False))
 FIGURES = {"cpu", "maxcpu", "mem", "maxmem", "disk", "maxdisk", "uptime"}
-ROUTER = Router(packages.methods())
+ROUTER = Router.generated()
 
 
 async def rows(path: str, *granted: str) -> dict[str, dict[str, object]]:

@@ -19,6 +19,7 @@ from built import daemon_in, substitute
 from known_api import shape_faults
 from stand_ins import Everything
 
+from kvorum.cli.declarations import all_methods
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
 from kvorum.core.host_files import HostFiles
@@ -43,7 +44,6 @@ from kvorum.interface import (
     to_json,
 )
 from kvorum.node.facts import Sampler
-from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
 
 KNOWN = {
@@ -51,7 +51,7 @@ KNOWN = {
     for entry in json.loads((Path(__file__).parent / "known_methods.json").read_text())
 }
 ROOMS = ("kvorum.node", "kvorum.ha", "kvorum.storage", "kvorum.cluster", "kvorum.tasks")
-OURS = [m for m in packages.methods() if m.handler.__module__.startswith(ROOMS) and (m.verb, m.path) in KNOWN]
+OURS = [m for m in all_methods() if m.handler.__module__.startswith(ROOMS) and (m.verb, m.path) in KNOWN]
 ELSEWHERE = {
     # Only the node in the path has this data, so it answers. In Proxmox VE, every node has the data.
     ("GET", "/nodes/{node}/rrddata"),
@@ -188,7 +188,7 @@ async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
         guest = GuestRecord(vmid=100, name="web", status="running", cpus=2, cpu=0.5, mem=7, maxmem=8)
         await store.publish(GUESTS, msgspec.msgpack.encode([guest]))
         services.get(Sampler).sample()
-        yield Caller(store, services, Everything(), NoTasks(), NoAudit()), Router(packages.methods())
+        yield Caller(store, services, Everything(), NoTasks(), NoAudit()), Router.generated()
 
 
 @pytest.mark.parametrize("method", GET, ids=name)

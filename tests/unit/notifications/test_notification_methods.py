@@ -10,16 +10,16 @@ from stand_ins import Everything
 
 from kvorum.backup.methods.vzdump import VzdumpParameters
 from kvorum.backup.vzdump.notice import Recipients
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import Context, Identity, Services
 from kvorum.interface.decode import Decoder
 from kvorum.notifications import Notification, webhook
 from kvorum.notifications.methods import endpoints
 from kvorum.notifications.notifier import configuration
-from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
 
-METHODS = {(each.verb, each.path): each for each in packages.methods()}
+METHODS = {(each.verb, each.path): each for each in all_methods()}
 PATH = "/cluster/notifications"
 
 

@@ -11,11 +11,11 @@ import pytest
 from built import services_in
 
 from kvorum.access import AccessAuthority
+from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict
 from kvorum.interface import Context, Identity
 from kvorum.operations.vm.methods import configuration
 from kvorum.operations.vm.methods.configuration import ConfigParameters, ReadParameters
-from kvorum.server import packages
 from kvorum.storage.methods import storages as storage
 from kvorum.storage.methods.storages import StoragePath, UpdateParameters
 from kvorum.store.memory import MemoryStore
@@ -54,9 +54,7 @@ async def ctx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
 
 def test_every_method_that_should_takes_a_digest() -> None:
     expected = set(METHODS_WITH_DIGEST.split("\n")) - {""}
-    declared = {
-        f"{method.verb} {method.path}": method.parameters.model_fields for method in packages.methods()
-    }
+    declared = {f"{method.verb} {method.path}": method.parameters.model_fields for method in all_methods()}
     without_digest = [key for key in sorted(expected & declared.keys()) if "digest" not in declared[key]]
     assert without_digest == []
     assert len(expected & declared.keys()) >= 3

@@ -16,15 +16,12 @@ from kvorum.cluster.join.peer import INFORMATION, JournaledPeer, RemotePeer
 from kvorum.cluster.join.remote import RemoteNode
 from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
-from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
 
 if TYPE_CHECKING:
     from server_fixtures import Cluster
 
 FORM = {"new_node_ip": "10.0.0.9", "apiversion": "2", "force": "0"}
-
-packages.methods()  # declares the methods of a join, which the fixture ``cluster`` does not import
 
 
 @pytest.fixture

@@ -23,6 +23,7 @@ from kvorum.access.files.user_cfg import UserConfig
 from kvorum.acme import plugins as acme_plugins
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.vzdump.defaults import ignored_lines
+from kvorum.cli.declarations import all_methods
 from kvorum.core import comments, property_string
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
@@ -41,7 +42,6 @@ from kvorum.metrics import configuration as metric_servers
 from kvorum.notifications.configuration import Configuration
 from kvorum.operations.vm.images import catalogue
 from kvorum.replication.jobs.config import jobs
-from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.config import StorageConfig
 from kvorum.store import Edit, Member, Membership, Store
@@ -417,7 +417,7 @@ async def test_the_work_grows_linearly_with_a_template(store: MemoryStore) -> No
 
 
 def test_each_list_of_a_file_declares_the_mark_and_the_entrys_name() -> None:
-    results = {method.path: method.result for method in packages.methods() if method.verb == "GET"}
+    results = {method.path: method.result for method in all_methods() if method.verb == "GET"}
     for listed in (listed for file in CLUSTER_FILES.declared for listed in file.lists):
         schema = result_schema(results[listed.path])
         row = schema.get("items", schema)

@@ -8,8 +8,6 @@ import pytest
 PROBE = """
 import importlib, sys
 importlib.import_module(sys.argv[1])
-from kvorum.server import packages
-packages.methods()
 print(*sys.modules)
 """
 

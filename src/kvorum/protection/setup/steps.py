@@ -109,6 +109,7 @@ class Steps:
             self._router.match(verb, path),
             [(key, str(value)) for key, value in parameters.items()],
         )
+        await match.load()
         self._caller.authorise(match, ctx.identity, pairs)
         result, warnings = await self._caller.answer(match, ctx.identity, pairs)
         said = result.get("warnings", ()) if isinstance(result, dict) else ()  # as HA's answer has them

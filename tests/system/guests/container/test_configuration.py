@@ -17,6 +17,7 @@ from guests_world import Lines
 from tenants import Rights, Tenants
 
 from kvorum.access import read_users
+from kvorum.cli.declarations import all_methods
 from kvorum.cli.output import guests as output
 from kvorum.container import inside
 from kvorum.container.volumes import ContainerVolumes
@@ -31,14 +32,13 @@ from kvorum.guests.gate import Kind, Operation
 from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
 from kvorum.operations.container.creation import Creation, Plan
-from kvorum.server import packages
 from kvorum.storage.errors import NoSpace
 from kvorum.store import Member, Membership
 
 CT, SIZE, TEMPLATE = 500, 0.02, "local:vztmpl/debian-13-standard_13.1-2_amd64.tar.zst"
 CREATE, ONE = "POST /nodes/{node}/lxc", "/nodes/{node}/lxc/{vmid}"
 FILE = f"nodes/n1/lxc/{CT}.conf"
-METHODS = {f"{method.verb} {method.path}": method for method in packages.methods()}
+METHODS = {f"{method.verb} {method.path}": method for method in all_methods()}
 
 
 class World(Tenants):

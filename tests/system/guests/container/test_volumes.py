@@ -27,6 +27,7 @@ from plain_containers import held_elsewhere
 from tenants import Rights
 from three_nodes import until
 
+from kvorum.cli.declarations import all_methods
 from kvorum.container.lxc import staging
 from kvorum.container.volumes import ContainerVolumes, attachment, devices, model
 from kvorum.container.volumes.attachment import Attachment
@@ -42,7 +43,7 @@ from kvorum.interface.decode import Decoder
 from kvorum.lifecycle import stray_qemus
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.upkeep import Upkeep
-from kvorum.server import build, packages
+from kvorum.server import build
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
 from kvorum.store.memory import MemoryStore
@@ -52,7 +53,7 @@ pytestmark = pytest.mark.skipif(
     reason="mounting needs root, loop devices and the package libnbd-bin",
 )
 CT, MIB, DATA = 100, 1 << 20, os.urandom(1 << 20)
-METHODS = {f"{method.verb} {method.path}": method for method in packages.methods()}
+METHODS = {f"{method.verb} {method.path}": method for method in all_methods()}
 _CLONE_FS, _CLONE_NEWNS = 0x200, 0x20000
 
 
