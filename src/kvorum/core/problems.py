@@ -19,7 +19,7 @@ its subject that exist right now::
 
     services.checks.add("bridge", check_bridge)
 
-pvedaemon runs each check on its own node, every ``every_s`` seconds and whenever ``pvenode problems`` asks.
+pvedaemon runs each check on its node: at its start, when ``Checks.add`` says, and for ``pvenode problems``.
 The package ``kvorum.problems`` publishes the results, and answers ``GET /cluster/problems``.
 
 - An entry vanishes when the check no longer returns it. Call ``services.checks.run_soon("bridge")`` after a
@@ -36,9 +36,13 @@ import enum
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from kvorum.core.reconciler import Source
 
 CHECK_EVERY_S = 10.0
-"""The default pause between two runs of a check, in seconds."""
+"""The default period of a check, in seconds."""
 
 _NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")
 
@@ -127,8 +131,9 @@ class Check:
 
     name: str
     find: FindProblems
-    every_s: float
-    """The pause between two runs, in seconds."""
+    on: tuple[Source, ...]
+    every_s: float | None
+    while_: Callable[[], object]
 
 
 class Checks:
@@ -138,14 +143,23 @@ class Checks:
         self._checks: dict[str, Check] = {}
         self._listeners: list[Callable[[Check], None]] = []
 
-    def add(self, name: str, find: FindProblems, *, every_s: float = CHECK_EVERY_S) -> None:
-        """Register a check under a unique name, such as ``bridge``.
+    def add(
+        self,
+        name: str,
+        find: FindProblems,
+        *,
+        on: Iterable[Source] = (),
+        every_s: float | None = CHECK_EVERY_S,
+        while_: Callable[[], object] = lambda: True,
+    ) -> None:
+        """Register a check under a unique name, such as ``bridge``. The options are those of ``Reconciler``.
 
+        Pass ``every_s=None`` if an event tells of each new problem. A check with entries always repeats.
         A check that starts a program or uses the network should have an ``every_s`` of 30 or more.
         """
         assert _NAME.fullmatch(name), f"{name!r} is not made of lower-case words and hyphens"
         assert name not in self._checks, f"check {name} registered twice"
-        self._checks[name] = Check(name, find, every_s)
+        self._checks[name] = Check(name, find, tuple(on), every_s, while_)
         self.run_soon(name)
 
     def run_soon(self, name: str) -> None:

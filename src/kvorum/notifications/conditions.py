@@ -15,15 +15,14 @@ from the file when the condition no longer applies to it.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import time
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler, Source
 from kvorum.notifications.cluster_state import is_lowest
 from kvorum.notifications.model import Event
 from kvorum.store import Expect, Membership, Store, Write
@@ -31,8 +30,7 @@ from kvorum.store import Expect, Membership, Store, Write
 log = logging.getLogger(__name__)
 
 FILE = "notification-state.json"
-INTERVAL_S = 30.0
-"""Seconds between two checks of the conditions, unless a watched file changes earlier."""
+INTERVAL_S = 3 * TICK_S
 
 Reported = Mapping[str, tuple[str, ...]]
 """Maps the name of each condition to the objects that have already been reported for it."""
@@ -52,26 +50,21 @@ class _Condition:
 
 
 class Conditions:
-    """Checks the registered conditions periodically, but only on the online node with the lowest id."""
+    """Checks the registered conditions, but only on the online node with the lowest id."""
 
     def __init__(
         self,
         store: Store,
         notify: Callable[[Event], Awaitable[None]],
-        prefixes: Sequence[str] = ("ha/manager_status",),
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """Start with no conditions. ``notify`` is called with each event to report.
-
-        ``prefixes`` are path prefixes in the store. When a file with one of these prefixes changes, all
-        conditions are checked at once.
-        """
+        """Start with no conditions. ``notify`` is called with each event to report."""
         self._store = store
         self._notify = notify
-        self._prefixes = tuple(prefixes)
         self._clock = clock
         self._conditions: dict[str, _Condition] = {}
-        self._changed = asyncio.Event()
+        self._unstarted: asyncio.Queue[Reconciler] = asyncio.Queue()
+        self._file_lock = asyncio.Lock()
 
     def add(
         self,
@@ -79,33 +72,38 @@ class Conditions:
         find_affected: FindAffected,
         make_event: MakeEvent,
         node_of: Callable[[str], str] = lambda key: "",
+        *,
+        on: Iterable[Source] = (),
+        every_s: float | None = INTERVAL_S,
+        while_: Callable[[], object] = lambda: True,
     ) -> None:
-        """Register a condition to check periodically, such as "a storage is nearly full".
+        """Register a condition, such as "a storage is nearly full". The options are those of ``Reconciler``.
 
         ``find_affected`` finds the affected objects (here, the storages), and ``make_event`` builds an event
         from them. ``node_of`` returns the node that an object belongs to. There is a separate event for each
         node, so that a matcher can choose by ``hostname``.
         """
+        store = self._store
+
+        async def step() -> None:
+            async with self._file_lock:
+                if is_reporter(store.membership, store.node):
+                    await self.check(name)
+
+        def repeats() -> object:
+            return is_reporter(store.membership, store.node) and while_()
+
         self._conditions[name] = _Condition(find_affected, make_event, node_of)
-        self._changed.set()
+        on = [*on, store.watch_membership]
+        self._unstarted.put_nowait(
+            Reconciler(f"condition {name}", step, on=on, every_s=every_s, while_=repeats)
+        )
 
     async def run(self) -> None:
-        """Check the conditions until cancelled."""
+        """Check the conditions until cancelled, also those that are added later."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch(), name="changes for notifications")
-            while True:
-                self._changed.clear()
-                names = tuple(self._conditions)  # a copy, because ``add`` may be called during a check
-                for name in names if is_reporter(self._store.membership, self._store.node) else ():
-                    try:
-                        await self.check(name)
-                    except KvorumError as error:
-                        log.info("notifications: can't check '%s': %s", name, error)
-                    except Exception:
-                        log.exception("notifications: the check '%s' failed", name)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(INTERVAL_S):
-                        await self._changed.wait()
+            while reconciler := await self._unstarted.get():
+                group.create_task(reconciler.run(), name=reconciler.name)
 
     async def check(self, name: str) -> None:
         """Check a condition, and report the affected objects that have not been reported yet.
@@ -128,11 +126,6 @@ class Conditions:
                 by_node.setdefault(condition.node_of(item), []).append(item)
         for event in [condition.make_event(new) for new in by_node.values()]:
             await self._notify(event)
-
-    async def _watch(self) -> None:
-        async for change in self._store.watch():
-            if change.path.startswith(self._prefixes):
-                self._changed.set()
 
 
 def is_reporter(membership: Membership, node: str) -> bool:

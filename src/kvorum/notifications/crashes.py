@@ -2,35 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
+import math
 import time
 from collections.abc import Awaitable, Callable
 
-from kvorum.core.background import cancelled_on_exit
+from kvorum.core.reconciler import Reconciler
 from kvorum.guests.status.crashes import CrashRecord
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications.conditions import INTERVAL_S
 from kvorum.notifications.model import Event
 
 
-async def report_forever(manager: GuestManager, notify: Callable[[Event], Awaitable[None]]) -> None:
-    """Report each crash when it is due (see ``CrashRecord.is_due``), until cancelled."""
-    changed = asyncio.Event()
+def reporter(manager: GuestManager, notify: Callable[[Event], Awaitable[None]]) -> Reconciler:
+    """Returns the reconciler that reports each crash when it is due (see ``CrashRecord.is_due``)."""
 
-    async def watch() -> None:
-        async for _ in manager.changes():
-            changed.set()
+    async def report() -> float | None:
+        for record in manager.crashes.due(time.time()):
+            await notify(event(record, manager.store.node))
+            await manager.crashes.mark_reported(record, time.time())
+        return INTERVAL_S if manager.crashes.due(math.inf) else None
 
-    async with cancelled_on_exit(asyncio.create_task(watch())):
-        while True:
-            changed.clear()
-            for record in manager.crashes.due(time.time()):
-                await notify(event(record, manager.store.node))
-                await manager.crashes.mark_reported(record, time.time())
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(INTERVAL_S):
-                    await changed.wait()
+    return Reconciler("crashed guests", report, on=[manager.changes])
 
 
 def event(record: CrashRecord, node: str) -> Event:

@@ -8,7 +8,6 @@ notification twice. Both copies of a mail then have the same Message-ID.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import logging
 import time
@@ -21,6 +20,7 @@ from msgspec.structs import replace
 from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler, Signal
 from kvorum.notifications.errors import (
     DeliveryError,
     LoginRefused,
@@ -47,12 +47,6 @@ from kvorum.store.cluster_log import Severity
 
 log = logging.getLogger(__name__)
 
-LONGEST_WAIT_S = 10.0
-"""The maximum time between two looks at the queue, in seconds.
-
-Each look publishes the targets' states, and notices a changed target, a test on another node, and a system
-clock that was set.
-"""
 Send = Callable[[Waiting], Awaitable[str]]
 """A function that delivers a notification, or raises ``KvorumError``. It returns what was lost, or ""."""
 ClusterLog = Callable[[str, Severity], None]
@@ -77,7 +71,7 @@ class Deliveries:
         self._clock = clock
         self._waiting: dict[str, Waiting] = {}
         self._busy: dict[str, asyncio.Task[None]] = {}
-        self._changed = asyncio.Event()
+        self.changed = Signal()
         self._id_counter = itertools.count()
         self._load_lock = asyncio.Lock()
         """A lock that keeps ``run`` from loading the queue while ``put`` is adding a notification.
@@ -100,7 +94,7 @@ class Deliveries:
         async with self._load_lock:
             await self._write_file(queued)
             self._waiting[id] = queued
-        self._changed.set()
+        self.changed.notify()
 
     def skip(self, notification: Notification, cause: str) -> None:
         """Write to the cluster log that a notification reaches no target."""
@@ -123,7 +117,7 @@ class Deliveries:
             self._states.change(target, test_time=self._clock())
             self._waiting = resumed(self._waiting, target)
         finally:
-            self._changed.set()
+            self.changed.notify()
             await self._states.share(self.waiting)
 
     async def run(self) -> None:
@@ -131,25 +125,28 @@ class Deliveries:
         async with self._load_lock:
             self._waiting = {**await asyncio.to_thread(self._load), **self._waiting}
             await self._states.load()
+        self.changed.notify()
         try:
-            while True:
-                self._changed.clear()
-                now = self._clock()
-                await self._review_holds(now)
-                ready, next_time = next_due(self.waiting, {*self._busy, *self._states.paused()}, now)
-                for queued in ready:
-                    self._busy[queued.target] = asyncio.create_task(
-                        self._deliver(queued), name=f"send {queued.id}"
-                    )
-                wait_s = LONGEST_WAIT_S if next_time is None else min(LONGEST_WAIT_S, next_time - now + 0.05)
-                await self._states.share(self.waiting)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(wait_s):
-                        await self._changed.wait()
+            await Reconciler(
+                "notifications",
+                self._send_due,
+                on=[self.changed.watch, *self._states.sources],
+                every_s=TICK_S,  # holds end with time, and the system clock may be set
+                while_=lambda: self._waiting or self._states.paused(),
+            ).run()
         finally:
             for task in self._busy.values():
                 task.cancel()
             await asyncio.gather(*self._busy.values(), return_exceptions=True)
+
+    async def _send_due(self) -> float | None:
+        now = self._clock()
+        await self._review_holds(now)
+        ready, next_time = next_due(self.waiting, {*self._busy, *self._states.paused()}, now)
+        for queued in ready:
+            self._busy[queued.target] = asyncio.create_task(self._deliver(queued), name=f"send {queued.id}")
+        await self._states.share(self.waiting)
+        return None if next_time is None else next_time - now + 0.05
 
     async def _review_holds(self, now: float) -> None:
         """End the holds and pauses whose cause may be gone, and drop what has waited for too long."""
@@ -186,7 +183,7 @@ class Deliveries:
             self._waiting = delivered(self._waiting, queued)
         finally:
             self._busy.pop(queued.target, None)
-            self._changed.set()
+            self.changed.notify()
 
     async def _on_failed(self, queued: Waiting, error: KvorumError, hold: Hold) -> None:
         self._record_failure(queued.target, error, hold)

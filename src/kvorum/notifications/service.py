@@ -8,7 +8,9 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import reconciler
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.reconciler import Reconciler
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications import cluster_state, crashes
 from kvorum.notifications.conditions import INTERVAL_S, Conditions
@@ -32,36 +34,27 @@ async def running(
     """Watch the cluster and deliver notifications while the context is open."""
     store, lost = manager.store, cluster_state.LostNodes()
     _register(conditions, store, lost)
-    tasks = [
-        keep_running("notifications", deliveries.run),
-        keep_running("conditions of the cluster", conditions.run),
-        keep_running("root's mail", root_mail.run),
-        keep_running("crashed guests", lambda: crashes.report_forever(manager, notifier.notify)),
-        keep_running("lost quorum", lambda: _watch_quorum(store, notifier)),
-        keep_running("returning nodes", lambda: _watch_returns(store, lost)),
-    ]
-    async with cancelled_on_exit(*tasks):
+    tasks = asyncio.create_task(deliveries.run()), asyncio.create_task(conditions.run())
+    watches = (
+        root_mail.reconciler,
+        crashes.reporter(manager, notifier.notify),
+        _members(store, lost, notifier),
+    )
+    async with cancelled_on_exit(*tasks), reconciler.running(*watches):
         yield
 
 
-async def _watch_quorum(store: Store, notifier: Notifier) -> None:
-    lost = cluster_state.LostQuorum()
-    while True:
-        if lost.should_report(store.membership, store.node, time.time()):
+def _members(store: Store, lost: cluster_state.LostNodes, notifier: Notifier) -> Reconciler:
+    quorum = cluster_state.LostQuorum()
+
+    async def look() -> float | None:
+        # The condition "node-lost" can miss a return: node 2 stops checking as soon as node 1 is back.
+        lost.forget_online(store.membership)
+        if quorum.should_report(store.membership, store.node, time.time()):
             await notifier.notify(cluster_state.quorum_lost(store.node, store.membership))
-        # Poll, because no event signals that the quorum has been lost for long enough.
-        await asyncio.sleep(INTERVAL_S)
+        return None if store.membership.quorate else INTERVAL_S
 
-
-async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
-    """Reset a node's offline timer in ``lost`` when the node comes back online.
-
-    A periodic check looks for lost nodes, but it can miss a node's return. The reason is that only the online
-    node with the lowest id runs the check. For example, node 2 stops checking as soon as node 1 is back, and
-    so never sees node 1 online.
-    """
-    async for membership in store.watch_membership():
-        lost.forget_online(membership)
+    return Reconciler("lost quorum", look, on=[store.watch_membership])
 
 
 def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNodes) -> None:
@@ -76,6 +69,7 @@ def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNode
         nodes,
         lambda names: cluster_state.node_lost(names, store.membership),
         node_of=lambda name: name,
+        while_=lambda: store.membership.online != store.membership.nodes,
     )
     conditions.add(
         "storage-full",

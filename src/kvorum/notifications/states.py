@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import logging
 from collections import Counter
@@ -21,8 +22,6 @@ from kvorum.store import Store
 log = logging.getLogger(__name__)
 
 KEY = "notification-targets"
-TTL_S = 45.0
-"""How long the other nodes keep a published state. The queue publishes it much more often."""
 
 
 class TargetState(msgspec.Struct, frozen=True):
@@ -55,7 +54,8 @@ class TargetStates:
         self._file, self._store = file, store
         self._states: dict[str, TargetState] = {}
         self._saved: Mapping[str, TargetState] = {}
-        self._has_published = False
+        self.sources = store.on_files(FILE, PRIVATE_FILE), store.on_published(KEY)
+        """The events that can end a hold."""
         self._share_lock = asyncio.Lock()
 
     def __getitem__(self, target: str) -> TargetState:
@@ -99,12 +99,8 @@ class TargetStates:
                 except OSError as error:
                     log.error("notifications: can't write '%s': %s", self._file, error.strerror)
             shown = {name: replace(self[name], queued=counts[name]) for name in (*states, *counts)}
-            if shown or self._has_published:
-                try:
-                    await self._store.publish(KEY, msgspec.json.encode(shown), TTL_S)
-                    self._has_published = bool(shown)
-                except KvorumError as error:
-                    log.debug("can't publish the states of the notification targets: %s", error)
+            with contextlib.suppress(KvorumError):  # too many states to publish must not stop the deliveries
+                self._store.keep_published(KEY, msgspec.json.encode(shown) if shown else None)
 
     def _configuration(self) -> Configuration:
         file = self._store.read(FILE)

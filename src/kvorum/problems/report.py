@@ -18,7 +18,6 @@ from kvorum.store.api import VALUE_BYTES
 
 KEY = "problems"
 """The key under which each node publishes its report in the store."""
-INTERVAL_S, TTL_S = 10.0, 30.0
 MAX_PROBLEMS = 500
 """The most entries that one node publishes."""
 MAX_TEXT = 1000

@@ -1,6 +1,6 @@
 """Runs this node's checks, and publishes their results.
 
-Each check has a loop of its own, so a slow check delays no other. A check that hangs is not started again,
+Each check has its own reconciler, so a slow check delays no other. A check that hangs is not started again,
 because its threads would pile up.
 """
 
@@ -10,10 +10,11 @@ import asyncio
 import contextlib
 import logging
 import time
-from dataclasses import dataclass, field
+from collections.abc import Callable
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Check, Checks, Object, Problem, Severity
+from kvorum.core.reconciler import TICK_S, Reconciler, Signal, until
 from kvorum.problems import report
 from kvorum.store import Store
 
@@ -26,20 +27,61 @@ SETTLE_S = 10.0
 
 An upgrade restarts the daemons and prints the list at once, while the node is still rejoining its cluster.
 """
+EVENTS_PAUSE_S = 1.0
+"""A flood of events runs a check only once in this time."""
 
 
-@dataclass(slots=True)
-class _State:
-    """The progress and the latest result of one check."""
+class _Runs:
+    """The runs of one check, and their latest result."""
 
-    found: tuple[Problem, ...] = ()
-    """The problems of the last run that succeeded. A failed run does not mean that they are gone."""
-    failure: Problem | None = None
-    started: int = 0
-    ended: int = 0
-    """The numbers of runs that have started and ended."""
-    hangs: bool = False
-    due: asyncio.Event = field(default_factory=asyncio.Event)
+    def __init__(self, check: Check, store: Store, deadline_s: float, on_result: Callable[[], None]) -> None:
+        self._check, self._store, self._deadline_s, self._on_result = check, store, deadline_s, on_result
+        self._found: tuple[Problem, ...] = ()
+        """The problems of the last run that succeeded. A failed run does not mean that they are gone."""
+        self._failure: Problem | None = None
+        self._hangs = False
+        self.started = self._ended = 0
+        """The numbers of runs that have started and ended."""
+        self.reconciler = Reconciler(
+            f"check {check.name}",
+            self._run,
+            every_s=check.every_s or TICK_S,
+            while_=lambda: self.problems or (check.every_s and check.while_()),
+        )
+        # Events have their own reconciler, so that their pause delays no run that somebody has asked for.
+        self.events = Reconciler(f"check {check.name}", self._wake, on=check.on, pause_s=EVENTS_PAUSE_S)
+
+    @property
+    def problems(self) -> tuple[Problem, ...]:
+        return (*self._found, self._failure) if self._failure else self._found
+
+    def has_answered(self, number: int) -> bool:
+        """Returns whether the run with this number has ended, or the check hangs."""
+        return self._ended >= number or self._hangs
+
+    async def _wake(self) -> None:
+        self.reconciler.wake()
+
+    async def _run(self) -> None:
+        node, name = self._store.node, self._check.name
+        self.started += 1
+        run = asyncio.create_task(_find(self._check), name=f"run of check {name}")
+        try:
+            await asyncio.wait([run], timeout=self._deadline_s)
+            if not run.done():
+                self._hangs, self._failure = True, _hangs(node, name, self._deadline_s)
+                self._on_result()
+                await asyncio.wait([run])
+        finally:
+            run.cancel()
+        self._ended, self._hangs = self.started, False
+        error = asyncio.CancelledError() if run.cancelled() else run.exception()
+        if error is None:
+            self._found, self._failure = run.result(), None
+        elif (failure := _failed(node, name, error)) != self._failure:
+            log.error("the check '%s' failed", name, exc_info=error)
+            self._failure = failure
+        self._on_result()
 
 
 class Runner:
@@ -47,10 +89,13 @@ class Runner:
 
     def __init__(self, checks: Checks, store: Store, deadline_s: float = DEADLINE_S) -> None:
         self._checks, self._store, self._deadline_s = checks, store, deadline_s
-        self._states: dict[str, _State] = {}
-        self._progress = asyncio.Condition()
-        self._changed = asyncio.Event()
-        self._running = False
+        self._runs: dict[str, _Runs] = {}
+        self._progress = Signal()
+        self._published: list[Problem] = []
+        # The report's expiry tells the other nodes that this daemon is silent, so it is repeated.
+        self._publisher = Reconciler(
+            "report of problems", self._publish, on=[store.watch_membership], every_s=TICK_S
+        )
         self._settled_at = time.monotonic() + SETTLE_S
 
     async def run(self) -> None:
@@ -58,23 +103,20 @@ class Runner:
         async with asyncio.TaskGroup() as group:
 
             def wake(check: Check) -> None:
-                if check.name in self._states:
-                    self._states[check.name].due.set()
-                else:
-                    state = self._states[check.name] = _State()
-                    group.create_task(self._repeat(check, state), name=f"check {check.name}")
+                if check.name not in self._runs:
+                    runs = self._runs[check.name] = _Runs(check, self._store, self._deadline_s, self._note)
+                    for each in (runs.reconciler, runs.events) if check.on else (runs.reconciler,):
+                        group.create_task(each.run(), name=each.name)
+                self._runs[check.name].reconciler.wake()
 
-            self._states.clear()
             for check in self._checks.all():
                 wake(check)
             stop_listening = self._checks.listen(wake)
             try:
-                async with self._progress:
-                    self._running = True
-                    self._progress.notify_all()
-                await self._keep_publishing()
+                # A report from before the first results would say "no problems".
+                await self._wait_for_runs({})
+                await self._publisher.run()
             finally:
-                self._running = False
                 stop_listening()
 
     async def fresh_report(self) -> bytes:
@@ -82,89 +124,39 @@ class Runner:
 
         Only runs that start after this call count, because a running check may have looked too early.
         """
-        await self._wait_for_quorum()
-        async with self._progress:
-            await self._progress.wait_for(lambda: self._running)
-        wanted = {name: state.started + 1 for name, state in self._states.items()}
-        for state in self._states.values():
-            state.due.set()
-        await self._wait_for_runs(wanted)
-        try:
-            return await self._publish()
-        except KvorumError:
-            return report.encode(self._store.node, [*self._problems(), _store_down(self._store.node)])
-
-    async def _wait_for_quorum(self) -> None:
+        store, left_s = self._store, self._settled_at - time.monotonic()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._settled_at - time.monotonic()):
-                async for membership in self._store.watch_membership():
-                    if membership.quorate:
-                        return
+            await until(lambda: store.membership.quorate, on=[store.watch_membership], within_s=left_s)
+        for runs in self._runs.values():
+            runs.reconciler.wake()
+        await self._wait_for_runs({name: runs.started + 1 for name, runs in self._runs.items()})
+        try:
+            await self._publish()
+        except KvorumError:
+            return report.encode(store.node, [*self._problems(), _store_down(store.node)])
+        return report.encode(store.node, self._problems())
 
     async def _wait_for_runs(self, wanted: dict[str, int]) -> None:
-        """Wait until each check has ended its run with the given number, or hangs."""
-        states = [(self._states[name], number) for name, number in wanted.items()]
-        async with self._progress:
-            await self._progress.wait_for(lambda: all(s.ended >= number or s.hangs for s, number in states))
+        """Wait until each check has answered with the run that ``wanted`` names, or else with its first."""
 
-    async def _keep_publishing(self) -> None:
-        # A report from before the first results would say "no problems".
-        await self._wait_for_runs(dict.fromkeys(self._states, 1))
-        while True:
-            self._changed.clear()
-            try:
-                await self._publish()
-            except KvorumError as error:
-                log.info("can't publish the problems of this node: %s", error)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(report.INTERVAL_S):
-                    await self._changed.wait()
+        def has_answered(name: str) -> bool:
+            return name in self._runs and self._runs[name].has_answered(wanted.get(name, 1))
 
-    async def _publish(self) -> bytes:
-        data = report.encode(self._store.node, self._problems())
-        await self._store.publish(report.KEY, data, report.TTL_S)
-        return data
+        await until(
+            lambda: all(has_answered(each.name) for each in self._checks.all()), on=[self._progress.watch]
+        )
+
+    def _note(self) -> None:
+        self._progress.notify()
+        if self._problems() != self._published:
+            self._publisher.wake()
+
+    async def _publish(self) -> None:
+        self._published = self._problems()
+        await self._store.publish(report.KEY, report.encode(self._store.node, self._published))
 
     def _problems(self) -> list[Problem]:
-        states = self._states.values()
-        return [*(p for state in states for p in state.found), *(s.failure for s in states if s.failure)]
-
-    async def _repeat(self, check: Check, state: _State) -> None:
-        while True:
-            state.due.clear()
-            state.started += 1
-            await self._run_once(check, state)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(check.every_s):
-                    await state.due.wait()
-
-    async def _run_once(self, check: Check, state: _State) -> None:
-        node = self._store.node
-        run = asyncio.create_task(_find(check), name=f"run of check {check.name}")
-        try:
-            await asyncio.wait([run], timeout=self._deadline_s)
-            if not run.done():
-                state.hangs = True
-                await self._record(state, state.found, _hangs(node, check.name, self._deadline_s))
-                await asyncio.wait([run])
-        finally:
-            run.cancel()
-        state.ended, state.hangs = state.started, False
-        error = asyncio.CancelledError() if run.cancelled() else run.exception()
-        if error is None:
-            await self._record(state, run.result(), None)
-            return
-        failure = _failed(node, check.name, error)
-        if failure != state.failure:
-            log.error("the check '%s' failed", check.name, exc_info=error)
-        await self._record(state, state.found, failure)
-
-    async def _record(self, state: _State, found: tuple[Problem, ...], failure: Problem | None) -> None:
-        if (found, failure) != (state.found, state.failure):
-            state.found, state.failure = found, failure
-            self._changed.set()
-        async with self._progress:
-            self._progress.notify_all()
+        return [problem for runs in self._runs.values() for problem in runs.problems]
 
 
 async def _find(check: Check) -> tuple[Problem, ...]:

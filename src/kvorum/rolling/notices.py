@@ -33,7 +33,7 @@ async def find_problems(store: Store) -> list[Problem]:
 
 
 def keys(record: Record) -> list[str]:
-    """Returns a text for each notification. The ends of earlier updates stay, since the record is polled."""
+    """Returns a text for each notification. The ends of earlier updates stay, since a look may come late."""
     found = [
         f"{end.started} 0 {'warning' if end.has_remarks else 'info'} {end.message}" for end in record.endings
     ]
@@ -58,4 +58,5 @@ def register(conditions: Conditions, store: Store) -> None:
         record = stored.read_usable(store)
         return keys(record) if record is not None else ()
 
-    conditions.add(EVENT, find, event, node_of=lambda key: key)  # each key gets its own notification
+    # Each key gets its own notification.
+    conditions.add(EVENT, find, event, node_of=lambda key: key, on=[store.on_files(FILE)], every_s=None)

@@ -11,12 +11,13 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
+from driven_clock import hurry
 from mail_server import Mailbox, mail_server
 from stream_server import tcp_server
 from three_nodes import until
 
 from kvorum.core.errors import KvorumError
-from kvorum.notifications import Event, delivery
+from kvorum.notifications import Event
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier, configuration
 from kvorum.notifications.problems import undelivered
@@ -321,13 +322,7 @@ async def send_in_mode(root: Path, port: int, mode: str) -> None:
     await senders.send(configuration(store).targets["relay"], message, "1")
 
 
-@pytest.fixture
-def watchful(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(delivery, "LONGEST_WAIT_S", 0.02)
-
-
 @pytest.mark.filterwarnings("ignore:Session.login_data")
-@pytest.mark.usefixtures("watchful")
 async def test_a_refused_login_pauses_the_target_until_it_is_changed(tmp_path: Path) -> None:
     box = Mailbox()
     async with mail_server(box) as port:
@@ -350,7 +345,6 @@ async def test_a_refused_login_pauses_the_target_until_it_is_changed(tmp_path: P
     assert not await node.problems()
 
 
-@pytest.mark.usefixtures("watchful")
 async def test_a_permanent_refusal_is_noted_and_not_repeated(tmp_path: Path) -> None:
     box = Mailbox()
     box.unknown = {"eva@example.com"}
@@ -367,6 +361,7 @@ async def test_a_permanent_refusal_is_noted_and_not_repeated(tmp_path: Path) -> 
             assert await node.problems() == ["notification-undelivered"]
             box.unknown.clear()
             node.now += 48 * 3600
+            hurry()
             await node.settled()
     assert [recipients for recipients, _ in box.mails] == [["max@example.com"]]
     assert "is dropped: '127.0.0.1' refuses all recipients: 550" in node.notes.pop()
@@ -398,10 +393,7 @@ async def chat(texts: list[str], limit: list[int]) -> AsyncIterator[str]:
         yield f"{target}\nmatcher: default-matcher\n\ttarget chat\n"
 
 
-@pytest.mark.usefixtures("watchful")
-async def test_a_message_that_is_too_long_is_shortened_or_else_kept(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_message_that_is_too_long_is_shortened_or_else_kept(tmp_path: Path) -> None:
     texts: list[str] = []
     limit, long = [2000], Event("quorum-lost", "error", {}, {"reason": "x" * 5000})
     async with chat(texts, limit) as config:
@@ -417,7 +409,7 @@ async def test_a_message_that_is_too_long_is_shortened_or_else_kept(
             assert node.states["chat"].error.endswith("400 Bad Request: Must be 100 or fewer in length.")
             limit[0] = 9000
             passed_elsewhere = b'{"chat": {"test_time": 1}}'
-            monkeypatch.setattr(node.store, "published", lambda key: {"n2": passed_elsewhere})
+            node.store.publish_for("n2", KEY, passed_elsewhere)
             await node.settled()
     assert ["x" * 5000 in text for text in texts] == [True]
 

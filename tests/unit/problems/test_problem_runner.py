@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
+from driven_clock import elapse
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum
@@ -156,3 +157,18 @@ async def test_a_fresh_report_says_that_the_store_does_not_answer() -> None:
 
     async with running(Stopped("n1"), disk=Subject()) as (runner, _):
         assert codes(await runner.fresh_report()) == ["some-fault", "store-down"]
+
+
+async def test_a_check_with_events_repeats_only_while_it_has_an_entry() -> None:
+    store, subject = MemoryStore("n1"), Subject([])
+    async with running(store) as (_, checks):
+        checks.add("jobs", subject.check, on=[store.on_files("jobs.cfg")], every_s=None)
+        await elapse(5)
+        subject.result, subject.runs = [FAULT], 0
+        await elapse(600)
+        assert not subject.runs
+        await store.write("jobs.cfg", "")
+        await until_published(store, "some-fault")
+        subject.result = []
+        await elapse(10)
+        assert codes(store.published(report.KEY)["n1"]) == []

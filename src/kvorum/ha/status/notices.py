@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from kvorum.core.memo import Memo
 from kvorum.guests.status.labels import configured_labels
@@ -44,9 +45,16 @@ def register(conditions: Conditions, store: Store) -> None:
         status = parsed.of(store.read(FILE))
         return status.resources[sid].node if status is not None and sid in status.resources else ""
 
-    conditions.add("fencing", fenced, _fencing_event, node_of=lambda node: node)
-    conditions.add("ha-recovered", recovered, recoveries.event, node_of=lambda key: key.partition(" ")[0])
-    conditions.add("ha-error", failed, lambda sids: _error_event(sids, node_of(sids[0])), node_of=node_of)
+    add = partial(conditions.add, on=[store.on_files(FILE)])
+    add("fencing", fenced, _fencing_event, node_of=lambda node: node, every_s=None)
+    add(
+        "ha-recovered",
+        recovered,
+        recoveries.event,
+        lambda key: key.partition(" ")[0],
+        while_=lambda: store.read(FILE),
+    )
+    add("ha-error", failed, lambda sids: _error_event(sids, node_of(sids[0])), node_of=node_of, every_s=None)
 
 
 @dataclass(slots=True)

@@ -16,6 +16,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler, until
 from kvorum.interface import TaskLog
 from kvorum.notifications.model import Event
 from kvorum.notifications.root_mail import setup
@@ -25,7 +26,6 @@ from kvorum.notifications.senders import no_sendmail
 
 log = logging.getLogger(__name__)
 
-POLL_S = 5.0
 MAX_PER_HOUR = 30
 """The limit against a cron job that mails every minute, and against loops through automatic replies."""
 TEST_S = 60.0
@@ -56,12 +56,7 @@ class RootMail:
         """The subject of the test mail that has not arrived yet."""
         self._reading = asyncio.Lock()
         self._changing = asyncio.Lock()
-
-    async def run(self) -> None:
-        """Forward mails until cancelled."""
-        while True:
-            await self.forward()
-            await asyncio.sleep(POLL_S)
+        self.reconciler = Reconciler("root's mail", self.forward, every_s=TICK_S, while_=folder.exists)
 
     async def forward(self) -> None:
         """Queue a notification for each waiting mail, and then remove the mail."""
@@ -90,6 +85,7 @@ class RootMail:
             was_enabled = await self.is_enabled()
             try:
                 await _on_host(setup.enable, self._folder)
+                self.reconciler.wake()
                 task_log.line(
                     f"Root's entry in {setup.ALIASES} includes the user {USER}. Sending a test mail."
                 )
@@ -111,15 +107,18 @@ class RootMail:
         self._awaited = f"Test of root's mail on {self._node()} ({uuid.uuid4().hex[:8]})"
         mail = f"To: root\nSubject: {self._awaited}\n\nRoot's mail reaches the notification targets.\n"
         await _on_host(setup.run, [str(self._sendmail), "-i", "root"], mail)
-        deadline = time.monotonic() + TEST_S
-        while self._awaited:
-            if time.monotonic() > deadline:
-                raise KvorumError(
-                    f"a test mail to root did not arrive within {TEST_S:g} s; check that the mail server "
-                    "runs and delivers local mail, as Postfix does with the setting 'Local only'"
-                )
-            await asyncio.sleep(0.2)
+
+        async def has_arrived() -> bool:
             await self.forward()
+            return not self._awaited
+
+        try:
+            await until(has_arrived, every_s=0.2, within_s=TEST_S)
+        except TimeoutError:
+            raise KvorumError(
+                f"a test mail to root did not arrive within {TEST_S:g} s; check that the mail server "
+                "runs and delivers local mail, as Postfix does with the setting 'Local only'"
+            ) from None
 
     def _require_own_host(self) -> None:
         if not self._installed:
