@@ -13,6 +13,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog, Work
 from kvorum.server.events import endpoint, sources
 from kvorum.server.events.ring import MAX_EVENTS
+from kvorum.store import viewers
 from kvorum.tasks import TaskRunner
 
 if TYPE_CHECKING:
@@ -87,6 +88,13 @@ async def test_a_guest_that_appears_or_goes_is_sent_as_a_resource_event(cluster:
         while (row := await stream.until("resource"))["id"] != "qemu/100":
             pass
         assert row["gone"] == 1
+
+
+async def test_all_nodes_learn_that_a_page_listens(cluster: "Cluster") -> None:
+    assert not viewers.exist(cluster.n1.store)
+    async with listening(cluster) as stream:
+        await stream.until("hello")
+        assert viewers.exist(cluster.n1.store)
 
 
 async def test_a_membership_change_is_sent(cluster: "Cluster") -> None:

@@ -19,13 +19,14 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from aiohttp import web
 
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
+from kvorum.core.reconciler import TICK_S, Reconciler, running
 from kvorum.core.waiting import until_first
 from kvorum.interface import ROOT, Authority, Identity, to_json
 from kvorum.node.event_data import End, Line, Notice, Progress
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Lagged, Right, Ring
 from kvorum.server.events.sources import Sources
-from kvorum.store import Store
+from kvorum.store import Store, viewers
 from kvorum.tasks.follow import Follower, LogEnd, LogEvent, LogLine, LogProgress
 
 log = logging.getLogger(__name__)
@@ -61,7 +62,8 @@ class Events:
     """Serves the event streams of one daemon. Events flow only while the ``streaming`` context is open."""
 
     def __init__(self, store: Store, authority: Authority, rows: ResourceRows) -> None:
-        self._authority = authority
+        self._store, self._authority = store, authority
+        self._viewers = Reconciler("viewers", self._announce, every_s=TICK_S, while_=lambda: self._listeners)
         self._ring = Ring(secrets.token_hex(4))
         self._sources = Sources(store, rows, self._ring, self._schedule_wake, lambda: self._listeners > 0)
         self._listeners = 0
@@ -80,12 +82,18 @@ class Events:
         """
         feeding = asyncio.create_task(self._sources.run(), name="events")
         try:
-            yield
+            async with running(self._viewers):
+                yield
         finally:
             self._ended.set()
             self._wake()
             feeding.cancel()
             await asyncio.gather(feeding, return_exceptions=True)
+
+    async def _announce(self) -> None:
+        if self._listeners:
+            with suppress(KvorumError):  # the figures then come only at each tick
+                await self._store.publish(*viewers.SIGN)
 
     async def listen(
         self, request: web.BaseRequest, identity: Identity, still_valid: Callable[[], object]
@@ -97,6 +105,7 @@ class Events:
         response = web.StreamResponse(headers=_HEADERS)
         with self._counted(identity.user):
             self._listeners += 1
+            self._viewers.wake()
             try:
                 self._sources.request_compare()
                 greeting, cursor = self._greeting(request.headers.get("Last-Event-ID", ""))

@@ -35,6 +35,7 @@ from kvorum.store.ipc.kept_values import KeptValues
 from kvorum.store.names import is_hidden
 from kvorum.store.protocol import Changed, DiskSynced, LeaseTaken, Published, StatusChanged
 from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
+from kvorum.store.viewers import SIGN
 
 log = logging.getLogger(__name__)
 
@@ -106,6 +107,7 @@ class Server:
         """Whether the queued changes are on disk."""
         self._holders: dict[str, str] = {}
         self._kept = KeptValues(driver)
+        self._next_viewer_at = 0.0
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -292,7 +294,7 @@ class Server:
         if isinstance(message, stream.Unknown):
             client.send(stream.frame(stream.Reply(message.id, 0, "error", _UNSUPPORTED_TEXT)))
             return
-        if not client.trusted:
+        if not client.trusted and not self._admits_viewer(message):
             action = (
                 "read a file's history" if isinstance(message, stream.ReadHistory) else "change the store"
             )
@@ -310,6 +312,16 @@ class Server:
             client.send(stream.frame(stream.Reply(message.id, 0, "error", text)))
             return
         start_task(self._handle_request(client, message), keep_in=client.requests)
+
+    def _admits_viewer(self, message: stream.ClientMessage) -> bool:
+        """pveproxy may say that it has viewers, but too seldom to flood Corosync."""
+        is_sign = isinstance(message, stream.PublishValue) and message == stream.PublishValue(
+            message.id, *SIGN
+        )
+        if not is_sign or self._loop.time() < self._next_viewer_at:
+            return False
+        self._next_viewer_at = self._loop.time() + 1.0
+        return True
 
     def _publish(self, client: _Client, message: stream.PublishValue) -> stream.Reply:
         try:
