@@ -23,9 +23,11 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Protocol
 
-from kvorum.core.background import cancelled_on_exit, keep_running, start_task
+from kvorum.core import clock
+from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 
 log = logging.getLogger(__name__)
 
@@ -149,7 +151,7 @@ class Recovery:
         """Run the finishers while the context is open. Entering waits for the most urgent."""
         try:
             await self.catch_up(Urgency.BEFORE_REQUESTS, quorate=self._store.membership.quorate)
-            async with cancelled_on_exit(keep_running("recovery", self.run)):
+            async with cancelled_on_exit(asyncio.create_task(self.run(), name="recovery")):
                 yield
         finally:
             async with cancelled_on_exit(*self._attempts):
@@ -159,12 +161,7 @@ class Recovery:
         """Call each finisher now, and whenever it has work to do. Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             for runner in self._runners:
-                runner.finisher.needs_recovery.set()
-                group.create_task(self._keep_finishing(runner), name=f"recovery: {runner.finisher.kind}")
-            async for _ in self._store.watch_membership():
-                for finisher in self.finishers:
-                    if finisher.follows_membership:
-                        finisher.needs_recovery.set()
+                group.create_task(runner.reconciler(self._store).run(), name=runner.finisher.kind)
 
     async def catch_up(self, urgency: Urgency, *, quorate: bool = True) -> None:
         """Call each finisher that is at least this urgent. Unless ``quorate``, skip those that need quorum.
@@ -188,21 +185,6 @@ class Recovery:
         """Returns all interrupted operations that are still waiting for their clean-up."""
         return [item for runner in self._runners for item in await runner.pending()]
 
-    async def _keep_finishing(self, runner: _Runner) -> None:
-        finisher = runner.finisher
-        while True:
-            await finisher.needs_recovery.wait()
-            memberships = self._store.watch_membership()
-            async for membership in memberships:
-                if membership.quorate or not finisher.needs_quorum:
-                    break
-            await runner.attempt(None)
-            if finisher.needs_recovery.is_set():
-                await asyncio.sleep(MIN_PAUSE_S)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(finisher.retry_s or RETRY_S):
-                        await anext(memberships)  # also sees a change made during the attempt
-
 
 @dataclass(slots=True)
 class _Runner:
@@ -210,6 +192,29 @@ class _Runner:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     last_error: str = ""
     """The last failure that was logged."""
+
+    def reconciler(self, store: Memberships) -> Reconciler:
+        """Returns the reconciler that makes an attempt now, and whenever the finisher has work."""
+        finisher, has_work = self.finisher, self.finisher.needs_recovery
+
+        async def memberships() -> AsyncIterator[None]:
+            async for _ in store.watch_membership():
+                if finisher.follows_membership:
+                    has_work.set()
+                yield
+
+        async def step() -> float | None:
+            await has_work.wait()
+            if finisher.needs_quorum and not store.membership.quorate:
+                return None
+            await self.attempt(None)
+            if not has_work.is_set():
+                return 0.0
+            await clock.sleep(MIN_PAUSE_S)
+            return finisher.retry_s or RETRY_S
+
+        has_work.set()
+        return Reconciler(finisher.kind, step, on=[memberships])
 
     async def attempt(self, task_log: Log | None) -> None:
         """Call ``finish`` once. If it fails (say, on a read-only disk), log the error and request a retry."""

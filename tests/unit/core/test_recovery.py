@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from driven_clock import hurry
 from stand_ins import Lines
 
 from kvorum.core import recovery
@@ -53,7 +54,13 @@ class Kind:
 
 
 def recovery_of(memberships: Callable[[], AsyncIterator[Membership]], *finishers: Finisher) -> Recovery:
-    return Recovery(SimpleNamespace(membership=Membership(True), watch_membership=memberships), finishers)
+    async def watch() -> AsyncIterator[Membership]:
+        async for membership in memberships():
+            store.membership = membership
+            yield membership
+
+    store = SimpleNamespace(membership=Membership(True), watch_membership=watch)
+    return Recovery(store, finishers)
 
 
 @contextlib.asynccontextmanager
@@ -93,10 +100,9 @@ async def test_recovery_waits_for_quorum() -> None:
 
 
 async def test_a_failure_is_retried_reported_once_and_blocks_no_other(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr(recovery, "RETRY_S", 0.01)
-    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.01)
+    hurry(1000)
     full = OSError(30, "Read-only file system")
     bad, good = Kind(full, full, KvorumError("no answer"), KeyError("bug")), Kind()
     with caplog.at_level(logging.ERROR):
@@ -133,12 +139,11 @@ async def test_a_failure_is_retried_at_once_when_the_membership_changes() -> Non
         await kind.until_called(2)
 
 
-async def test_a_kind_that_needs_no_quorum_does_not_wait_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_kind_that_needs_no_quorum_does_not_wait_for_it() -> None:
     async def memberships() -> AsyncIterator[Membership]:
         yield Membership(False)
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
     kind = Kind(KvorumError("no answer"))
     loop = recovery_of(memberships, kind.finisher("joins", needs_quorum=False, retry_s=0.01))
     task = asyncio.create_task(loop.run())
@@ -187,8 +192,7 @@ async def test_a_requested_clean_up_calls_only_finishers_with_work_and_survives_
     assert await loop.pending() == [Pending("joins: can't read the journal", automatic=False)]
 
 
-async def test_the_loop_starts_again_after_an_unexpected_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.core.background.RESTART_S", 0.0)
+async def test_the_loop_starts_again_after_an_unexpected_error() -> None:
     errors, kind = [KvorumError("unexpected")], Kind()
 
     def memberships() -> AsyncIterator[Membership]:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import pytest
 from built import daemon_in
+from driven_clock import hurry
 
-from kvorum.core import recovery
 from kvorum.core.paths import Paths
 from kvorum.store.memory import MemoryStore
 
@@ -17,10 +16,9 @@ UNFINISHED = '{"vmid":100,"purpose":"import","volumes":["late:100/vm-100-disk-0.
 
 
 async def test_an_earlier_daemons_leftovers_are_removed_once_their_storage_is_available(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path,
 ) -> None:
-    monkeypatch.setattr(recovery, "RETRY_S", 0.01)
-    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
+    hurry(1000)
     paths, store = Paths.under(tmp_path), MemoryStore("n1")
     volumes = [tmp_path / f"late/images/{vmid}/vm-{vmid}-disk-0.raw" for vmid in (100, 102)]
     records = [paths.state / "half-made/a.json", paths.state / "unfinished/100-a.json"]

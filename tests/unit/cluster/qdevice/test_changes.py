@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import pytest
+from driven_clock import hurry
 from qnetd_authority import Authority
 
 from kvorum.cluster.qdevice.certificate import AUTHORITY_FILE, BUNDLE_FILE, Request, Signed
@@ -17,7 +18,6 @@ from kvorum.cluster.qdevice.removal import REMOVE, remove
 from kvorum.cluster.qdevice.setup import HOST_KEY_FILE, SETUP, setup
 from kvorum.cluster.saga import Journal, SequenceFailed, Unfinished
 from kvorum.cluster.service import device_finisher
-from kvorum.core import recovery
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.recovery import Recovery
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
@@ -263,11 +263,8 @@ async def test_a_removal_that_breaks_off_is_finished_when_the_daemon_is_back(wor
     assert not world.has_device and not world.has_certificates
 
 
-async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_daemon(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
-    monkeypatch.setattr(recovery, "RETRY_S", 0.01)
+async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_daemon(world: World) -> None:
+    hurry(1000)
     await world.set_up()
     world.fail_at = "corosync"
     loop = Recovery(world.store, [device_finisher(world.changer)])
