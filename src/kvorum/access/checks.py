@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from kvorum.access.directory.settings import CHOICES
 from kvorum.access.files import domains_cfg
-from kvorum.access.files.domains_cfg import RealmConfig, RealmEntry
+from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.user_cfg import Grant, UserConfig
 from kvorum.access.methods.realm_settings import REQUIRED, SETTINGS, RealmSettings
 from kvorum.access.realm_factor import OFF, RealmFactor
@@ -26,7 +26,6 @@ from kvorum.core.entry_checks import (
     missing,
     one_of,
 )
-from kvorum.core.features import REALM_FACTOR
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section
 from kvorum.interface.file_entries import keys_of
@@ -68,11 +67,6 @@ SYNC_JOB = EntryType(
 
 
 def _whole_realm(section: Section, known: Known) -> Iterator[Problem]:
-    demands_factor = RealmFactor.of(RealmEntry(section.type, section.options)) is not None
-    if demands_factor and (old := known.lacking(REALM_FACTOR)):
-        yield Problem(
-            section.line_of("tfa"), f"tfa: {', '.join(old)} accept the password alone; upgrade them"
-        )
     if not domains_cfg.takes_effect(section):
         cause = f"a realm of type '{section.type}' can't have the name '{section.id}'"
         yield Problem(section.line, visible(cause), fatal=True)

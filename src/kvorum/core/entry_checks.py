@@ -18,8 +18,7 @@ from typing import Protocol
 
 from kvorum.core import comments, property_string
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.core.features import TOLERANT_FILES, Feature
-from kvorum.core.plain_text import indented, key_and_value, lines, stripped, visible
+from kvorum.core.plain_text import lines, stripped, visible
 from kvorum.core.sections import Problem, Section, SectionFile, Settings, duplicate_problem
 
 SUGGESTIONS = 20
@@ -58,9 +57,6 @@ class Known(Protocol):
 
     def text(self, path: str) -> str:
         """Returns the text of another file in /etc/pve, or "" if it does not exist."""
-
-    def lacking(self, feature: Feature) -> tuple[str, ...]:
-        """Returns the nodes that are known to run a version without this feature."""
 
     def published(self, key: str) -> Mapping[str, bytes]:
         """Returns what each node has published about itself (see ``Store.publish``)."""
@@ -266,26 +262,15 @@ def check_sections(file: SectionFile, types: Mapping[str, EntryType], known: Kno
         else:
             found = (*_options(section, type, known, speller), *type.whole(section, known))
             found += tuple(_name(section, type))
-            problems += (replace(each, entry=section.id) for each in (*found, *check_layout(section, known)))
+            problems += (replace(each, entry=section.id) for each in (*found, *check_layout(section)))
     return sorted(problems, key=lambda problem: problem.line)
 
 
-def check_layout(section: Section, known: Known) -> Iterator[Problem]:
-    """Yields the lines that probably don't mean what they seem to, here or on an older node."""
-    old_nodes = known.lacking(TOLERANT_FILES)
+def check_layout(section: Section) -> Iterator[Problem]:
+    """Yields the lines that probably don't mean what they seem to."""
     for number, key, value in section.entries():
         if (cause := comments.doubt(key, value)) and not _is_corrected(section, number, key, value):
             yield Problem(number, cause)
-    for number, line in enumerate(section.body, section.line) if old_nodes else ():
-        key, written = key_and_value(line)
-        if not key or key.startswith("#"):
-            continue
-        is_capital = written.lower() in property_string.NO and written not in property_string.NO
-        if is_capital or comments.split(key, written)[1] or (number == section.line and indented(line)):
-            advice = "write 1 or 0, start an entry without blanks, and give comments their own lines"
-            yield Problem(
-                number, f"the older Kvorum on {', '.join(old_nodes)} may misread this line; {advice}"
-            )
 
 
 def _options(section: Section, type: EntryType, known: Known, speller: Speller) -> Iterator[Problem]:
@@ -300,7 +285,7 @@ def _options(section: Section, type: EntryType, known: Known, speller: Speller) 
         name, value = written, text
         if number in corrected:
             _, name, value = corrected[number]
-            yield Problem(number, read_as(written, name, value, known.lacking(TOLERANT_FILES)))
+            yield Problem(number, read_as(written, name, value))
         if (key := type.keys.get(name)) is None:
             yield Problem(number, unknown_key(name, type.keys, speller))
         elif not value:
@@ -368,11 +353,10 @@ def no_value(key: str) -> str:
     return f"{key}: it has no value, so it is ignored; add the value, or remove the line"
 
 
-def read_as(written: str, key: str, value: str, old_nodes: Collection[str] = ()) -> str:
+def read_as(written: str, key: str, value: str) -> str:
     """Returns the message for a near miss of a ``Guard``. Only a flag's value is certainly not secret."""
     line = f"{key} {value if re.fullmatch(BOOLEAN, value.lower()) else '…'}"
-    old = f", but the older Kvorum on {', '.join(old_nodes)} ignores it" if old_nodes else ""
-    return visible(f"'{re.sub('(?<=[=:]).*', '', written)}' is read as '{line}'{old}; write it that way")
+    return visible(f"'{re.sub('(?<=[=:]).*', '', written)}' is read as '{line}'; write it that way")
 
 
 def unknown_key(name: str, keys: Collection[str], speller: Speller) -> str:

@@ -3,10 +3,8 @@
 If older versions can't read your new format or protocol, add a ``Feature`` to ``FEATURES``. Before you use
 the feature, check the nodes with ``kvorum.store.node_versions``::
 
-    versions = node_versions(store)
-    if not versions.all_have(CLUSTER_UPDATES):
-        raise KvorumError(versions.missing_feature_message(CLUSTER_UPDATES))
-        # An update of the whole cluster needs Kvorum 0.3 on all nodes; n3 has 0.2.0.
+    await need_feature(store, DISK_STATES)
+    # The history of a guest's disks needs Kvorum 0.5 on all nodes; n3 has 0.4.0.
 
 Each node publishes its version and features under the key ``NODE_RECORD_KEY``. A node of version 0.1.0
 publishes no features, so it supports nothing in ``FEATURES``. A node that has never published anything also
@@ -28,9 +26,8 @@ NODE_RECORD_KEY = "node"
 OLDEST_PEER = "0.4"
 """The oldest release beside which HA, migration and replication work. That is the previous release.
 
-Beside an older one, only the store, quorum, the page and running guests must work. So HA, migration and
-replication need not check a feature that this release has. Only what keeps a guest from running twice
-still checks (``old_manager_message``). packaging/debian/preinst repeats the value.
+Beside an older one, only the store, quorum, the page and running guests must work. ``NodeVersions.too_old``
+is the one test for such nodes. packaging/debian/preinst repeats the value.
 """
 
 
@@ -46,94 +43,20 @@ class Feature:
     """The first version of Kvorum that supports the feature, such as ``0.2``."""
 
 
-SIGNED_PARAMETERS = Feature("signed-parameters", "Requests between nodes with signed parameters", "0.2")
-HIGH_AVAILABILITY = Feature("high-availability", "High availability", "0.2")
-COMPRESSED_RECORDS = Feature("compressed-records", "Reports about many guests of one node", "0.2")
-REPLICATION = Feature("replication", "Replication", "0.2")
-GENERATIONS = Feature("replicated-generations", "A new vmgenid for replicated VMs", "0.2")
-EXACT_VMA_HEADER = Feature("exact-vma-header", "A backup with the exact sizes in its header", "0.3")
-LATE_WATCHDOGS = Feature("late-watchdogs", "A longer wait for a slow watchdog", "0.3")
-FENCE_SETTINGS = Feature("fence-settings", "This setting of a fence device", "0.3")
-METRIC_SERVERS = Feature("metric-servers", "A metric server", "0.3")
-PROBLEM_REPORTS = Feature("problem-reports", "The list of problems", "0.3")
-KEPT_CPU = Feature("kept-cpu", "A live migration that keeps the VM's CPU", "0.3")
-FILE_SERVER_LOCKS = Feature("file-server-locks", "Kvorum's own locks on file servers", "0.3")
-DISK_IDS = Feature("disk-ids", "Disks that keep their names", "0.3")
-FAILOVER_HANDOVER = Feature("failover-handover", "A failed node that ends its own failovers", "0.3")
-EXTRA_POINTS = Feature("extra-points", "A restore point outside the schedule", "0.3")
-REPLICA_AGE = Feature("replica-age", "A limit on the age of replicas", "0.3")
-OFF_RECORDS = Feature("off-records", "A lasting record that a lost node is off", "0.3")
-ORDERLY_SHUTDOWN = Feature("orderly-shutdown", "An orderly shutdown of several nodes", "0.3")
-TOLERANT_FILES = Feature("tolerant-files", "A comment after a value", "0.3")
-NEGATIVE_NODE_RULES = Feature("negative-node-rules", "A rule that keeps guests off nodes", "0.3")
-REALM_FACTOR = Feature("realm-factor", "A second factor for all users of a realm", "0.3")
-SHARED_BLOCK_STORAGE = Feature("shared-block-storage", "A shared storage of this type", "0.3")
-MOVED_SNAPSHOTS = Feature("moved-snapshots", "A migration with snapshots", "0.3")
-REPLICATED_SNAPSHOTS = Feature("replicated-snapshots", "The replication of snapshots", "0.3")
-NEW_CERTIFICATES = Feature("new-certificates", "An EFI disk with the certificates of 2023", "0.3")
-BACKUP_SERVER = Feature("backup-server", "A storage on a Proxmox Backup Server", "0.3")
-PASSTHROUGH = Feature("passthrough", "A PCI device, a mapping or a shared directory", "0.3")
-CLUSTER_UPDATES = Feature("cluster-updates", "An update of the whole cluster", "0.3")
-SET_ASIDE_FILES = Feature("set-aside-files", "Keeping the files that an adoption replaces", "0.4")
-COPY_RECORDS = Feature("copy-records", "A record of a VM's copies", "0.4")
-DAMAGED_DISKS = Feature("damaged-disks", "A failover because of a damaged disk", "0.4")
-INSTANCE_IDS = Feature("instance-ids", "A stored instance id for cloud-init", "0.4")
-MOVING_IN = Feature("moving-in", "A move from Proxmox VE", "0.4")
-SYNC_REPLICATION = Feature("sync-replication", "Synchronous replication", "0.4")
-ENCRYPTED_BACKUPS = Feature("encrypted-backups", "Encryption on a Proxmox Backup Server", "0.4")
-CONTAINERS = Feature("containers", "A container", "0.4")
-NOTIFICATION_PRESETS = Feature("notification-presets", "A preset for a chat or push service", "0.4")
-PACKAGE_FILES = Feature("package-files", "An update from a package file", "0.4")
-DISCARD_DEFAULT = Feature("discard-default", "A storage's setting 'discard'", "0.4")
-FIREWALL = Feature("firewall", "The firewall", "0.4")
 DISK_STATES = Feature("disk-states", "The history of a guest's disks", "0.5")
-FEATURES: tuple[Feature, ...] = (
-    SIGNED_PARAMETERS,
-    HIGH_AVAILABILITY,
-    COMPRESSED_RECORDS,
-    REPLICATION,
-    GENERATIONS,
-    EXACT_VMA_HEADER,
-    LATE_WATCHDOGS,
-    FENCE_SETTINGS,
-    PROBLEM_REPORTS,
-    KEPT_CPU,
-    FILE_SERVER_LOCKS,
-    DISK_IDS,
-    FAILOVER_HANDOVER,
-    EXTRA_POINTS,
-    REPLICA_AGE,
-    OFF_RECORDS,
-    ORDERLY_SHUTDOWN,
-    TOLERANT_FILES,
-    NEGATIVE_NODE_RULES,
-    REALM_FACTOR,
-    SHARED_BLOCK_STORAGE,
-    MOVED_SNAPSHOTS,
-    REPLICATED_SNAPSHOTS,
-    NEW_CERTIFICATES,
-    BACKUP_SERVER,
-    PASSTHROUGH,
-    CLUSTER_UPDATES,
-    METRIC_SERVERS,
-    SET_ASIDE_FILES,
-    COPY_RECORDS,
-    DAMAGED_DISKS,
-    INSTANCE_IDS,
-    MOVING_IN,
-    SYNC_REPLICATION,
-    ENCRYPTED_BACKUPS,
-    CONTAINERS,
-    NOTIFICATION_PRESETS,
-    PACKAGE_FILES,
-    DISCARD_DEFAULT,
-    FIREWALL,
-    DISK_STATES,
-)
-"""The features that were added after 0.1.0.
-
-Only append to this list. Older nodes check these names, also those that this version no longer checks.
-"""
+FEATURES = (DISK_STATES,)
+"""The features that ``OLDEST_PEER`` lacks."""
+_EARLIER_FEATURES = (
+    "signed-parameters", "high-availability", "compressed-records", "replication", "replicated-generations",
+    "exact-vma-header", "late-watchdogs", "fence-settings", "problem-reports", "kept-cpu",
+    "file-server-locks", "disk-ids", "failover-handover", "extra-points", "replica-age", "off-records",
+    "orderly-shutdown", "tolerant-files", "negative-node-rules", "realm-factor", "shared-block-storage",
+    "moved-snapshots", "replicated-snapshots", "new-certificates", "backup-server", "passthrough",
+    "cluster-updates", "metric-servers", "set-aside-files", "copy-records", "damaged-disks", "instance-ids",
+    "moving-in", "sync-replication", "encrypted-backups", "containers", "notification-presets",
+    "package-files", "discard-default", "firewall",
+)  # fmt: skip
+"""The names of the features up to ``OLDEST_PEER``. Never remove one: older nodes and clients check them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,20 +99,24 @@ class NodeVersions:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
         return _needs(f"{feature.title} needs Kvorum {feature.since}", self._nodes_lacking(feature))
 
-    def too_old_message(self, activity: str, *, only_known: bool = False) -> str:
-        """Returns a message that names the nodes older than ``OLDEST_PEER``, or "" if there are none.
+    def too_old(self, release: str = OLDEST_PEER, *, only_known: bool = False) -> list[str]:
+        """Returns the nodes that are older than ``release``.
 
-        ``activity`` is what has to wait, such as ``Migration``. An offline node of unknown version is too
-        old, because 0.1.0 recorded no version. An online one has just joined, and will soon publish it.
-        With ``only_known``, no node of unknown version counts.
+        An offline node of unknown version is too old, because 0.1.0 recorded no version. An online one has
+        just joined, and will soon publish it. With ``only_known``, no node of unknown version counts.
         """
-        old = [
-            entry
+        return [
+            entry.node
             for entry in self.nodes
-            if version_key(entry.advertised.version) < version_key(OLDEST_PEER)
+            if version_key(entry.advertised.version) < version_key(release)
             and (entry.advertised.version or not (entry.online or only_known))
         ]
-        message = _needs(f"{activity} needs Kvorum {OLDEST_PEER} or later", old)
+
+    def too_old_message(self, activity: str, release: str = OLDEST_PEER, *, only_known: bool = False) -> str:
+        """Returns a message that ``activity``, such as ``Migration``, waits for ``too_old`` nodes, or ""."""
+        names = self.too_old(release, only_known=only_known)
+        old = [entry for entry in self.nodes if entry.node in names]
+        message = _needs(f"{activity} needs Kvorum {release} or later", old)
         online = [entry.node for entry in old if entry.online]
         return f"{message} Upgrade {_names(online)}." if online else message
 
@@ -220,7 +147,7 @@ class NodeVersions:
 
 def own_advertised(version: str) -> Advertised:
     """Returns the version and features of this node."""
-    return Advertised(version, tuple(feature.name for feature in FEATURES))
+    return Advertised(version, (*_EARLIER_FEATURES, *(feature.name for feature in FEATURES)))
 
 
 def version_file_path(node: str) -> str:

@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Callable
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import FIREWALL
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.firewall import stored, trial
 from kvorum.firewall.changes import end_trial
@@ -54,10 +53,7 @@ class Upkeep:
         """Returns why a firewall that cluster.fw enables is not in force everywhere."""
         if not stored.enables(self._read(CLUSTER_FILE)):
             return []
-        versions = node_versions(self._store)
-        if old := [
-            n.node for n in versions.nodes if n.advertised.version and not versions.has(n.node, FIREWALL)
-        ]:
+        if old := node_versions(self._store).too_old("0.4", only_known=True):
             nodes = ", ".join(old)
             message = f"The firewall is enabled, but the older Kvorum on {nodes} has none."
             remedy = f"Upgrade {nodes}. Until then, nothing filters the traffic there."
@@ -113,5 +109,5 @@ class Upkeep:
             if not stored.has_consent(edit.text(CONSENT_FILE)):
                 edit.delete(CONSENT_FILE)
         elif not edit.text(CONSENT_FILE):
-            is_meant = self._saw_it_off and node_versions(self._store).all_have(FIREWALL)
+            is_meant = self._saw_it_off and not node_versions(self._store).too_old("0.4")
             edit.write(CONSENT_FILE, GIVEN if is_meant else AWAITED)

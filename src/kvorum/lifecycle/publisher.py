@@ -8,7 +8,6 @@ import logging
 from collections.abc import AsyncIterator, Callable
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import COMPRESSED_RECORDS
 from kvorum.guests.status.records import Records
 from kvorum.guests.status.statistics import INTERVAL_S, KEY, TTL_S, encode_records
 from kvorum.lifecycle import stray_qemus
@@ -62,7 +61,7 @@ class Publisher:
         with contextlib.suppress(KvorumError):
             # Publish the strays first. If a guest's configuration has just been moved away, the guest then
             # enters the list of strays before it leaves the other list, so it is never missing from both.
-            compressed = node_versions(self._store).all_have(COMPRESSED_RECORDS)
+            compressed = not node_versions(self._store).too_old("0.2")
             for key, records in ((stray_qemus.KEY, strays), (KEY, self._records.all())):
                 await self._store.publish(key, encode_records(records, compressed=compressed), TTL_S)
         with contextlib.suppress(TimeoutError):

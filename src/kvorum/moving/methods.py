@@ -8,7 +8,6 @@ from pathlib import Path
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import MOVING_IN
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import (
@@ -36,7 +35,7 @@ from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.cluster_files import ClusterFiles
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 _PATH = "/kvorum/move-in"
 _OWN = "."
@@ -116,7 +115,7 @@ def _start(ctx: Context, edit: Edit, content: Archive, p: Source) -> tuple[Move,
 
 
 async def _read(ctx: Context, p: Source) -> Archive:
-    await need_feature(ctx.store, MOVING_IN)
+    check_peers(ctx.store, "A move from Proxmox VE")
     return await asyncio.to_thread(archive.read, Path(p.archive))
 
 

@@ -12,13 +12,14 @@ from typing import NamedTuple
 
 from kvorum.cluster.watch import report as watch
 from kvorum.cluster.watch.clocks import median
-from kvorum.core.features import PROBLEM_REPORTS, NodeVersions
+from kvorum.core.features import NodeVersions
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.notifications.cluster_state import FULL_USAGE
 from kvorum.problems import report
 from kvorum.storage import StorageRecord
 from kvorum.store import Membership
 
+_REPORTS_SINCE = "0.3"
 _FORECASTS = frozenset({"ha-no-majority", "ha-unprotected", "ha-no-room", "ha-old-replica", "slow-watchdog"})
 """The codes whose messages begin with "If node ... fails"."""
 
@@ -38,14 +39,14 @@ def reported(
     ``local`` is the node that answers. The last report of an offline node is ignored.
     """
     advertised = {entry.node: entry.advertised for entry in versions.nodes}
+    too_old = versions.too_old(_REPORTS_SINCE)
     if not membership.quorate:
         yield Finding(_read_only(local, membership.reason), (local,))
     for node in sorted({local, *membership.nodes}):
-        known = advertised.get(node)
         if node != local and not membership.is_online(node):
             yield Finding(_offline(node), (node,))
-        elif known and known.version and PROBLEM_REPORTS.name not in (known.features or ()):
-            yield Finding(_too_old(node, known.version), (node,))
+        elif node in too_old:
+            yield Finding(_too_old(node, advertised[node].version), (node,))
         elif (problems := report.decode(node, reports.get(node, b""))) is None:
             yield Finding(_silent(node), (node,))
         else:
@@ -92,8 +93,8 @@ def _too_old(node: str, version: str) -> Problem:
         severity=Severity.NOTICE,
         object=Object.node(node),
         message=f"Node {node} runs Kvorum {version}, which does not report its problems.",
-        remedy=f"Upgrade {node} to Kvorum {PROBLEM_REPORTS.since} or newer.",
-        values={"node": node, "version": version, "needed": PROBLEM_REPORTS.since},
+        remedy=f"Upgrade {node} to Kvorum {_REPORTS_SINCE} or newer.",
+        values={"node": node, "version": version, "needed": _REPORTS_SINCE},
     )
 
 

@@ -20,7 +20,6 @@ from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.cluster.quorum import Shape
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import version_key
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import owners
@@ -39,7 +38,6 @@ from kvorum.store import File, Store
 from kvorum.store.node_versions import node_versions
 from kvorum.tasks import scheduler
 
-_LISTS_SINCE = version_key("0.4")
 _BATCH = 50
 """How many guests are read between two turns of the event loop."""
 _COSTLY_S, _KEPT_TIMES, _MAX_KEPT_S = 0.1, 20, 15.0
@@ -167,12 +165,11 @@ class Verdicts:
 
     def _read_stock(self) -> Stock:
         store, membership = self._store, self._store.membership
-        versions = ((each.node, each.advertised.version) for each in node_versions(store).nodes)
         records = statistics.read_records(store)
         nodes = Nodes(
             sorted({store.node, *membership.nodes}),
             {store.node, *membership.online},
-            {node for node, version in versions if version and version_key(version) < _LISTS_SINCE},
+            set(node_versions(store).too_old("0.4", only_known=True)),
             {(each.storage, node) for node in records for each in records[node] if each.available},
         )
         storages = self._storages.of(store.read("storage.cfg"))

@@ -13,7 +13,6 @@ from pydantic import Field
 
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
-from kvorum.core.features import CLUSTER_UPDATES
 from kvorum.guests.registry import owners
 from kvorum.interface import (
     Boolean,
@@ -378,7 +377,8 @@ async def package_part(ctx: Context, p: PartParameters) -> str:
 def _check_cluster(store: Store) -> None:
     if not store.membership.quorate:
         raise NoQuorum("The cluster has no quorum, so it can't be updated as a whole; see 'pvecm status'.")
-    if message := node_versions(store).missing_feature_message(CLUSTER_UPDATES):
+    # An update that 0.3 has begun must be able to go on.
+    if message := node_versions(store).too_old_message("An update of the whole cluster", "0.3"):
         raise KvorumError(f"{message} Until then, upgrade each node by itself.")
 
 

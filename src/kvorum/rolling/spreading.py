@@ -18,14 +18,13 @@ from typing import BinaryIO
 import msgspec
 
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum
-from kvorum.core.features import PACKAGE_FILES, NodeVersions
 from kvorum.interface import Peers, TaskLog, Work
 from kvorum.node.updates.package_file import Arrived, PackageFile
 from kvorum.node.updates.service import Updates
 from kvorum.rolling import stored
 from kvorum.rolling.record import State
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import check_peers, node_versions
 from kvorum.tasks.remote import ASK_TIMEOUT_S
 
 TASK = "clusterpackage"
@@ -42,18 +41,6 @@ class Standing(msgspec.Struct, frozen=True):
 
     installed: str
     need: int
-
-
-def too_old(versions: NodeVersions) -> str:
-    """Returns the sentence about online nodes that can't take a package file, or ""."""
-    old = [one for one in versions.nodes if one.online and not versions.has(one.node, PACKAGE_FILES)]
-    if not old:
-        return ""
-    names = ", ".join(f"{one.node} ({one.advertised.version or 'version unknown'})" for one in old)
-    return (
-        f"The Kvorum on {names} is too old to take a package file; copy the file there, and run "
-        "'apt install ./FILE' on one node after the other."
-    )
 
 
 def takers(version: str, standings: Mapping[str, Standing]) -> list[str]:
@@ -98,8 +85,7 @@ class Spreader:
         """Receive and check a file. Returns the task that gives it to the nodes."""
         self._updates.require_own_host()
         self._check_cluster()
-        if refusal := too_old(node_versions(self._store)):
-            raise KvorumError(refusal)
+        check_peers(self._store, "An update from a package file")
         arrived = await self._files.receive(chunks, sha256)
         version, online = arrived.package.version, self._store.membership.online
         try:
@@ -154,8 +140,8 @@ class Spreader:
     async def withdraw(self) -> None:
         """Delete the package file on all online nodes."""
         self._check_cluster()
-        versions = node_versions(self._store)
-        await self._remove_on([n for n in self._store.membership.online if versions.has(n, PACKAGE_FILES)])
+        old = node_versions(self._store).too_old()
+        await self._remove_on([n for n in self._store.membership.online if n not in old])
 
     async def _remove_on(self, nodes: Sequence[str]) -> None:
         failures = []

@@ -21,7 +21,6 @@ from kvorum.access import Authentication, Credentials, NodeCall
 from kvorum.cluster.rename.names import FORMER, present_name
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import AuthenticationError, HandledBy, KvorumError, NotImplementedHere, ParameterError
-from kvorum.core.features import SIGNED_PARAMETERS
 from kvorum.core.ids import Upid
 from kvorum.interface import (
     Caller,
@@ -181,7 +180,7 @@ class Api:
             self._authentication.check_parameters(
                 creds,
                 parameters,
-                required=node_versions(self._store).all_have(SIGNED_PARAMETERS),
+                required=not node_versions(self._store).too_old("0.2"),
                 once=request.method == hdrs.METH_POST,  # refuse a replayed POST; other verbs may be retried
             )
         self._caller.authorise(match, identity, parameters)

@@ -9,7 +9,6 @@ from dataclasses import replace
 from kvorum.access.objects import Removal
 from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missing, no_value, unknown_key
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import DISCARD_DEFAULT
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
 from kvorum.storage import prune
@@ -54,12 +53,9 @@ def _problems(text: str, known: Known) -> Iterator[Problem]:
             yield Problem(
                 entry.section.line_of("prune-backups"), visible(f"prune-backups: {error}"), entry.id
             )
-        if "discard" in entry.options and (old := known.lacking(DISCARD_DEFAULT)):
-            cause = f"discard: the older Kvorum on {', '.join(old)} can't use this storage; remove the line"
-            yield Problem(entry.section.line_of("discard"), cause, entry.id)
         nodes = () if entry.error else sorted(entry.nodes)
         unknown = missing(entry.section.line_of("nodes"), "nodes", Named.NODE, nodes, known)
-        yield from (replace(each, entry=entry.id) for each in (*unknown, *check_layout(entry.section, known)))
+        yield from (replace(each, entry=entry.id) for each in (*unknown, *check_layout(entry.section)))
 
 
 def _located(messages: str, entry: str, *, fatal: bool) -> Iterator[Problem]:

@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from kvorum.core import property_string
-from kvorum.core.features import Feature
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
 from kvorum.storage.model import Secret, Setting
@@ -32,11 +31,6 @@ class KindDeclaration:
     """Whether a new storage that fails its test is saved, with a warning.
 
     Only the kinds of Kvorum 0.2 set this, because scripts add them before their servers or disks are ready.
-    """
-    sharing_needs: ClassVar[Feature | None] = None
-    """The feature that all nodes need before a storage of this kind may be shared.
-
-    Every shareable kind that Kvorum 0.2 lacks sets this, because older nodes can't fail its guests over.
     """
     settings: ClassVar[tuple[Setting, ...]] = ()
     """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""

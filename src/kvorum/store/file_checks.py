@@ -15,13 +15,11 @@ from dataclasses import dataclass, replace
 from typing import TypeVar, cast
 
 from kvorum.core.entry_checks import Named
-from kvorum.core.features import Feature
 from kvorum.core.memo import MemoEach
 from kvorum.core.plain_text import lines, readable, stripped
 from kvorum.core.sections import Problem
 from kvorum.store.api import File, Store
 from kvorum.store.cluster_files import ClusterFiles
-from kvorum.store.node_versions import node_versions
 
 SHOWN = 20
 """The most errors of one file that are logged or listed."""
@@ -48,13 +46,6 @@ class _Questions:
 
     def text(self, path: str) -> str:
         return self._ask(("text", path), lambda: file.text if (file := self._store.read(path)) else "")
-
-    def lacking(self, feature: Feature) -> tuple[str, ...]:
-        def find() -> tuple[str, ...]:
-            nodes = ((each.node, each.advertised) for each in node_versions(self._store).nodes)
-            return tuple(n for n, has in nodes if has.version and feature.name not in (has.features or ()))
-
-        return self._ask(feature, find)
 
     def published(self, key: str) -> Mapping[str, bytes]:
         return self._ask(("published", key), lambda: dict(self._store.published(key)))

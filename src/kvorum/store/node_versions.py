@@ -50,7 +50,7 @@ def node_versions(store: Store) -> NodeVersions:
 
 
 def check_peers(store: Store, activity: str) -> None:
-    """Raise ``KvorumError`` if a member is too old for HA, migration and replication, even an offline one.
+    """Raise ``KvorumError`` if a member is older than the previous release, even an offline one.
 
     ``activity`` begins the message, such as ``Migration``.
     """

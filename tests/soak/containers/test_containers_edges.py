@@ -14,7 +14,7 @@ from three_nodes import ThreeNodes
 
 from kvorum.container.volumes import ContainerVolumes, freezing
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.core.features import FEATURES, Advertised, render_version_file, version_file_path
+from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle.manager import GuestManager
@@ -112,7 +112,7 @@ async def test_nothing_leads_a_container_to_an_old_node(cluster: ThreeNodes) -> 
     await create(cluster, storage="shared")
     await create(cluster, 201)
     await cluster["n3"].kill()
-    old = Advertised("0.3.0", tuple(each.name for each in FEATURES if each.since != "0.4"))
+    old = Advertised("0.3.0", ())
     await cluster.store.write(version_file_path("n3"), render_version_file(old))
     for path, parameters in (
         (f"{CT}/clone", {"newid": 202, "target": "n3"}),

@@ -170,19 +170,6 @@ async def test_a_clone_with_the_same_settings_gets_another_id(three_nodes: Three
     assert await id_of(cluster, 101) != await id_of(cluster)
 
 
-async def test_a_clone_beside_an_older_node_can_go_there(three_nodes: ThreeNodes) -> None:
-    cluster = three_nodes
-    await cluster.create(100, name="web", ide2="local:cloudinit")
-    cluster.patch.setattr(
-        "kvorum.core.features.NodeVersions.all_have", lambda self, feature: feature.since < "0.4"
-    )
-    for vmid, name in ((101, "web"), (102, "other")):
-        task = await cluster.run("POST", f"{cluster.vm(100)}/clone", {"newid": vmid, "name": name})
-        assert "kvorum-instance-id" not in cluster.config(vmid).settings
-        assert ("original's instance id" in task.log) == (await id_of(cluster, vmid) == await id_of(cluster))
-        assert ("original's instance id" in task.log) == (name == "web")
-
-
 async def test_a_windows_password_follows_its_guest_and_stays_secret(
     three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture
 ) -> None:

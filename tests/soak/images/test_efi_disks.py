@@ -182,9 +182,8 @@ async def test_a_new_disk_gets_the_certificates_of_2023(world: World, option: st
 
 
 async def test_enrolling_adds_the_certificates_once_and_keeps_the_rest(
-    world: World, old_store: bytes, monkeypatch: pytest.MonkeyPatch
+    world: World, old_store: bytes
 ) -> None:
-    monkeypatch.setattr("kvorum.core.features.NodeVersions._nodes_lacking", lambda self, feature: [])
     await place(world, old_store, "", more="machine: q35\n")
     node, before = world.nodes["n1"], variables_in(old_store, world.root)
     with pytest.raises(KvorumError, match=r"--efidisk0 local:100/vm-100-disk-0\.raw,pre-enrolled-keys=1'"):

@@ -16,7 +16,6 @@ from updating_nodes import PATH, Machines, ended, machines_of
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import cluster_update as output
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions, own_advertised
 from kvorum.node.updates.package_file import KEPT_S
 from kvorum.rolling import spreading
 from kvorum.rolling.spreading import Spreader
@@ -158,13 +157,3 @@ async def test_the_plan_names_a_node_that_would_not_get_the_version_and_old_file
     await cluster.call("DELETE", GIVE)
     plan = await cluster.call("GET", f"{PATH}/plan")
     assert kept(cluster) == {} and "package" not in plan and not plan["obstacles"]
-
-
-def test_a_node_of_the_previous_release_is_named_with_the_remedy() -> None:
-    new, old = own_advertised("0.4.0"), Advertised("0.3.0", ("cluster-updates",))
-    nodes = [NodeVersion("n1", True, new), NodeVersion("n2", True, old), NodeVersion("n3", False, old)]
-    assert spreading.too_old(NodeVersions(nodes)) == (
-        "The Kvorum on n2 (0.3.0) is too old to take a package file; copy the file there, and run "
-        "'apt install ./FILE' on one node after the other."
-    )
-    assert spreading.too_old(NodeVersions([nodes[0], nodes[2]])) == ""

@@ -83,5 +83,5 @@ async def test_a_failure_stops_the_update_and_after_the_repair_all_guests_are_ba
 
     await cluster.store.write(version_file_path("n3"), render_version_file(Advertised("0.2.0", ())))
     await cluster["n3"].kill()
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.3 on all nodes; n3 is off and last had 0\.2\.0"):
+    with pytest.raises(KvorumError, match=r"0\.3 or later on all nodes; n3 is off and last had 0\.2\.0"):
         await cluster.call("GET", f"{PATH}/plan")

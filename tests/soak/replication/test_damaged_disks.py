@@ -15,7 +15,6 @@ import pytest
 from guest_copies import OFF, copies, power, recover
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.core.features import Feature
 from kvorum.ha.daemons import facts
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.reports import crm_reports
@@ -127,11 +126,6 @@ async def test_without_a_failover_the_errors_name_the_replica(
         await cluster.run("POST", "/nodes/n1/qemu/102/status/start")
     said = await trouble(cluster, 100)
     assert "max_replica_age allows 0 s" in said and "pvesr recover 100" in said
-
-    with monkeypatch.context() as patch:  # as beside a node of Kvorum 0.3
-        patch.setattr("kvorum.ha.daemons.agent.DAMAGED_DISKS", Feature("unknown", "", ""))
-        await cluster.call("POST", "/cluster/ha/resources", {"sid": "vm:102", "max_restart": 0})
-        assert re.search(advice.format(102), await trouble(cluster, 102))
 
     async def inactive_on_n1(storage: DirectoryStorage) -> None:
         if storage.root.is_relative_to(cluster["n1"].root):

@@ -187,7 +187,7 @@ async def test_a_file_enabled_by_hand_works_but_an_older_one_waits(three_nodes: 
 
 async def test_the_firewall_stays_off_beside_an_older_node(three_nodes: ThreeNodes) -> None:
     await three_nodes["n3"].kill()
-    old = features.Advertised("0.3.0", tuple(each.name for each in features.FEATURES if each.since < "0.4"))
+    old = features.Advertised("0.3.0", ())
     await three_nodes.store.write(features.version_file_path("n3"), features.render_version_file(old))
     with pytest.raises(KvorumError, match=r"The firewall needs Kvorum 0\.4"):
         await three_nodes.call("PUT", f"{DC}/options", {"enable": 1})

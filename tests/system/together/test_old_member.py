@@ -21,6 +21,7 @@ async def test_ha_migration_and_replication_wait_for_an_old_node_that_is_off(
     cluster, migrate = three_nodes, "/nodes/n1/qemu/100/migrate"
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await cluster.create(101, scsi0="local:0.01")
+    await cluster.create(102, ide2="shared:cloudinit")
     await cluster.replicate(100, "n2")
     await cluster["n3"].kill()
     await record(cluster, Advertised("0.2.0", ()))
@@ -36,6 +37,8 @@ async def test_ha_migration_and_replication_wait_for_an_old_node_that_is_off(
             await cluster.call("POST", path, parameters)
     with pytest.raises(KvorumError, match=named):
         await cluster.run_replication(100)
+    with pytest.raises(KvorumError, match=named):
+        await cluster.run("POST", "/nodes/n1/qemu/102/clone", {"newid": 103, "target": "n2"})
     outlook = await cluster.call("GET", migrate)
     assert [row["code"] for row in outlook["not_allowed_nodes"]["n2"]["obstacles"]] == ["version"]
 

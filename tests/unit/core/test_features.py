@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import replace
 
 import pytest
@@ -112,10 +113,10 @@ def test_the_first_node_that_knows_notes_writes_them() -> None:
     assert version_file_writer({"n1": OLD}) is None
 
 
-def test_each_feature_name_is_unique() -> None:
-    names = [feature.name for feature in features.FEATURES]
-    assert len(set(names)) == len(names)
-    assert features.own_advertised("0.2.0") == Advertised("0.2.0", tuple(names))
+def test_a_node_advertises_each_feature_once_and_keeps_those_of_released_versions() -> None:
+    names = features.own_advertised("0.5.0").features or ()
+    assert len(set(names)) == len(names) and {feature.name for feature in features.FEATURES} < set(names)
+    assert hashlib.sha256(" ".join(names[:40]).encode()).hexdigest()[:16] == "af027d7d751e2d8b"  # as in 0.4.0
 
 
 @pytest.mark.parametrize(

@@ -75,27 +75,24 @@ ONE_GIB_FREE = StorageStatus(total=2 << 30, used=1 << 30, avail=1 << 30)
 
 
 @pytest.mark.parametrize(
-    ("thin_size", "thin_storages", "format", "skips_zeroes", "fits"),
+    ("thin_size", "thin_storages", "format", "fits"),
     [
-        (1 << 20, ["big"], "raw", True, True),
-        (0, ["big"], "raw", True, True),
-        (1 << 20, ["big"], "qcow2", False, True),
-        (1 << 20, ["big"], "raw", False, False),
-        (1 << 20, [], "qcow2", True, False),
-        (None, ["big"], "qcow2", False, False),
-        (3 << 29, ["big"], "qcow2", True, False),
+        (1 << 20, ["big"], "raw", True),
+        (0, ["big"], "raw", True),
+        (1 << 20, ["big"], "qcow2", True),
+        (1 << 20, [], "qcow2", False),
+        (None, ["big"], "qcow2", False),
+        (3 << 29, ["big"], "qcow2", False),
     ],
 )
 def test_a_disk_counts_with_its_data_only_if_its_copy_is_thin(
-    thin_size: int | None, thin_storages: list[str], format: str, skips_zeroes: bool, fits: bool
+    thin_size: int | None, thin_storages: list[str], format: str, fits: bool
 ) -> None:
     disk = DiskRequest(
         key="scsi0", volid="big:100/a", storage="big", format=format, size=2 << 30, shared=False,
         thin_size=thin_size,
     )  # fmt: skip
-    request = Request(
-        vmid=100, source="n1", token="t", online=False, config="", disks=[disk], skips_zeroes=skips_zeroes
-    )
+    request = Request(vmid=100, source="n1", token="t", online=False, config="", disks=[disk])
     facts = TargetFacts(
         node=Node("n2"), storages={}, space={"big": ONE_GIB_FREE}, thin_storages=thin_storages, owner="n1"
     )

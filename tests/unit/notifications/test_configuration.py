@@ -144,7 +144,7 @@ def test_disabled_inverted_and_broken_matchers() -> None:
     assert is_notified("severe", 0), "an unreadable rule suppresses nothing"
     assert is_notified("severe", 1), "not even in an inverted matcher"
     assert is_notified("error", "ture") and is_notified("info", "ture"), "nor does an unreadable flag"
-    known = Mock(names=lambda kind: {"mail-to-root"}, lacking=lambda feature: ())
+    known = Mock(names=lambda kind: {"mail-to-root"})
     assert (
         "line 6: match-severity: 'severe' is not a severity; use info, notice, warning, error, unknown"
         in [str(problem) for problem in checks.problems(text.format("severe", 0), known)]

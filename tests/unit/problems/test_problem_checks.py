@@ -90,7 +90,7 @@ async def test_a_closed_api_port_is_a_problem_of_its_node(api: socket.socket) ->
 async def test_the_ports_of_a_node_that_is_still_starting_are_no_problem(api: socket.socket) -> None:
     shared = pair("n1")
     store, n2 = NodeView("n1", shared), NodeView("n2", shared)
-    record = {"version": "0.3.0", "features": [features.PROBLEM_REPORTS.name]}
+    record = {"version": "0.3.0"}
     await n2.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record))
     assert await ports.check(store, api.getsockname()[1]) == []
     await n2.publish(report.KEY, report.encode("n2", []))

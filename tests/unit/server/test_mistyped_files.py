@@ -26,7 +26,6 @@ from kvorum.backup.vzdump.defaults import ignored_lines
 from kvorum.cli.declarations import all_methods
 from kvorum.core import comments, property_string
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import SectionFile
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
@@ -462,17 +461,6 @@ async def test_the_work_grows_linearly_with_the_file(template: str, store: Memor
     sample = SAMPLES.get(template, "mode: stop\n")
     for small, large in zip(long_texts(sample, 30), long_texts(sample, 120), strict=True):
         assert await work(large) < 4.4 * await work(small), small[-80:]
-
-
-async def test_lines_that_an_older_node_misreads_are_reported_until_its_upgrade(store: MemoryStore) -> None:
-    checks = FileChecks(store, CLUSTER_FILES)
-    await store.write("replication.cfg", "local: 100-0\n\ttarget bravo # rack 2\n\tdisable False\n")
-    await store.write(version_file_path("bravo"), render_version_file(Advertised("0.2.0", ())))
-    misread = [each.line for each in checks.problems("replication.cfg") if "bravo may misread" in each.cause]
-    assert misread == [2, 3]
-    assert checks.without_effect(ha.RULES) == {"away"}
-    await store.write(version_file_path("bravo"), render_version_file(own_advertised("0.3.0")))
-    assert checks.problems("replication.cfg") == checks.problems(ha.RULES) == ()
 
 
 @pytest.mark.parametrize(

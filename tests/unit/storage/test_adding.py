@@ -6,13 +6,11 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 from storage_api import ROUTER, World
 
 from kvorum.cli.table import Table
 from kvorum.cli.usage import command_help
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
+from kvorum.core.errors import ParameterError
 from kvorum.interface import Identity
 from kvorum.storage import StorageError, storages
 from kvorum.storage.descriptions import describe
@@ -20,7 +18,6 @@ from kvorum.storage.kinds.cifs.storage import CifsStorage
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.model import Secret
-from kvorum.store import Member
 
 
 @pytest.fixture
@@ -133,38 +130,3 @@ async def test_the_api_and_the_help_describe_a_kind(world: World, name: str) -> 
     assert kind["place"].format_map(dict.fromkeys(keys, "x"))
     examples = {each["key"]: each["example"] for each in kind["settings"] if each["example"]}
     assert KINDS[name].find_invalid_setting(entry_of(name, "example", examples)) is None
-
-
-KINDS_OF_0_2 = {"btrfs", "cifs", "dir", "nfs", "restic", "zfspool"}
-NEVER_SHARED = {"esxi", "lvmthin"}
-
-
-@pytest.mark.parametrize("type", sorted(KINDS.keys() - KINDS_OF_0_2 - NEVER_SHARED))
-async def test_a_shared_storage_of_a_new_kind_waits_for_all_nodes(
-    world: World, share: dict[str, str], type: str
-) -> None:
-    store, root = world.store, Identity("root@pam")
-    both = replace(store.membership, members=(*store.membership.members, Member("n2", 2, "192.0.2.2", False)))
-    store.set_membership(both)
-    await store.write(version_file_path("n2"), render_version_file(Advertised("0.2.0", ("replication",))))
-    required = {each.key: each.example for each in KINDS[type].settings if each.required}
-    settings = {"type": type, "storage": "new", "disable": "1", **required}
-    refusal = "needs Kvorum 0.3 on all nodes; n2 is off and last had 0.2.0"
-
-    async def change(key: str, value: str) -> None:
-        await world.caller.answer(ROUTER.match("PUT", "/storage/new"), root, [(key, value)])
-
-    is_always_shared = entry_of(type, "new", required).shared
-    shared = settings if is_always_shared else settings | {"shared": "1"}
-    with pytest.raises(KvorumError, match=refusal):
-        await add(world, shared)
-    assert world.text("storage.cfg") is None
-    if not is_always_shared:
-        await add(world, settings)
-        await change("nodes", "n1")
-        with pytest.raises(KvorumError, match=refusal):
-            await change("shared", "1")
-    assert await add(world, share) == []
-    await store.write(version_file_path("n2"), render_version_file(own_advertised("0.3.0")))
-    await add(world, shared | {"storage": "later"})
-    assert world.storages.config().get("later").shared

@@ -30,7 +30,6 @@ from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.core.features import REALM_FACTOR
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
     AllOf,
@@ -174,7 +173,7 @@ async def _check(ctx: Context, p: RealmSettings, entry: RealmEntry, password: st
             RealmFactor.parse(p.tfa)
         except ValueError as error:
             raise ParameterError({"tfa": str(error)}) from None
-        if missing := node_versions(ctx.store).missing_feature_message(REALM_FACTOR):
+        if missing := node_versions(ctx.store).too_old_message("A realm's second factor", "0.3"):
             ctx.warnings.append(f"{missing} Until then, the password alone is enough on these nodes.")
     if entry.type == "openid":
         require_safe(entry.options["issuer-url"])

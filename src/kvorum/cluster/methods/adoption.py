@@ -18,7 +18,6 @@ from kvorum.cluster.quorum import Shape
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes, stranded
 from kvorum.cluster.votes.forced_quorum import without_absent_nodes
 from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
-from kvorum.core.features import SET_ASIDE_FILES
 from kvorum.interface import (
     Boolean,
     Command,
@@ -155,10 +154,10 @@ def _notes(store: Store) -> list[str]:
     versions = node_versions(store)
     return [
         f"{entry.node} last had Kvorum {entry.advertised.version or 'of an unknown version'}. If it comes "
-        f"back with a version before {SET_ASIDE_FILES.since}, it gets this configuration without setting its "
+        f"back with a version before 0.4, it gets this configuration without setting its "
         "own files aside; 'pvecm config history' there shows them for up to seven days"
         for entry in versions.nodes
-        if not entry.online and not versions.has(entry.node, SET_ASIDE_FILES)
+        if not entry.online and entry.node in versions.too_old("0.4")
     ]
 
 

@@ -7,7 +7,6 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.core.features import FIREWALL
 from kvorum.core.plain_text import stripped
 from kvorum.firewall import edits, options, rows, stored
 from kvorum.firewall.changes import refuse_enabling_errors
@@ -17,7 +16,7 @@ from kvorum.interface import Boolean, Fields, NoParameters, TextList
 from kvorum.interface.result_schema import TROUBLE
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import shown
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 _Policy = Literal["ACCEPT", "REJECT", "DROP"]
 
@@ -136,7 +135,7 @@ async def set_cluster_options(call: Call, p: ClusterChanges) -> None:
     if not p.enable:
         await _set(call, p)
         return
-    await need_feature(call.ctx.store, FIREWALL)
+    check_peers(call.ctx.store, "The firewall")
 
     def arm(edit: Edit) -> None:
         refuse_enabling_errors(edit, call.target)

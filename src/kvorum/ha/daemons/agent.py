@@ -21,7 +21,6 @@ import psutil
 
 from kvorum.core.error_codes import CodedText
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.core.features import DAMAGED_DISKS
 from kvorum.core.guest_errors import DiskDamaged, StorageFailed
 from kvorum.core.guest_types import GuestType
 from kvorum.core.waiting import until_first
@@ -52,7 +51,6 @@ from kvorum.ha.status import reports
 from kvorum.ha.status.reports import FailedJob, LrmReport
 from kvorum.interface import TaskLog, Work
 from kvorum.store import Expect, Severity, Store
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
@@ -362,10 +360,7 @@ class GuestAgent(Participant):
                     if failed and job.action is Action.START and self._facts.cannot_start_here(job.sid):
                         resource = replace(resource, max_restart=0)
                     resources = {**resources, job.sid: reports.with_useful_retries(resource, failed)}
-                # An older HA manager can't read a report with the result ``DAMAGED``.
-                damaged = bool(
-                    failed and failed.damaged and node_versions(self._store).all_have(DAMAGED_DISKS)
-                )
+                damaged = bool(failed and failed.damaged)
                 self._agent = decisions.finish(
                     self._agent, job, failed is None, resources, try_again=try_again, damaged=damaged
                 )

@@ -11,7 +11,6 @@ from pydantic import Field
 
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import KvorumError, ParameterError, check_node
-from kvorum.core.features import FENCE_SETTINGS
 from kvorum.ha.daemons.fence_agents import (
     MissingAgent,
     check_power_switch,
@@ -44,7 +43,7 @@ from kvorum.store import (
     Store,
     edit_files,
 )
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 _PATH = "/kvorum/cluster/ha/fence-devices"
 _SETTINGS = ("node", "agent", "options", "level", "timeout", "required", "comment")
@@ -194,7 +193,7 @@ async def _check_device(store: Store, p: Device) -> None:
         raise KvorumError(f"{p.device}: options: {error}") from None
     has_comma = any("," in value for key, value in options.items() if not is_secret(key))
     if p.timeout or p.required or has_comma:
-        await need_feature(store, FENCE_SETTINGS)
+        check_peers(store, "This setting of a fence device")
     if p.agent is not None and AGENT_NAME.fullmatch(p.agent):
         # An agent may be installed later. The list of problems names it until then.
         with contextlib.suppress(MissingAgent):

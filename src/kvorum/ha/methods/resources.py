@@ -12,8 +12,6 @@ from pydantic import Field
 
 from kvorum.core.error_codes import Cause, ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import CONTAINERS, REPLICA_AGE
-from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
 from kvorum.guests.registry import owners
 from kvorum.ha.methods.checks import assess, check_rules
@@ -44,7 +42,7 @@ from kvorum.ha.status.reports import daemons_run
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, Parameters, method
 from kvorum.interface.result_schema import Marked
 from kvorum.store import Store
-from kvorum.store.node_versions import check_peers, need_feature
+from kvorum.store.node_versions import check_peers
 
 _PATH = "/cluster/ha/resources/{sid}"
 _DISABLE_S = 10.0
@@ -162,8 +160,6 @@ async def create(ctx: Context, p: Create) -> Added | None:
         raise ParameterError({"type": f"'{sid}' is not a resource of type '{p.type}'"})
     check_peers(store, "High availability")
     check_guests(store, [sid], "sid")
-    if type == GuestType.CONTAINER.prefix:
-        await need_feature(ctx.store, CONTAINERS)
     options = {"state": p.state, **settings(p, *_SETTINGS)}
     owner = owners(store.guests())[int(id)]
 
@@ -190,8 +186,6 @@ async def update(ctx: Context, p: Change) -> None:
     sid, (options, delete) = resolved(ctx.store, p.sid), edits(p, *_SETTINGS)
     if p.state in ("started", "enabled"):
         await _check_can_start(ctx, sid, options, delete)
-    if p.max_replica_age is not None:
-        await need_feature(ctx.store, REPLICA_AGE)
 
     def edit(files: Draft) -> list[str]:
         _check_group(files, p.group)

@@ -9,7 +9,6 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.core.features import NEGATIVE_NODE_RULES
 from kvorum.core.sections import Section
 from kvorum.ha.methods.checks import check_rules
 from kvorum.ha.methods.models import (
@@ -34,7 +33,6 @@ from kvorum.ha.settings.changes import Draft, change, read
 from kvorum.ha.settings.config import RULES, members
 from kvorum.ha.settings.rules import group_rule
 from kvorum.interface import Boolean, Command, Context, Fields, Parameters, method, split_list
-from kvorum.store.node_versions import need_feature
 
 TROUBLE, GROUP = "kvorum-trouble", "kvorum-group"
 _PATH = "/cluster/ha/rules/{rule}"
@@ -157,7 +155,6 @@ async def create(ctx: Context, p: Create) -> None:
         if name not in options:
             raise ParameterError({name: f"a rule of type '{p.type}' needs a value here, such as {example}"})
     _check(ctx, p.type, options)
-    await _check_negative(ctx, p.type, options)
 
     def edit(files: Draft) -> None:
         _refuse_group(files, p.rule, "Choose another name for the rule")
@@ -177,7 +174,6 @@ async def update(ctx: Context, p: Change) -> None:
     options, delete = edits(p, *_SETTINGS)
     options = _with_prefixes(ctx, options)
     _check(ctx, p.type, options)
-    await _check_negative(ctx, p.type, options)
 
     def edit(files: Draft) -> None:
         _refuse_group(files, p.rule, "Change the group with 'ha-manager groupset {}'")
@@ -242,12 +238,6 @@ def _check(ctx: Context, type: str, options: Mapping[str, str]) -> None:
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))
     check_nodes(ctx.store, options)
     check_guests(ctx.store, split_list(options.get("resources", "")), "resources")
-
-
-async def _check_negative(ctx: Context, type: str, options: Mapping[str, str]) -> None:
-    """Refuse a negative node rule while an older manager could read it as a positive one."""
-    if type == "node-affinity" and options.get("affinity") == "negative":
-        await need_feature(ctx.store, NEGATIVE_NODE_RULES)
 
 
 def _resource(text: str) -> str:

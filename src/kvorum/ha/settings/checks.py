@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
 from kvorum.core.entry_checks import Known, Named, check_layout, missing, words
-from kvorum.core.features import NEGATIVE_NODE_RULES
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Problem, Section
 from kvorum.ha.settings import config
@@ -22,7 +21,7 @@ def problems(path: str, text: str, known: Known) -> Iterator[Problem]:
     for section in file.file.sections:
         name = f"{section.type}:{section.id}" if path == RESOURCES else section.id
         if section.id and section.line not in faulty_lines:
-            found = (*_REFERENCES[path](section, known), *check_layout(section, known))
+            found = (*_REFERENCES[path](section, known), *check_layout(section))
             yield from (replace(each, entry=name) for each in found if each.line not in faulty_lines)
     if path == RULES:
         resources, groups = (HaFile.parse(other, known.text(other)) for other in (RESOURCES, GROUPS))
@@ -52,16 +51,6 @@ def _nodes(section: Section, known: Known) -> Iterator[Problem]:
 def _rule(rule: Section, known: Known) -> Iterator[Problem]:
     yield from _nodes(rule, known)
     yield from missing(rule.line_of("resources"), "resources", Named.HA_RESOURCE, config.members(rule), known)
-    is_negative = rule.type == "node-affinity" and rule.options.get("affinity") == "negative"
-    if (
-        is_negative
-        and not rule.flag("disable", invalid=False)
-        and (old := known.lacking(NEGATIVE_NODE_RULES))
-    ):
-        cause = (
-            f"the older Kvorum on {', '.join(old)} moves the guests to these nodes if it is the HA manager"
-        )
-        yield Problem(rule.line_of("affinity"), f"{cause}; disable the rule until the upgrade", fatal=True)
 
 
 def _device(device: Section, known: Known) -> Iterator[Problem]:

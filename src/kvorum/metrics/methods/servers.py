@@ -10,7 +10,6 @@ from pydantic import Field
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import METRIC_SERVERS
 from kvorum.core.sections import Section, SectionFile
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Privilege, TextList, method
@@ -235,15 +234,9 @@ async def _test_and_save(ctx: Context, change: Callable[[Edit], Server | None]) 
         )
         ctx.warnings.append(CodedWarning(text, ErrorCode.METRIC_SERVER_UNTESTED.cause(host=server.host)))
     if server is not None and (old := _old_nodes(ctx)):
-        ctx.warnings.append(
-            f"No figures come from {', '.join(old)} before an upgrade to Kvorum {METRIC_SERVERS.since}."
-        )
+        ctx.warnings.append(f"No figures come from {', '.join(old)} before an upgrade to Kvorum 0.3.")
 
 
 def _old_nodes(ctx: Context) -> list[str]:
     """Returns the nodes that are known to run a version without metric servers."""
-    return [
-        entry.node
-        for entry in node_versions(ctx.store).nodes
-        if entry.advertised.version and METRIC_SERVERS.name not in (entry.advertised.features or ())
-    ]
+    return node_versions(ctx.store).too_old("0.3", only_known=True)

@@ -9,7 +9,6 @@ from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
-from kvorum.core.features import CONTAINERS, REPLICA_AGE
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import (
     Context,
@@ -26,7 +25,7 @@ from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.node.methods.option_edits import option_edit
 from kvorum.store import edit_file
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,10 +175,8 @@ async def read_options(ctx: Context, p: NoParameters) -> Marked[OptionsRow]:
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
     """Change or remove options that apply to the whole cluster. The others keep their values."""
-    if "max_replica_age" in (p.ha or ""):
-        await need_feature(ctx.store, REPLICA_AGE)
     if p.templates:
-        await need_feature(ctx.store, CONTAINERS)
+        check_peers(ctx.store, "A container")
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
     change = option_edit(changes, p.delete, p.description)
     await edit_file(ctx.store, datacenter.FILE, change, who=ctx.identity.name)

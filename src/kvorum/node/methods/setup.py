@@ -12,7 +12,6 @@ from pydantic import Field
 from kvorum.access import objects
 from kvorum.cluster import local_addresses
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError
-from kvorum.core.features import DISCARD_DEFAULT
 from kvorum.core.host_files import HostFiles
 from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method
 from kvorum.interface.formats import IpAddress
@@ -109,7 +108,7 @@ async def make_storage(ctx: Context, p: FirstStorage) -> Work:
         await _idle_disks(ctx, p, choice)
         await _make_pool(ctx, p, choice, pool, disks, log)
         options = {"sparse": "1"} if pool.type == "zfspool" else {}
-        if node_versions(ctx.store).missing_feature_message(DISCARD_DEFAULT):
+        if node_versions(ctx.store).too_old():
             log.warn(
                 f"trims don't reach the storage; after all nodes' upgrade, run 'pvesm set {name} --discard 1'"
             )

@@ -7,7 +7,6 @@ import asyncio
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, NoQuorum
-from kvorum.core.features import ORDERLY_SHUTDOWN
 from kvorum.guests.gate import Origin
 from kvorum.ha import closing
 from kvorum.ha.daemons.node_shutdown import POLL_S, NodeShutdown
@@ -71,7 +70,7 @@ async def shut_cluster_down(ctx: Context, p: Shutdown) -> Work:
         ctx.require(f"/nodes/{node}", "Sys.PowerMgmt")
     if not store.membership.quorate:
         raise NoQuorum(f"The cluster has no quorum, so this node can't shut the others down. {_BY_HAND}")
-    if message := node_versions(store).missing_feature_message(ORDERLY_SHUTDOWN):
+    if message := node_versions(store).too_old_message("An orderly shutdown of several nodes"):
         raise KvorumError(f"{message} Until then, disarm HA and shut down each node by itself.")
     shutdown = ClusterShutdown(store, ctx.service(Peers), ctx.identity.name, p.timeout)
     return Work("clustershutdown", "", shutdown.run)

@@ -7,14 +7,13 @@ from typing import NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import NOTIFICATION_PRESETS
 from kvorum.interface import Boolean, Command, Context, NoParameters, method
 from kvorum.notifications import presets, webhook
 from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.methods.endpoints import Mode, Port
 from kvorum.notifications.methods.models import CONNECT, MODIFY, USE, Line, Named, find, write
 from kvorum.notifications.presets import PRESETS, PresetName
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import check_peers
 
 _PATH = "/kvorum/cluster/notifications"
 
@@ -82,8 +81,7 @@ async def add(ctx: Context, p: NewTarget) -> None:
     type, settings, plain = PRESETS[p.preset].target({name: str(value) for name, value in given.items()})
     secrets = list(plain.values())
     if type == "webhook":
-        if message := node_versions(ctx.store).missing_feature_message(NOTIFICATION_PRESETS):
-            raise KvorumError(message)
+        check_peers(ctx.store, "A preset for a chat or push service")
         secrets = [f"name={name},value={webhook.encoded(value)}" for name, value in plain.items()]
         try:
             webhook.check_url(settings["url"])

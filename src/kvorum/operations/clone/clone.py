@@ -18,7 +18,6 @@ from kvorum.access import put_in_pool
 from kvorum.container.volumes.model import check_is_disk, new_format
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, unknown_node
-from kvorum.core.features import INSTANCE_IDS
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
@@ -51,7 +50,7 @@ from kvorum.storage.roles.remote import RemoteDisks
 from kvorum.storage.space import Room
 from kvorum.store import Expect, Rename, Write
 from kvorum.store import Operation as StoreOperation
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import check_peers
 from kvorum.vm.cloudinit import allocate_drive, instance
 from kvorum.vm.machine.firmware import guest_visible_bytes
 
@@ -135,10 +134,9 @@ class Clones:
             config, copies = self.check(options)
             clone = plan.clone_of(config, options, config.type.config_path(self._store.node, options.newid))
             if isinstance(clone, VmConfig) and plan.cloudinit_drives(config, options.snapshot):
-                if node_versions(self._store).all_have(INSTANCE_IDS):
-                    clone = instance.with_new_id(clone)
-                elif text := instance.shared_id_warning(clone, plan.original(config, options.snapshot)):
-                    log.warn(text)
+                if options.node not in ("", self._store.node):  # an old node would ignore the new id
+                    check_peers(self._store, "A clone with cloud-init for another node")
+                clone = instance.with_new_id(clone)
             await self._registry.create(
                 clone,
                 who,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import CONTAINERS
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
@@ -20,7 +19,7 @@ from kvorum.operations.rights import Request, check_rights, check_target
 from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.volumes.preconditions import check_volumes
 from kvorum.storage import Storages
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 
 async def clone(ctx: Context, options: CloneOptions, bwlimit: int | None) -> Work:
@@ -29,7 +28,7 @@ async def clone(ctx: Context, options: CloneOptions, bwlimit: int | None) -> Wor
     request = Request(Kind.CLONE, options.newid, source=options.vmid, pool=options.pool, type=type)
     check_target(ctx, request)
     if type is GuestType.CONTAINER:
-        await need_feature(ctx.store, CONTAINERS)
+        check_peers(ctx.store, "A container")
     clones, who = ctx.service(Clones), ctx.identity.name
     config, copies = clones.check(options)
     storage_ids = [kind.id for copy in copies for kind in (copy.source, copy.target)]

@@ -15,7 +15,6 @@ from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.container import inside
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import ParameterError
-from kvorum.core.features import CONTAINERS
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import firewall
@@ -32,7 +31,7 @@ from kvorum.operations.rights import Request, check_rights
 from kvorum.operations.volumes.creation import random_mac
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.storage import Storages
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import check_peers
 
 Fill = Callable[[inside.Tree, ContainerConfig, TaskLog], Awaitable[Mapping[str, str]]]
 """Writes a container's files to its new volumes. Returns further settings, such as ``ostype``."""
@@ -102,8 +101,7 @@ class Creation:
             start=plan.start, type=GuestType.CONTAINER,
         )  # fmt: skip
         check_rights(ctx, request)
-        if message := node_versions(ctx.store).missing_feature_message(CONTAINERS):
-            raise GuestError(message)
+        check_peers(ctx.store, "A container")
         operation = Operation(kind, vmid, Origin.USER, who=who)
         await self._check_id(plan, operation)
         self._manager.gate.check(operation)

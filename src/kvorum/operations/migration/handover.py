@@ -68,10 +68,7 @@ class TargetNode:
         await self._call("abort", {"token": self._token}, ABORT_DEADLINE_S)
 
     async def while_it_fits(self, work: Coroutine[object, object, None]) -> None:
-        """Run a copy of disks. Raises ``NoSpace`` if it reaches a storage's reserve (``incoming_space``).
-
-        A target of Kvorum 0.3 does not answer that call, so the copy goes on until the storage is full.
-        """
+        """Run a copy of disks. Raises ``NoSpace`` if it reaches a storage's reserve (``incoming_space``)."""
 
         async def look() -> Statuses:
             answer = await self._call("space", {"token": self._token}, STATUS_DEADLINE_S)

@@ -294,7 +294,7 @@ class Outgoing:
                 if disk.key not in request.copies:
                     disk = msgspec.structs.replace(disk, thin_size=await self._thin_size(disk))
             disks.append(disk)
-        return msgspec.structs.replace(request, disks=disks, skips_zeroes=True)
+        return msgspec.structs.replace(request, disks=disks)
 
     async def _thin_size(self, disk: DiskRequest) -> int:
         volume = VolumeId.parse(disk.volid)

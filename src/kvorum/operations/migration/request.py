@@ -111,9 +111,9 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     keeps_names: bool = False
     """Whether the target frees the disks' names for their copies. It is set if all nodes know disk ids."""
     seeds: Seeds = {}
-    """The restore points that the copies of small disks get as snapshots. An older target ignores them."""
-    skips_zeroes: bool = False
-    """Whether the source keeps every thin copy thin. One of Kvorum 0.3 does that only for qcow2."""
+    """The restore points that the copies of small disks get as snapshots."""
+    skips_zeroes: bool = True
+    """Tells a target with Kvorum 0.4 that the source keeps every thin copy thin."""
     bitmap: str = ""
     """The dirty bitmap that the target's QEMU begins on the disks in ``copies``, for the next replication."""
     turn: Endpoint | None = None
@@ -252,7 +252,7 @@ def needs(request: Request, thin_storages: Collection[str]) -> list[Need]:
     for disk in request.disks:
         if not disk.shared and disk.key not in request.copies:
             size, is_thin = disk.size, disk.storage in thin_storages
-            if is_thin and disk.thin_size is not None and (request.skips_zeroes or disk.format == "qcow2"):
+            if is_thin and disk.thin_size is not None:
                 size = disk.thin_size if disk.history else min(size, disk.thin_size)
             found.append(Need(disk.storage, size, is_thin))
     return found

@@ -11,7 +11,6 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.core.features import NEW_CERTIFICATES
 from kvorum.core.guest_errors import GuestConfigError, GuestError
 from kvorum.guests.config import Disk
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -21,7 +20,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.creation import VolumeCreator, new_variables
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages, convert
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import check_peers
 from kvorum.vm.machine import secure_boot, uefi_variables
 from kvorum.vm.machine.firmware import VARIABLES_BYTES, has_outdated_disk, replacement_command
 
@@ -68,8 +67,7 @@ class EfiDisks:
             raise GuestError(f"VM {vmid} is running; shut it down before you enroll keys")
         if KEY in config.pending.changes or KEY in config.pending.delete:
             raise GuestError(f"{KEY} has a pending change; start and stop VM {vmid} first")
-        if message := node_versions(self._manager.store).missing_feature_message(NEW_CERTIFICATES):
-            raise GuestError(message)
+        check_peers(self._manager.store, "An EFI disk with the certificates of 2023")
         return config
 
     async def enroll(self, vmid: int, who: str, log_line: LogLine) -> None:

@@ -11,7 +11,6 @@ import contextlib
 
 from kvorum.cluster.join.reachability import PORT, PROBE_S
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import PROBLEM_REPORTS
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.ha import closing
 from kvorum.operations.migration import network
@@ -61,8 +60,8 @@ def _is_in_transition(store: Store, node: str) -> bool:
 
 def _is_starting(store: Store, node: str) -> bool:
     """Returns whether a node has joined, but its daemons don't run yet. It is listed as ``node-silent``."""
-    owes_report = store.membership.is_online(node) and node_versions(store).has(node, PROBLEM_REPORTS)
-    return owes_report and node not in store.published(report.KEY)
+    known = {each.node for each in node_versions(store).nodes if each.online and each.advertised.version}
+    return node in known and node not in store.published(report.KEY)
 
 
 async def _check_twice(store: Store, member: Member, api_port: int) -> list[Problem]:

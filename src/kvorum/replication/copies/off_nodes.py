@@ -12,7 +12,6 @@ from collections.abc import Collection
 
 import msgspec
 
-from kvorum.core.features import OFF_RECORDS
 from kvorum.store import Edit, Store, Write, edit_files
 from kvorum.store.node_versions import node_versions
 
@@ -49,7 +48,7 @@ def writes(store: Store, node: str, *, whole: bool, guests: Collection[int]) -> 
     """
     old = read(store, node)
     new = Off(whole=old.whole or whole, guests=old.guests.union(guests))
-    if new == old or store.membership.is_online(node) or not node_versions(store).all_have(OFF_RECORDS):
+    if new == old or store.membership.is_online(node) or node_versions(store).too_old("0.3"):
         return []
     return [Write(path(node), msgspec.json.encode(new, order="deterministic"))]
 

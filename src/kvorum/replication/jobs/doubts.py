@@ -16,7 +16,6 @@ from collections.abc import Collection
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import SYNC_REPLICATION
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record
 from kvorum.replication.jobs.freshness import MARKS, Mark, mark_path
@@ -57,8 +56,7 @@ async def follow_downgrades(store: Store) -> None:
     Beside such a node, this node's own sessions go too. It may have been the first to be upgraded again.
     """
     while True:
-        versions = node_versions(store)
-        old = {node for node in store.membership.nodes if not versions.has(node, SYNC_REPLICATION)}
+        old = node_versions(store).too_old()
         if old and store.membership.quorate and _in_sync(store, nodes := {*old, store.node}):
             with contextlib.suppress(KvorumError):
                 await edit_files(store, lambda edit: _forget_sessions(edit, nodes), who=primary.ROOT)

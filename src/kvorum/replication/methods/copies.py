@@ -15,7 +15,7 @@ from pydantic import Field, field_validator
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, ParameterError, unknown_node
-from kvorum.core.features import CONTAINERS, DISK_STATES
+from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind
@@ -53,7 +53,7 @@ from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.storage.rights import covers_earlier_vms
-from kvorum.store.node_versions import need_feature, node_versions
+from kvorum.store.node_versions import check_peers, node_versions
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 _COPY_OR_JOB = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
@@ -391,7 +391,7 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     settings, raw = clone.own_settings(config) if as_itself else new.settings, tree.raw_lines(new)
     check_rights(ctx, replace(request, inherited=settings, storages=copy.storages, type=config.type, raw=raw))
     if config.type is GuestType.CONTAINER:
-        await need_feature(ctx.store, CONTAINERS)
+        check_peers(ctx.store, "A container")
     if owner := manager.registry.owner(newid):
         raise ParameterError({"newid": f"{manager.label(newid)} already exists on node '{owner}'"}).because(
             ErrorCode.GUEST_ID_TAKEN, vmid=newid, node=owner

@@ -12,7 +12,7 @@ from pydantic import Field
 from kvorum.core import sections
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
-from kvorum.core.features import CONTAINERS, DISK_STATES
+from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
@@ -237,8 +237,6 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     _check_type(store, vmid, p)
     if p.verify:
         await need_feature(store, DISK_STATES)
-    if Registry(store).type_of(vmid) is GuestType.CONTAINER:
-        await need_feature(ctx.store, CONTAINERS)
     if source == p.target:
         raise ParameterError({"target": f"{label} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")

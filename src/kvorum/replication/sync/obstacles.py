@@ -6,7 +6,6 @@ import contextlib
 import functools
 from collections.abc import Collection, Mapping
 
-from kvorum.core.features import SYNC_REPLICATION
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
@@ -32,8 +31,7 @@ def in_cluster(store: Store, source: str, target: str) -> str:
 
 def old_node(store: Store) -> str:
     """Returns a clause about the nodes whose release knows no sessions, or ""."""
-    missing = node_versions(store).missing_feature_message(SYNC_REPLICATION) or ""
-    return f"{missing[:1].lower()}{missing[1:].rstrip('.')}"
+    return node_versions(store).too_old_message("synchronous replication").rstrip(".")
 
 
 @functools.lru_cache(maxsize=1)

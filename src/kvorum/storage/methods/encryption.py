@@ -10,14 +10,13 @@ from typing import TypeVar
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import ParameterError
-from kvorum.core.features import ENCRYPTED_BACKUPS
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.keys import KEY_BYTES, KeyFile, parse_master_key
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.store import Edit, Store
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 T = TypeVar("T")
 KEYS = (KEY, MASTER_KEY)
@@ -37,7 +36,7 @@ class KeyChange:
     """What to tell the user, after ``apply``."""
 
     @classmethod
-    async def of(
+    def of(
         cls, store: Store, entry: StorageEntry, given: Mapping[str, str], deleted: Collection[str] = ()
     ) -> KeyChange:
         """Checks the ``KEYS`` in ``given``. ``entry`` is the storage before the change."""
@@ -55,7 +54,7 @@ class KeyChange:
                 raise ParameterError({MASTER_KEY: f"it protects an encryption key; also set '{KEY}'"})
             change.master_pem = _parsed(parse_master_key, given, MASTER_KEY)
         if given:
-            await need_feature(store, ENCRYPTED_BACKUPS)
+            check_peers(store, "Encryption on a Proxmox Backup Server")
         return change
 
     @property

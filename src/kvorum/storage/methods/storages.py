@@ -14,7 +14,6 @@ from kvorum.access import objects
 from kvorum.core import ids
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import DISCARD_DEFAULT
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
     Boolean,
@@ -61,7 +60,7 @@ from kvorum.storage.methods.models import (
 from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
-from kvorum.store.node_versions import need_feature
+from kvorum.store.node_versions import check_peers
 
 _COPIES = ("replica", "last-state")
 """The types of the claims that only their own node knows."""
@@ -292,9 +291,8 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
-    await _check_sharing(ctx, entry)
-    await _check_known(ctx, options)
-    keys = await KeyChange.of(ctx.store, entry, key_in_place(ctx.store, entry) | given)
+    _check_known(ctx, options)
+    keys = KeyChange.of(ctx.store, entry, key_in_place(ctx.store, entry) | given)
     await storages.set_up(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
 
@@ -357,16 +355,14 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if conflicts := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
-    keys = await KeyChange.of(ctx.store, before, changes, delete)
+    keys = KeyChange.of(ctx.store, before, changes, delete)
     changes = {key: value for key, value in changes.items() if key not in KEYS} | keys.options
 
     def change(config: StorageConfig) -> StorageConfig:
         return config.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
 
     entry = change(old).get(p.storage)
-    await _check_known(ctx, changes)
-    if not before.shared:
-        await _check_sharing(ctx, entry)
+    _check_known(ctx, changes)
     if entry.kind.encrypted and ("password" in delete or p.password == ""):
         raise _missing_password_error(entry)
     new_secrets = _secret_operations(entry, p.secrets())
@@ -474,16 +470,10 @@ def _stored(entry: StorageEntry, keys: KeyChange) -> Stored:
     return stored
 
 
-async def _check_sharing(ctx: Context, entry: StorageEntry) -> None:
-    """Refuse a shared storage while a node lacks its kind. Any node can become the HA manager."""
-    if entry.shared and entry.kind.sharing_needs is not None:
-        await need_feature(ctx.store, entry.kind.sharing_needs)
-
-
-async def _check_known(ctx: Context, options: Mapping[str, str]) -> None:
+def _check_known(ctx: Context, options: Mapping[str, str]) -> None:
     """Refuse a setting that an older node does not know, because that node could not use the storage."""
     if "discard" in options:
-        await need_feature(ctx.store, DISCARD_DEFAULT)
+        check_peers(ctx.store, "A storage's setting 'discard'")
 
 
 def _warn_of_guests(ctx: Context, storage: str, effect: str) -> None:

@@ -13,7 +13,6 @@ import hashlib
 import json
 import re
 import uuid
-from collections.abc import Mapping
 
 from kvorum.guests.config.values import words
 from kvorum.guests.vm_config import VmConfig
@@ -46,20 +45,8 @@ def with_instance(config: VmConfig, id: str, texts: documents.Texts) -> VmConfig
 
 
 def with_new_id(clone: VmConfig) -> VmConfig:
-    """Returns a clone's configuration with an id of its own. It can't go to a node of version 0.3 then."""
+    """Returns a clone's configuration with an id of its own."""
     return clone.edit({INSTANCE_KEY: str(uuid.uuid4())})
-
-
-def shared_id_warning(clone: VmConfig, original: Mapping[str, str]) -> str:
-    """Returns a warning if a clone without a stored id has the id of the ``original`` settings, or ""."""
-    before = Cloud.of(VmConfig.parse(clone.vmid, "").edit(original))
-    if before.instance is not None or _outline(before) != _outline(Cloud.of(clone)):
-        return ""
-    return (
-        f"VM {clone.vmid} has its original's instance id, because a node still has Kvorum 0.3. If cloud-init "
-        "has set up the original, it won't set up the clone. To give it another id, which keeps it off such "
-        f"nodes, run 'qm set {clone.vmid} --{INSTANCE_KEY} {uuid.uuid4()}'"
-    )
 
 
 def foreign_id(disc: Disc) -> str:
@@ -86,12 +73,6 @@ def as_on_foreign_drive(config: VmConfig) -> VmConfig:
     old = written_settings(config)
     added = frozenset(filter(affects_drive, words(old.get("added", ""))))
     return config.edit({key: value for key, value in old.items() if affects_drive(key)}, added)
-
-
-def _outline(cloud: Cloud) -> tuple[str, str]:
-    """Returns the user data and the network data, with the names of snippets instead of their content."""
-    texts = {**documents.generated(cloud), **{key: str(volume) for key, volume in cloud.custom.items()}}
-    return texts["user"], texts["network"]
 
 
 def _hash(*texts: str) -> str:

@@ -231,7 +231,9 @@ async def test_no_container_is_created_beside_an_old_node(world: World) -> None:
     members = (*world.store.membership.members, Member("n2", 2, "192.0.2.2", online=True))
     world.store.set_membership(Membership("c", members, True, 2))
     await world.store.write(version_file_path("n2"), render_version_file(Advertised("0.3.0", ())))
-    with pytest.raises(GuestError, match=r"A container needs Kvorum 0\.4 on all nodes; n2 has 0\.3\.0"):
+    with pytest.raises(
+        KvorumError, match=r"container needs Kvorum 0\.4 or later on all nodes; n2 has 0\.3\.0"
+    ):
         await world.create()
 
 

@@ -102,7 +102,7 @@ def problems(text: str, known: Known) -> Iterator[Problem]:
             found = [duplicate_problem(section, first)]
         else:
             found = list(_errors(section))
-            yield from check_layout(section, known)
+            yield from check_layout(section)
         yield from (Problem(each.line, each.cause, section.id, fatal=True) for each in found)
 
 

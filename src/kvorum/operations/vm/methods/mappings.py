@@ -12,7 +12,6 @@ from pydantic import AfterValidator, BeforeValidator, Field
 
 from kvorum.access import objects
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.core.features import PASSTHROUGH
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.obstacles import Mapped
 from kvorum.guests.vm_config import VmConfig
@@ -21,7 +20,6 @@ from kvorum.interface import Boolean, Context, LoggedIn, NodeName, Parameters, P
 from kvorum.interface.result_schema import Marked
 from kvorum.placement import offers
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import node_versions
 from kvorum.vm.machine.devices import device_for
 from kvorum.vm.passthrough import mappings, removed
 from kvorum.vm.passthrough.host_devices import HostDevices
@@ -150,8 +148,6 @@ def _state(
         }
     if not mapping.on(node):
         message = str(no_entry(mapping.kind.noun, mapping.name, node))
-    elif not node_versions(ctx.store).has(node, PASSTHROUGH):
-        message = f"node '{node}' needs Kvorum {PASSTHROUGH.since} for mappings; upgrade it"
     else:
         message = f"node '{node}' has not reported on this mapping; check that it is online"
     return {"checks": [{"severity": "warning", "message": message}], "users": []}

@@ -15,7 +15,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
 from kvorum.storage.activation import Activation
@@ -39,7 +38,6 @@ class IscsiStorage(GuestDisks, Activation):
 
     type = "iscsi"
     title = "iSCSI"
-    sharing_needs = SHARED_BLOCK_STORAGE
     place = "{target} ({portal})"
     settings = (
         Setting(

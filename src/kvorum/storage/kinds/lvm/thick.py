@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 
-from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
 from kvorum.storage.activation import Activation
@@ -35,7 +34,6 @@ class LvmStorage(LogicalStorage):
 
     type = "lvm"
     title = "LVM"
-    sharing_needs = SHARED_BLOCK_STORAGE
     settings = (
         VGNAME,
         Setting(

@@ -7,7 +7,6 @@ from typing import Self
 
 import msgspec
 
-from kvorum.core.features import BACKUP_SERVER
 from kvorum.core.ids import VolumeId
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
@@ -27,7 +26,6 @@ class PbsStorage(BackupStorage[Snapshot]):
     type = "pbs"
     title = "Proxmox Backup Server"
     place = "{server}:{datastore}"
-    sharing_needs = BACKUP_SERVER
     settings = SETTINGS
     secrets = (PASSWORD,)
 

@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import Any, Self
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
 from kvorum.storage.activation import Activation
@@ -75,7 +74,6 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     default_content = "images"
     command_deadline_s = client.DEADLINE_S
     title = "Ceph RBD"
-    sharing_needs = SHARED_BLOCK_STORAGE
     place = "{pool}"
     secrets = (
         Secret(
