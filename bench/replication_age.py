@@ -27,7 +27,7 @@ from kvorum.lab import Lab
 from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
 
 SCRIPTS = Path(__file__).with_name("replication_node")
-DAEMON = ["/usr/lib/kvorum/bin/python", "-I", "-m"]
+DAEMON = ["-I", "-m"]
 """The command line of each daemon on a node begins like this."""
 FIRST, MIB, PERIOD_S, ROUNDS = 7700, 1 << 20, 20, 3
 
@@ -70,7 +70,7 @@ def daemons_s() -> float:
     """Returns the processor time that Kvorum's daemons have used on all nodes."""
     processes = psutil.process_iter(["cmdline", "cpu_times"])
     ours = [
-        process.info["cpu_times"] for process in processes if (process.info["cmdline"] or [])[:3] == DAEMON
+        process.info["cpu_times"] for process in processes if (process.info["cmdline"] or [])[1:3] == DAEMON
     ]
     return sum(times.user + times.system for times in ours)
 

@@ -94,6 +94,7 @@ def add_files(content: Path, version: str) -> None:
         drop_in = (HERE / f"{unit}-drop-in.conf").read_text()
         put(content / f"usr/lib/systemd/system/{unit}.service.d/kvorum.conf", drop_in)
     put(content / "usr/share/kvorum/prometheus-alerts.yml", (HERE / "prometheus-alerts.yml").read_text())
+    put(content / "usr/share/kvorum/code-copies", (HERE / "code-copies").read_text(), 0o755)
     modules = content / MODULES / "kvorum"
     put(content / "usr/share/kvorum/before_move.py", (modules / "moving/before_move.py").read_text(), 0o755)
     table = json.loads((modules / "cli/commands.json").read_text())["commands"]

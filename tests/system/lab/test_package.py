@@ -103,6 +103,9 @@ def test_install_remove_purge(machine: Path) -> None:
     sample = (machine / "etc/corosync/corosync.conf").read_text()
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     assert (machine / "etc/pve").is_dir()
+    code = (machine / "usr/lib/kvorum-code.env").read_text().strip().partition("=")[2]
+    probe = "import kvorum, ldap, msgspec; print(kvorum.__file__, ldap.__file__, msgspec.__file__)"
+    assert in_root(machine, [f"{code}/bin/python", "-Ic", probe], "import").count(f"{code}/") == 3
     assert (machine / "var/lib/pve-cluster").stat().st_mode & 0o777 == 0o700
     wants_dir = machine / "etc/systemd/system/multi-user.target.wants"
     units = {"pve-cluster.service", "pve-guests.service", "pvedaemon.service", "pveproxy.service"}
@@ -117,7 +120,7 @@ def test_install_remove_purge(machine: Path) -> None:
     (machine / "var/lib/pve-cluster/config.db").write_text("a database")
 
     in_root(machine, ["dpkg", "--remove", "kvorum"], "remove")
-    assert not (machine / "usr/lib/kvorum").exists()
+    assert not list(machine.glob("usr/lib/kvorum*"))
     assert (machine / "var/lib/pve-cluster/config.db").exists()
 
     output = in_root(machine, ["dpkg", "--purge", "kvorum"], "purge")

@@ -17,8 +17,8 @@ from kvorum.node.updates.output import apt_error
 DEADLINE_S = 60.0
 UPGRADE = ("--fix-broken", "dist-upgrade")
 """The arguments of apt-get. A power cut between two packages can leave dependencies to fix."""
-SIMULATE = ("/usr/bin/python3", "-I", "-c", Path(simulation.__file__).read_text("utf-8"))
-"""The command that prints the ``Plan``. It carries its program, because an upgrade replaces that file."""
+SIMULATE = ("/usr/bin/python3", "-I", simulation.__file__)
+"""The command that prints the ``Plan``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 An upgrade of Kvorum restarts pvedaemon, so this process does not depend on it. It reads its job from the
 folder, and writes its log and its result there (``files.py``). It imports everything at its start, because
-the upgrade replaces Kvorum's and Python's modules.
+the upgrade replaces Python's own modules.
 """
 
 from __future__ import annotations

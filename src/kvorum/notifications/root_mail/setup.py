@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import stat
 import subprocess
 import sys
@@ -46,7 +47,9 @@ def enable(spool: Path) -> None:
     spool.mkdir(parents=True, exist_ok=True)
     home.chmod(0o755)
     spool.chmod(0o700)
-    command = f"{sys.executable} -I -m kvorum.notifications.root_mail.receive {spool}"
+    # The daemon's own copy of the code is removed after an upgrade.
+    python = re.sub(r"/kvorum-code\.\w+/", "/kvorum/", sys.executable)
+    command = f"{python} -I -m kvorum.notifications.root_mail.receive {spool}"
     durable.write(home / ".forward", f'"|{command}"\n'.encode())
     for path in (spool, home / ".forward"):
         os.chown(path, user.pw_uid, user.pw_gid)
