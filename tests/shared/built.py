@@ -20,7 +20,9 @@ from kvorum.interface import Peers, Services
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.server import pvedaemon
+from kvorum.server.activation import Components
 from kvorum.server.build import Daemon, build
+from kvorum.server.components import COMPONENTS
 from kvorum.server.machine import Machine
 from kvorum.store import Store
 from kvorum.vm.machine.accelerator import Accelerator
@@ -40,8 +42,13 @@ class Nobody(Peers):
         raise Unreachable(f"node '{node}' can't be reached")
 
 
-def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None) -> Daemon:
-    """Returns a daemon that keeps all its files below ``root``, and runs QEMU as the test's user."""
+def daemon_in(
+    root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None, *, lazy: bool = False
+) -> Daemon:
+    """Returns a daemon that keeps all its files below ``root``, and runs QEMU as the test's user.
+
+    Unless it is ``lazy``, all components are active, because a daemon that does not run follows no trigger.
+    """
 
     async def find_accelerator(load_module: bool) -> Accelerator:
         now = daemon.services.get(GuestManager).starter.facts  # a test may have replaced the facts
@@ -59,6 +66,8 @@ def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers |
         root=root / "host",
     )
     daemon = build(store, Paths.under(root), machine, lambda authentication: peers or Nobody())
+    for name in () if lazy else COMPONENTS:
+        daemon.services.get(Components).activate(name)
     return daemon
 
 
@@ -88,5 +97,5 @@ def substitute(services: Services, kind: type[S], fake: S) -> S:
 def add_participant(services: Services, participant: Participant) -> None:
     """Give ``participant`` the first say in the operations on guests."""
     gate = services.get(GuestManager).gate
-    others = gate._participants()
-    gate._participants = lambda: [participant, *others]
+    others = gate._participants
+    gate._participants = lambda: [participant, *others()]

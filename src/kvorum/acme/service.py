@@ -71,7 +71,6 @@ class Renewals:
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Renew the certificate while the context is open."""
-        await asyncio.to_thread(self._certificates.recover)
         node = self._store.node
         prefixes = (self._certificates.path, node_config.path(node), f"{accounts.FOLDER}/")
         watches = [keep_running("ACME's files", self._watcher(prefix)) for prefix in prefixes]

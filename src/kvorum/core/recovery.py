@@ -27,7 +27,7 @@ from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
-from kvorum.core.reconciler import Reconciler
+from kvorum.core.reconciler import Reconciler, Signal
 
 log = logging.getLogger(__name__)
 
@@ -145,6 +145,13 @@ class Recovery:
         self.finishers = tuple(finishers)
         self._runners = [_Runner(finisher) for finisher in finishers]
         self._attempts: set[asyncio.Task[None]] = set()
+        self._added = Signal()
+
+    def add(self, *finishers: Finisher) -> None:
+        """Append finishers, also while the others run."""
+        self.finishers += finishers
+        self._runners += map(_Runner, finishers)
+        self._added.notify()
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -159,9 +166,12 @@ class Recovery:
 
     async def run(self) -> None:
         """Call each finisher now, and whenever it has work to do. Runs until cancelled."""
+        started = 0
         async with asyncio.TaskGroup() as group:
-            for runner in self._runners:
-                group.create_task(runner.reconciler(self._store).run(), name=runner.finisher.kind)
+            async for _ in self._added.watch():
+                for runner in self._runners[started:]:
+                    group.create_task(runner.reconciler(self._store).run(), name=runner.finisher.kind)
+                started = len(self._runners)
 
     async def catch_up(self, urgency: Urgency, *, quorate: bool = True) -> None:
         """Call each finisher that is at least this urgent. Unless ``quorate``, skip those that need quorum.

@@ -133,10 +133,10 @@ class Loader:
 
         The daemon must already know the running guests, or their rules would be removed.
         """
-        await asyncio.to_thread(self._recall)
         if configs := list(self._running_guests()):
             found = running_ports(configs, [name for _, name in socket.if_nameindex()])
-            self._ports = {port.name: (port, 0.0) for port in found if port.has_firewall}
+            self._ports = {port.name: (port, 0.0) for port in found if port.has_firewall} | self._ports
+        await asyncio.to_thread(self._recall)
         tasks = (keep_running("firewall's files", self._watch), keep_running("firewall", self._follow))
         try:
             async with cancelled_on_exit(*tasks):

@@ -186,6 +186,8 @@ class Services:
         """They see each call of a user, except for GET requests."""
         self.markers: list[Callable[[Context, str, object], object]] = []
         """They add fields to the result of each GET request. They get the method's path and its result."""
+        self.providers: list[Callable[[type[object]], None]] = []
+        """They get the type of a service that is asked for but missing, and may add it."""
 
     def add(self, kind: type[S], service: S) -> S:
         """Register a service under its type, and return it. Each type can only be registered once."""
@@ -195,6 +197,8 @@ class Services:
 
     def get(self, kind: type[S]) -> S:
         """Returns the service of this type. Raises ``KvorumError`` if this daemon does not provide it."""
+        for provide in self.providers if kind not in self._by_type else ():
+            provide(kind)
         try:
             return self._by_type[kind]  # type: ignore[return-value]  # keyed by its own type
         except KeyError:

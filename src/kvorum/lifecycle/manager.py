@@ -368,6 +368,10 @@ class GuestManager:
         guest = self._running.get(vmid)
         return self.qemu(vmid) if guest is not None and guest.config.type is GuestType.VM else None
 
+    def running_here(self) -> frozenset[int]:
+        """Returns the ids of the running guests that are neither migrating to this node nor stuck."""
+        return frozenset(guest.vmid for guest in self.all_running() if not guest.is_incoming) - self.stuck
+
     def all_qemus(self) -> list[RunningGuest]:
         """Like ``all_running``, for the VMs."""
         return cast("list[RunningGuest]", self.all_running(GuestType.VM))

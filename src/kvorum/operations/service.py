@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.disk_ids import follow_hand_edits
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.recalls import Recalls
@@ -54,6 +55,7 @@ async def running(manager: GuestManager, host: HostGuests) -> AsyncIterator[None
         keep_running("locks of fenced nodes", manager.stale_locks.run),
         keep_running("recall of NFS delegations", Recalls(store, storages).run),
         keep_running("the node's offer", lambda: offers.publish_forever(store, manager.starter, storages)),
+        keep_running("disk ids", lambda: follow_hand_edits(store)),
         keep_running("ballooning", Ballooning(manager).run),
         keep_running("changes of CPU models", lambda: offers.watch_cpu_models(store, manager.starter)),
         keep_running("return of PCI devices", host_devices.release_forever),

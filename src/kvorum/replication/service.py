@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.guests.disk_ids import follow_hand_edits
 from kvorum.replication.copies import last_state_ids
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.inventory import Inventory
@@ -62,7 +61,6 @@ async def running(
         keep_running("replica volumes", watch.watch_volumes),
         keep_running("space of replicas", receiver.watch_reserve),
         keep_running("spent restore points", spent.run),
-        keep_running("disk ids", lambda: follow_hand_edits(store)),
         keep_running("lost nodes", inventory.run),
         keep_running("copies", keeper.run),
         keep_running("last states", lambda: last_state_ids.publish_forever(store, last_states)),

@@ -43,8 +43,7 @@ class NodeGuests:
 
     def running(self) -> frozenset[int]:
         """Returns the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
-        here = frozenset(guest.vmid for guest in self._manager.all_running() if not guest.is_incoming)
-        return here - self._manager.stuck
+        return self._manager.running_here()
 
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count.

@@ -199,7 +199,7 @@ class Volumes:
         # An operation hands its disks over to a record, and a record to a configuration. Asking them in this
         # order, which is the reverse of the claimants' list, can't miss a disk that is being handed over.
         claims = [] if only else self._live_claims()
-        for claimant in reversed(self._claimants):
+        for claimant in self._claimants[::-1]:
             if only in ("", claimant.label):
                 claims = [*await claimant.claims(hints), *claims]
         for claim in claims:

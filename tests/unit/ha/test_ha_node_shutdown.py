@@ -25,7 +25,7 @@ async def test_the_last_runs_share_one_time_limit(monkeypatch: pytest.MonkeyPatc
         await store.write(config_path("n1", vmid), f"scsi0: local:{vmid}/vm-{vmid}-disk-0.qcow2\n")
     await store.write("replication.cfg", "".join(f"local: {vmid}-0\n\ttarget n2\n\n" for vmid in vmids))
     runner, log = Mock(run=Mock(side_effect=lambda job, line: asyncio.Event().wait())), Mock()
-    await NodeShutdown(store, Closing(store), Mock(), runner).replicate(log)
+    await NodeShutdown(store, Closing(store), Mock(), runner.run).replicate(log)
     assert runner.run.call_count <= WORKERS
     warnings = [call.args[0] for call in log.warn.call_args_list]
     assert sum(text.endswith("the time for its last run is up") for text in warnings) == len(vmids)

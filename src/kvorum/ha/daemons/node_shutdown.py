@@ -15,7 +15,7 @@ import asyncio
 import contextlib
 import json
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import Registry, owners
@@ -31,7 +31,6 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.ordered import WORKERS, walk
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader, read_mark
-from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.sync.reports import SyncState
 from kvorum.store import Delete, Store, Write
 from kvorum.tasks import TaskRunner
@@ -56,8 +55,14 @@ _TOO_LATE = "the time for its last run is up"
 class NodeShutdown:
     """This node's shutdown or reboot."""
 
-    def __init__(self, store: Store, state: Closing, tasks: TaskRunner, runner: Runner) -> None:
-        self._store, self._closing, self._tasks, self._runner = store, state, tasks, runner
+    def __init__(
+        self,
+        store: Store,
+        state: Closing,
+        tasks: TaskRunner,
+        run_job: Callable[[str, Callable[[str], None]], Awaitable[object]],
+    ) -> None:
+        self._store, self._closing, self._tasks, self._run_job = store, state, tasks, run_job
         self._freshness = FreshnessReader(store)
         self._woken = asyncio.Event()
         self._published = closing.NOTHING
@@ -138,10 +143,10 @@ class NodeShutdown:
         try:
             async with asyncio.timeout(min(REPLICATE_S, left_s)):
                 try:
-                    await self._runner.run(job.id, log.line)
+                    await self._run_job(job.id, log.line)
                 except KvorumError:
                     await asyncio.sleep(closing.REFRESH_S)  # a cancelled task may still be cleaning up
-                    await self._runner.run(job.id, log.line)
+                    await self._run_job(job.id, log.line)
         except TimeoutError:
             return _TOO_LATE
         except KvorumError as error:

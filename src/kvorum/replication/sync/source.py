@@ -150,7 +150,8 @@ class Sessions(Participant):
 
     async def before_boot(self, operation: Operation) -> None:
         """End a starting VM's last session. If its replica lacks nothing, begin the next one at once."""
-        vmid, equal_in = operation.vmid, self._starts[operation.vmid].equal_in
+        start = self._starts.get(operation.vmid)  # replication may have been activated during the start
+        vmid, equal_in = operation.vmid, start.equal_in if start else None
         await self.leave(vmid, _busy(operation))
         job, followed = sync_job(self._store, vmid), self._of(vmid)
         if equal_in is None or job is None or followed is None or followed.session.guest is None:

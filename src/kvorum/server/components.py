@@ -1,0 +1,389 @@
+"""Declares the components of pvedaemon with their triggers (see ``activation.py``).
+
+The triggers are plain text, because importing a feature's constants would load the feature. A component with
+``files`` or background work also needs a place among the parts in ``build.py``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kvorum.core import durable
+from kvorum.core.ids import VolumeId
+from kvorum.core.problems import Problem
+from kvorum.core.recovery import Recovery
+from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.gate import Operation, Participant
+from kvorum.ha.closing import Closing
+from kvorum.interface import Caller, Router, Services
+from kvorum.lifecycle.disk_failures import DiskFailures
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.network.host import NetworkHost
+from kvorum.network.links.filter import Port
+from kvorum.node.disks.tools import Tools
+from kvorum.node.services import ServiceControl
+from kvorum.node.updates.apt import Apt
+from kvorum.node.updates.service import Updates
+from kvorum.notifications.conditions import Conditions
+from kvorum.notifications.notifier import Notifier
+from kvorum.operations.migration.copies import Copies
+from kvorum.operations.migration.restarts import Restarts
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.point_in_time.operations import possible_drives
+from kvorum.operations.vm.importing.partial import PartialCopies
+from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.server.activation import Base, Component, Components, Part, together
+from kvorum.storage import IncompleteVolumes
+
+if TYPE_CHECKING:
+    from kvorum.firewall.loader import Loader
+
+COMPONENTS: dict[str, Component] = {}
+"""At the daemon's start, their finishers run in this order."""
+_Build = Callable[[Base], Part | None]
+
+
+def component(*provides: str, **triggers: Sequence[str]) -> Callable[[_Build], Component]:
+    """Declares a ``Component`` that has the name of the decorated function."""
+    return lambda build: COMPONENTS.setdefault(build.__name__, Component(build, provides, **triggers))
+
+
+@component("firewall", files=["firewall", "nodes/{node}/host.fw"], records=["{state}/firewall"])
+def firewall(base: Base) -> Part:
+    from kvorum.firewall import load_problems
+    from kvorum.firewall import loader as firewall_loader
+    from kvorum.firewall import upkeep as firewall_upkeep
+    from kvorum.firewall.kernel import Kernel
+
+    get, checks, name = base.services.get, base.services.checks, firewall_loader.CHECK
+    loader = firewall_loader.Loader(
+        base.store,
+        base.paths,
+        Kernel(base.paths) if base.machine.systemd else None,
+        base.peers,
+        lambda: [guest.config for guest in get(GuestManager).all_running()],
+        partial(checks.run_soon, name),
+    )
+    checks.add(name, lambda: load_problems.find(loader, base.store.node))
+    changed, was_off = (
+        partial(checks.run_soon, firewall_upkeep.CHECK),
+        "firewall" in get(Components).seen_unused,
+    )
+    upkeep = firewall_upkeep.Upkeep(base.store, base.warn, changed, saw_it_off=was_off)
+    checks.add(firewall_upkeep.CHECK, upkeep.problems)
+    return together(base.services.add(firewall_loader.Loader, loader).running(), upkeep.running())
+
+
+@component("container.volumes.views", records=["{run}/views", "{state}/scratch/views"])
+def views(base: Base) -> None:
+    from kvorum.container.volumes.views import Views
+
+    service = base.services.add(
+        Views, Views(base.paths.run / "views", base.paths.state / "scratch" / "views")
+    )
+    base.services.get(Recovery).add(service.finisher)
+
+
+@component("backup.vzdump", files=["jobs.cfg"], records=["{state}/backups", "{state}/backup-runs"])
+def backups(base: Base) -> Part:
+    from kvorum.backup import service as backup_service
+    from kvorum.backup.vzdump.defaults import DefaultsFile
+    from kvorum.backup.vzdump.guest import GuestBackups
+    from kvorum.backup.vzdump.hold import Holds
+    from kvorum.backup.vzdump.job import BackupJobs
+    from kvorum.backup.vzdump.reporter import BackupReporter
+    from kvorum.container.volumes.views import Views
+
+    add, get, store, state = base.services.add, base.services.get, base.store, base.paths.state
+    manager = get(GuestManager)
+    holds = add(Holds, Holds(manager, base.storages, state / "backups"))
+    reporter = BackupReporter(store, get(Notifier), add(DefaultsFile, DefaultsFile()))
+    guests = add(GuestBackups, GuestBackups(manager, base.storages, get(PointsInTime), holds, get(Views)))
+    jobs = add(BackupJobs, BackupJobs(manager, guests, reporter, state / "backup-runs"))
+    get(Recovery).add(holds.finisher, jobs.finisher)
+    return backup_service.running(store, state / "backup-jobs.json", base.services, reporter, base.warn)
+
+
+@component(
+    "backup.restore", "backup.restore_test", "operations.restoring", "operations.container.restore",
+    records=["{state}/restore-tests"],
+)  # fmt: skip
+def restores(base: Base) -> Part:
+    from kvorum.backup.restore.containers import RemoteTars, StoredBlocks
+    from kvorum.backup.restore.remote import Exports, RemoteArchives
+    from kvorum.backup.restore.requests import RestoreWork
+    from kvorum.backup.restore.restore import Restores
+    from kvorum.backup.restore_test.runner import RestoreTests
+    from kvorum.container.volumes.views import Views
+    from kvorum.operations.container.restore import BlockBackups, RemoteBackups
+    from kvorum.operations.destroy import Removal
+    from kvorum.operations.restoring import Restoring
+
+    add, get, storages, state = base.services.add, base.services.get, base.storages, base.paths.state
+    manager, unfinished = get(GuestManager), get(Unfinished)
+    local = add(Restores, Restores(manager, storages, unfinished, state / "scratch"))
+    remote = RemoteArchives(base.peers, base.paths.run / "exports")
+    add(Restoring, RestoreWork(local, remote))
+    add(RemoteBackups, RemoteTars(remote))
+    add(BlockBackups, StoredBlocks(storages, get(Views)))
+    removal = Removal(manager, storages, unfinished)
+    tests = add(RestoreTests, RestoreTests(manager, storages, local, removal, state / "restore-tests"))
+    get(Recovery).add(tests.finisher)
+    return add(Exports, Exports(base.store, base.paths.run / "exports")).running()
+
+
+@component("ha.outlook", "ha.status.rescues", "replication.jobs.freshness_reader")
+def forecast(base: Base) -> None:
+    from kvorum.ha.outlook.prospects import Prospects
+    from kvorum.ha.status.rescues import Rescues
+    from kvorum.replication.jobs.freshness_reader import FreshnessReader
+
+    base.services.add(FreshnessReader, FreshnessReader(base.store))
+    base.services.add(Prospects, Prospects(base.store))
+    base.services.add(Rescues, Rescues(base.store))
+
+
+@component(
+    "replication", "operations.migration.copies",
+    records=[
+        "{state}/replicas", "{state}/last-states", "{state}/primaries", "{state}/overlays",
+        "{state}/boot-tests", "{state}/unsaved-rollbacks", "{run}/replication",
+    ],
+)  # fmt: skip
+def replication(base: Base) -> Part:
+    from kvorum.server import failover
+
+    return failover.replication(base)
+
+
+@component(
+    "ha.daemons", "server.ha_guests",
+    files=["ha", "replication.cfg", "copies", "replicated", "verified"],
+    published=["ha-beat", "ha-crm"],
+    records=["{run}/ha-lrm.sock"],
+)  # fmt: skip
+def ha(base: Base) -> Part:
+    """Also activates all that a failover needs, such as replication."""
+    from kvorum.server import failover
+
+    base.services.get(Components).activate("firewall")
+    return failover.ha(base)
+
+
+@component("operations.migration.migrations")
+def migrations(base: Base) -> None:
+    from kvorum.operations.migration.migrations import Migrations
+    from kvorum.operations.migration.source import Services as MigrationServices
+
+    get = base.services.get
+    used = MigrationServices(get(GuestManager), base.storages, base.peers, get(Unfinished), get(Copies))
+    base.services.add(Migrations, Migrations(used, get(Restarts)))
+
+
+@component("rolling", files=["cluster-update.json"], records=["{state}/updates/package"])
+def rolling(base: Base) -> Part:
+    from kvorum.ha.outlook.prospects import Prospects
+    from kvorum.operations.migration.migrations import Migrations
+    from kvorum.rolling import notices as rolling_notices
+    from kvorum.rolling import service as rolling_service
+    from kvorum.rolling.driver import Driver
+    from kvorum.rolling.local import Host, LocalNode
+    from kvorum.rolling.packages import NodePackages
+    from kvorum.rolling.spreading import Spreader
+    from kvorum.rolling.survey import Survey
+    from kvorum.rolling.worker import Worker
+
+    add, get, store, tasks = base.services.add, base.services.get, base.store, base.tasks
+    manager, node_packages = get(GuestManager), NodePackages(get(Updates), tasks)
+    local = LocalNode(manager, base.storages, tasks, get(Closing), node_packages, Host(get(ServiceControl)))
+    survey = add(Survey, Survey(store, base.peers, get(Prospects), base.storages))
+    base.services.checks.add("cluster-update", partial(rolling_notices.find_problems, store))
+    rolling_notices.register(get(Conditions), store)
+    worker = Worker(add(LocalNode, local), manager, get(Migrations), tasks)
+    spreader = add(Spreader, Spreader(store, base.peers, get(Updates)))
+    return rolling_service.running(Driver(store, survey), worker, spreader)
+
+
+@component("protection.verdict_reader", files=["jobs.cfg", "backup-state.json"])
+def verdicts(base: Base) -> None:
+    from kvorum.ha.outlook.prospects import Prospects
+    from kvorum.protection import overdue_notices
+    from kvorum.protection import problems as backup_problems
+    from kvorum.protection.verdict_reader import Verdicts
+
+    store, services = base.store, base.services
+    reader = services.add(Verdicts, Verdicts(store, services.get(Prospects)))
+    services.checks.add(backup_problems.CHECK, partial(backup_problems.find_problems, store, reader))
+    overdue_notices.register(services.get(Conditions), store, reader)
+
+
+@component("metrics", files=["status.cfg"])
+def metrics(base: Base) -> Part:
+    from kvorum.metrics import exporter as metrics_exporter
+    from kvorum.metrics.collector import Collector
+    from kvorum.protection.verdict_reader import Verdicts
+
+    services, check = base.services, metrics_exporter.CHECK
+    collector = services.add(Collector, Collector(base.store, services.get(Verdicts)))
+    exporter = metrics_exporter.Exporter(base.store, collector, partial(services.checks.run_soon, check))
+    services.checks.add(check, services.add(metrics_exporter.Exporter, exporter).problems)
+    return exporter.running()
+
+
+@component("acme", files=["nodes/{node}/pveproxy-ssl.pem"], records=["{run}/acme"])
+def acme(base: Base) -> Part:
+    from kvorum.acme import service as acme_service
+    from kvorum.acme.certificates import Certificates
+
+    services, paths, check = base.services, base.paths, acme_service.CHECK
+    changed = partial(services.checks.run_soon, check)
+    state, open_port = paths.state / "acme-order.json", LateFilter(services).challenged
+    certificates = Certificates(base.store, state, paths.run / "acme", changed, open_port)
+    certificates.recover()  # now, because the call that has activated ACME may be an order
+    renewals = acme_service.Renewals(
+        base.store, services.add(Certificates, certificates), base.tasks, changed
+    )
+    services.checks.add(check, renewals.problems, every_s=acme_service.CHECK_EVERY_S)
+    return services.add(acme_service.Renewals, renewals).running()
+
+
+@component("node.disks.changes", records=["{state}/disk-changes"])
+def disks(base: Base) -> None:
+    from kvorum.node.disks import changes as disk_changes
+
+    changes = disk_changes.Changes(base.services.get(Tools), base.paths.state / "disk-changes")
+    base.services.get(Recovery).add(base.services.add(disk_changes.Changes, changes).finisher)
+
+
+@component("node.setup")
+def setup(base: Base) -> None:
+    from kvorum.node.disks import changes as disk_changes
+    from kvorum.node.setup import survey as setup_survey
+    from kvorum.node.setup.packages import Packages
+
+    add, get, machine = base.services.add, base.services.get, base.machine
+    changes, network = get(disk_changes.Changes), get(NetworkHost)
+    survey = setup_survey.Survey(
+        base.store, base.storages, changes, machine.files, network, machine.installed
+    )
+    add(setup_survey.Survey, survey)
+    add(Packages, Packages(Apt(machine.root), changes.tools, base.paths.run / "setup-apt.log"))
+
+
+@component("operations.clone.clone", "operations.vm.importing", "operations.vm.images", "container.templates")
+def new_guests(base: Base) -> None:
+    from kvorum.container.templates.catalogue import Catalogue
+    from kvorum.node import free_ids
+    from kvorum.operations.clone.clone import Clones
+    from kvorum.operations.vm.images.downloads import Downloads
+    from kvorum.operations.vm.images.launch import Launcher
+    from kvorum.operations.vm.importing.imports import Imports
+
+    add, get, store, storages = base.services.add, base.services.get, base.store, base.storages
+    manager, unfinished = get(GuestManager), get(Unfinished)
+    add(Catalogue, Catalogue(store, storages, get(IncompleteVolumes)))
+    add(Clones, Clones(manager, storages, unfinished, get(PointsInTime)))
+    add(Imports, Imports(manager, storages, unfinished, get(PartialCopies)))
+    downloads = Downloads(store, base.paths.state / "vm-images")
+    add(Launcher, Launcher(manager, storages, unfinished, downloads, partial(free_ids.lowest, store)))
+
+
+@component("lifecycle.vm.console")
+def consoles(base: Base) -> None:
+    from kvorum.lifecycle.vm.console import SerialPorts
+    from kvorum.lifecycle.vm.console.spice import SpiceSessions
+
+    base.services.add(SerialPorts, SerialPorts(base.services.get(GuestManager)))
+    base.services.add(SpiceSessions, SpiceSessions())
+
+
+@component("protection.setup")
+def protect(base: Base) -> None:
+    from kvorum.protection.setup.steps import Steps
+
+    base.services.add(Steps, Steps(base.services.get(Router), base.services.get(Caller)))
+
+
+@component("access.openid")
+def openid(base: Base) -> None:
+    from kvorum.access import Providers
+
+    base.services.add(Providers, Providers())
+
+
+# How the rest of the daemon reaches components that may not be active
+
+
+class LateFilter:
+    """Implements ``CardFilter``. The first card with ``firewall=1`` activates the firewall."""
+
+    def __init__(self, services: Services) -> None:
+        self._services, self._components = services, services.get(Components)
+
+    async def admit(self, port: Port) -> None:
+        if port.has_firewall or self._components.is_needed("firewall"):
+            await self._loader().admit(port)
+
+    async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
+        if self._components.is_needed("firewall"):
+            await self._loader().hand_over(vmid, target, warn)
+
+    def challenged(self) -> Part:
+        """See ``Loader.challenged``."""
+        return self._loader().challenged()
+
+    def _loader(self) -> Loader:
+        from kvorum.firewall.loader import Loader
+
+        return self._services.get(Loader)
+
+
+class FirstBorrower(Participant):
+    """Activates replication for a guest that may write to another guest's volume, which may get a job."""
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+
+    async def prepare(self, operation: Operation) -> None:
+        disks = possible_drives(self._services.get(GuestManager), operation) if operation.may_write else ()
+        if any(is_foreign(operation.vmid, disk) for disk in disks):
+            from kvorum.replication.jobs.borrowers import Borrowers
+
+            await self._services.get(Borrowers).prepare(operation)
+
+
+async def record_rename(services: Services, old: VolumeId, new: VolumeId) -> None:
+    """Update the records that list a renamed volume."""
+    from kvorum.replication.copies.last_state import LastStates
+    from kvorum.replication.transfer.target import Receiver
+
+    """Update the records that list a renamed volume."""
+    await services.get(Receiver).replicas.record_rename(old, new)
+    await durable.in_thread(services.get(LastStates).record_rename, str(old), str(new))
+
+
+async def replicate(services: Services, job: str, log: Callable[[str], None]) -> object:
+    """Run a replication job."""
+    from kvorum.replication.jobs.runner import Runner
+
+    return await services.get(Runner).run(job, log)
+
+
+async def disk_problems(services: Services) -> list[Problem]:
+    """The check of failed disks."""
+    if not (failures := services.get(DiskFailures)).all():
+        return await failures.lost_writes()
+    from kvorum.replication.copies.failed_primary import FailedPrimaries
+
+    return await services.get(FailedPrimaries).problems()
+
+
+def starts_at_boot(base: Base, vmid: int) -> bool:
+    """Returns false for a guest that was off before the cluster's update rebooted this node."""
+    if not base.services.get(Components).is_needed("rolling"):
+        return True
+    from kvorum.rolling import stored
+
+    return stored.starts_at_boot(base.store, vmid)

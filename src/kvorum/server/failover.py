@@ -1,0 +1,223 @@
+"""Builds the components ``replication`` and ``ha``, whose triggers are in ``components.py``."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from kvorum.core.recovery import Recovery
+from kvorum.ha import service as ha_service
+from kvorum.ha.closing import waits_to_go_off
+from kvorum.ha.daemons.agent import GuestAgent
+from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
+from kvorum.ha.daemons.measurements import Measurements
+from kvorum.ha.daemons.node_shutdown import NodeShutdown
+from kvorum.ha.outlook import replica_age
+from kvorum.ha.outlook.gap_watch import GapWatch
+from kvorum.ha.outlook.prospects import Prospects
+from kvorum.ha.outlook.protection import Gaps
+from kvorum.ha.requests.followers import Followers
+from kvorum.ha.requests.managed import ManagedGuests
+from kvorum.ha.status import notices as ha_notices
+from kvorum.ha.status import problems as ha_problems
+from kvorum.ha.status.failures import FailureHistory
+from kvorum.interface import ROOT
+from kvorum.lifecycle.disk_failures import DiskFailures
+from kvorum.lifecycle.host_boot import HostGuests
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.notifications.conditions import Conditions
+from kvorum.notifications.notifier import Notifier
+from kvorum.operations.migration.copies import Copies
+from kvorum.operations.migration.migrations import Migrations
+from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.replication import service as replication_service
+from kvorum.replication.copies import problems as copy_problems
+from kvorum.replication.copies.deletion import Deletion
+from kvorum.replication.copies.descent import Descent
+from kvorum.replication.copies.failed_primary import FailedPrimaries
+from kvorum.replication.copies.failover_runner import Failovers
+from kvorum.replication.copies.guard import PrimaryGuard
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.jobless import JoblessReplicas
+from kvorum.replication.copies.keeper import CopyKeeper
+from kvorum.replication.copies.last_state import LastStateClaims, LastStates
+from kvorum.replication.copies.promotion import Promoter
+from kvorum.replication.copies.recovery import Recoveries
+from kvorum.replication.copies.spent_points import SpentPoints
+from kvorum.replication.copies.tenures import Tenures
+from kvorum.replication.jobs import verified
+from kvorum.replication.jobs.boot_tests import BootTests
+from kvorum.replication.jobs.borrowers import Borrowers
+from kvorum.replication.jobs.following import Follower
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.marks import Marks
+from kvorum.replication.jobs.problems import OutdatedReplicas, find_problems
+from kvorum.replication.jobs.requirements import Requirements
+from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.jobs.verifier import Verifier
+from kvorum.replication.sync.problems import GuestsAlone
+from kvorum.replication.sync.source import Sessions
+from kvorum.replication.sync.target import SessionHost
+from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.transfer.replicas import Replicas
+from kvorum.replication.transfer.rollback import Rollback
+from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.storages import ReplicaClaims, StorageVolumes
+from kvorum.replication.transfer.target import Receiver
+from kvorum.server.activation import Base, Part
+from kvorum.server.ha_guests import NodeGuests
+from kvorum.storage.renames import Renames
+from kvorum.store import Severity
+
+
+def replication(base: Base) -> Part:
+    """Create the services of replication, and give them their say in operations and removals."""
+    add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
+    get, marks = base.services.get, Marks(store)
+    manager, points, notify = get(GuestManager), get(PointsInTime), get(Notifier).notify
+    ha, unfinished = get(ManagedGuests), get(Unfinished)
+    folder, failures = base.paths.run / "replication", get(DiskFailures)
+    replicas = Replicas(StorageVolumes(storages, store), state / "replicas")
+    receiver: Receiver = Receiver(
+        store,
+        storages,
+        replicas,
+        get(Renames),
+        SessionHost(
+            store, storages, replicas, manager.starter.resources, folder / "sessions", state / "overlays"
+        ),
+        folder,
+        is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
+        before_run=lambda request: last_states.before_run(request),
+        after_run=lambda request: last_states.after_run(request),
+    )
+    tenures = Tenures(manager, state / "primaries")
+    add(Receiver, receiver)
+    last_states: LastStates = add(
+        LastStates,
+        LastStates(
+            manager, storages, receiver, tenures, state / "last-states", lambda vmid: inventory.doubt(vmid)
+        ),
+    )
+    inventory: Inventory = add(
+        Inventory, Inventory(manager, storages, base.peers, receiver, last_states, failures)
+    )
+    history = get(FailureHistory)
+    promoter = add(Promoter, Promoter(manager, storages, unfinished, receiver))
+    keeper = add(CopyKeeper, CopyKeeper(manager, receiver, promoter, inventory, last_states))
+    recoveries = Recoveries(
+        manager, storages, unfinished, receiver, promoter, inventory, last_states, ha.max_replica_age,
+        on_switched=history.note_ha,
+    )  # fmt: skip
+    add(Recoveries, recoveries)
+    failovers = add(Failovers, Failovers(manager, storages, promoter, receiver, last_states))
+    sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
+    reader = get(FreshnessReader)
+    sessions = add(
+        Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store), failures)
+    )
+    add(FailedPrimaries, FailedPrimaries(manager, failures, sender, base.peers, ha.end_error))
+    add(Descent, Descent(manager))
+    borrowers = add(Borrowers, Borrowers(manager, storages, points, marks, sessions))
+    follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers, sessions))
+    on_change = partial(base.services.checks.run_soon, "replication")
+    runner = add(Runner, Runner(store, follower, points, keeper, notify, on_change))
+    add(
+        Copies,
+        ReplicaCopies(
+            manager,
+            storages,
+            points,
+            sender,
+            receiver,
+            runner.run,
+            keeper.settle,
+            inventory.survey,
+            sessions.standing,
+        ),
+    )
+    tests = BootTests(manager, storages, unfinished, replicas, state / "boot-tests", notify)
+    add(BootTests, tests)
+    rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
+    spent = add(SpentPoints, SpentPoints(manager, storages, replicas))
+    part = replication_service.running(
+        store,
+        runner,
+        failovers,
+        tests,
+        sender,
+        receiver,
+        inventory,
+        keeper,
+        last_states,
+        sessions,
+        _verifier(base),
+        spent,
+    )
+    _watch_replicas(base, get(Conditions))
+    add(Deletion, Deletion(manager, storages, receiver, inventory, last_states))
+    base.keepers.extend([last_states, JoblessReplicas(store, replicas)])
+    base.claimants[1:1] = [ReplicaClaims(state / "replicas"), LastStateClaims(state / "last-states")]
+    base.participants[:] = [
+        marks, Requirements(store, storages), PrimaryGuard(manager, keeper, recoveries), failures,
+        get(FailedPrimaries), sessions, borrowers, get(Descent),
+    ]  # fmt: skip
+    get(Recovery).add(keeper.finisher, failovers.finisher, rollback.finisher, tests.finisher)
+    return part
+
+
+def _verifier(base: Base) -> Verifier:
+    get, checks = base.services.get, base.services.checks
+    checks.add("verifications", partial(verified.find_problems, base.store))
+    on_change = partial(checks.run_soon, "verifications")
+    verifier = Verifier(get(GuestManager), get(Sender), get(Sessions), get(Runner), on_change)
+    return base.services.add(Verifier, verifier)
+
+
+def _watch_replicas(base: Base, conditions: Conditions) -> None:
+    store, get, checks = base.store, base.services.get, base.services.checks
+    reader, is_due, announcement = get(FreshnessReader), get(Runner).is_due, get(Failovers).announcement
+    outdated, alone = OutdatedReplicas(store, reader), GuestsAlone(store, reader)
+    checks.add("replication", lambda: find_problems(store, reader, is_due, announcement.left_out))
+    checks.add("kept-copies", partial(copy_problems.find_problems, store, base.storages, get(LastStates)))
+    checks.add("sync-replication", alone.problems)
+    conditions.add("replica-outdated", outdated.find, outdated.event)
+    conditions.add("replica-not-in-sync", alone.find, alone.event)
+
+
+def ha(base: Base) -> Part:
+    """Create HA's agent and its checks."""
+    services, store = base.services, base.store
+    services.add(Measurements, Measurements(base.paths.state))
+    prospects, get = services.get(Prospects), services.get
+    gaps = GapWatch(store, prospects, base.warn)
+    services.observers.append(gaps)
+    services.checks.add("ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)))
+    services.checks.add("ha-replica-age", partial(replica_age.find_problems, store))
+    services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
+    services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
+    ha_notices.register(get(Conditions), store)
+    history = services.get(FailureHistory)
+
+    def log_event(text: str, severity: Severity) -> None:
+        base.cluster_log.note(ROOT, text, severity)
+        history.note_ha(text)
+
+    guests = NodeGuests(
+        get(GuestManager),
+        get(Migrations),
+        get(HostGuests),
+        get(NodeShutdown),
+        get(Failovers),
+        get(DiskFailures),
+    )
+    agent = GuestAgent(
+        store,
+        services.add(NodeGuests, guests),
+        base.tasks,
+        base.paths.run / LRM_SOCKET,
+        get(Followers),
+        cluster_log=log_event,
+    )
+    base.participants.insert(0, services.add(GuestAgent, agent))
+    return ha_service.running(agent, gaps)
