@@ -10,6 +10,7 @@ from typing import Any
 
 import guests_world
 from built import add_participant, substitute
+from driven_clock import settle
 
 from kvorum.core.errors import Unreachable
 from kvorum.guests.gate import Operation, Participant
@@ -119,8 +120,8 @@ async def two_daemons(tmp_path: Path) -> AsyncIterator[Daemons]:
     for node, vmid, extra in (("n1", 100, ""), ("n2", 101, ""), ("n2", 102, "template: 1\n")):
         await world.shared.write(f"nodes/{node}/qemu-server/{vmid}.conf", SMALL + extra)
     for node in world.nodes.values():
-        node.publisher = asyncio.create_task(node.manager.publish_forever())
-    await asyncio.sleep(0)
+        node.publisher = asyncio.create_task(node.manager.publisher.run())
+    await settle()
     yield Daemons(world)
     for node in world.nodes.values():
         node.publisher.cancel()

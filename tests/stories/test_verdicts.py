@@ -21,8 +21,7 @@ HOME, THIRD = (name for name in NAMES if name != LISTER)
 
 
 @pytest.fixture(autouse=True)
-def short_ticks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backup_lister, "TICK_S", 0.1)
+def only_events(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_lister, "FOLDER_EVERY_S", 3600.0)  # only events lead to a listing
 
 

@@ -10,8 +10,9 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import JOB_TYPE, scripts, watch
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.vzdump.reporter import BackupReporter
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import reconciler
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.sections import Section
 from kvorum.interface import Services, TaskLog, Work
 from kvorum.store import Store
@@ -43,9 +44,8 @@ async def running(
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(state_file), start)
-    async with cancelled_on_exit(
-        keep_running("backup jobs", scheduler.run),
-        keep_running("hook scripts", lambda: scripts.keep_publishing(store, on_new_error)),
+    async with reconciler.running(
+        Reconciler("backup jobs", scheduler.run), scripts.publisher(store, on_new_error)
     ):
         yield
 

@@ -19,6 +19,7 @@ from kvorum.container.volumes import ContainerVolumes, Mounted
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.core.waiting import until_first
 from kvorum.guests.container_config import ROOT, ContainerConfig
 from kvorum.guests.running import LogLine, Running
@@ -89,6 +90,7 @@ class RunningContainer(Running):
         self._is_stopped = asyncio.Event()
         self._has_ended = asyncio.Event()
         self._changing = asyncio.Lock()
+        self.on_change = lambda: None
         self.end_reason = ""
         self.pid = 0
         """The pid of the first process on the node; 0 while there is none."""
@@ -165,6 +167,7 @@ class RunningContainer(Running):
                 pid = await self._unit.start(config)
             self._monitor = self._unit.monitor()
             self.pid, self.running_since = pid, time.time()
+            self.on_change()
             for key, card in config.cards.items() if pid else ():
                 await self.cards.lease(key, card)
             files.write(files.init_pid, f"{pid}\n")
@@ -248,19 +251,18 @@ class RunningContainer(Running):
     async def shut_down(self, timeout_s: float) -> bool:
         """Send the first process its signal to shut down. Returns whether the container has ended in time."""
 
-        async def ask() -> None:
-            while True:
-                with contextlib.suppress(KvorumError):  # it has just ended, or is rebooting
-                    await self.resume()
-                    await run("lxc-stop", "--name", str(self.vmid), "--nowait", "--nokill")
-                if not compiler.boots_a_system(self._config):
-                    await self._has_ended.wait()  # an application may take a second signal as "end at once"
-                await asyncio.sleep(REPEAT_SHUTDOWN_S)
+        async def ask() -> float | None:
+            with contextlib.suppress(KvorumError):  # it has just ended, or is rebooting
+                await self.resume()
+                await run("lxc-stop", "--name", str(self.vmid), "--nowait", "--nokill")
+            # An application may take a second signal as "end at once".
+            return REPEAT_SHUTDOWN_S if compiler.boots_a_system(self._config) else None
 
         self._is_shutting_down = True
         waiting = asyncio.create_task(self._has_ended.wait())
         try:
-            await until_first(asyncio.create_task(ask()), waiting, timeout_s=timeout_s)
+            async with running(Reconciler(f"shutdown of {self._config.label}", ask)):
+                await until_first(waiting, timeout_s=timeout_s)
         finally:
             self._is_shutting_down = False
         return self._has_ended.is_set()
@@ -337,6 +339,7 @@ class RunningContainer(Running):
 
     async def _end_processes(self) -> None:
         self.pid, self._is_paused = 0, False
+        self.on_change()
         await self._unit.kill(KILL_S)
         await self._unit.remove()
         await self.detach()

@@ -84,3 +84,8 @@ def now() -> float:
 async def sleep(seconds: float) -> None:
     """Wait for some seconds of the clock."""
     await current().alarm(now() + seconds)
+
+
+async def pass_turn() -> None:
+    """Let other tasks run in the middle of a long computation. This needs no timer."""
+    await asyncio.sleep(0)

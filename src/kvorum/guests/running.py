@@ -16,6 +16,9 @@ LogLine = Callable[[str], None]
 class Running(Protocol):
     """A guest that has processes or open volumes on this node."""
 
+    on_change: Callable[[], None]
+    """Is called when the guest's state may have changed by itself. ``GuestManager.adopt`` sets it."""
+
     @property
     def vmid(self) -> int: ...
 
@@ -88,8 +91,5 @@ class Runner(Protocol[C, R]):
     def in_use(self) -> Collection[int]:
         """Returns the guests whose volumes this node has mounted. Running ones may be left out."""
 
-    def measure(self, guests: Sequence[R]) -> None:
-        """Measure the usage of all running guests of this type. This is called about once a second."""
-
     def record(self, guest: R, stopped: GuestRecord) -> GuestRecord:
-        """Returns a running guest's status. ``stopped`` is what its configuration alone tells."""
+        """Measures and returns a guest's status. ``stopped`` is what its configuration alone tells."""

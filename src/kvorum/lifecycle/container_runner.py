@@ -6,7 +6,7 @@ import contextlib
 import logging
 import os
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
@@ -27,7 +27,7 @@ from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import wrong_type
 from kvorum.guests.running import LogLine, Runner
 from kvorum.guests.status.crashes import Crash
-from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.status.statistics import FRESH_S, GuestRecord
 from kvorum.lifecycle import disk_faults, next_start
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.start_turns import turn
@@ -184,12 +184,9 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
     def in_use(self) -> Collection[int]:
         return self._volumes.attachments().keys()
 
-    def measure(self, guests: Sequence[RunningContainer]) -> None:
-        for guest in guests:
-            if guest.pid:
-                guest.meter.measure()
-
     def record(self, guest: RunningContainer, stopped: GuestRecord) -> GuestRecord:
+        if guest.pid and time.monotonic() - guest.meter.at >= FRESH_S:
+            guest.meter.measure()
         figures, cpus = guest.meter.figures, min(stopped.cpus or self._node_cpus, self._node_cpus)
         disk, maxdisk = figures.disk or (0, stopped.maxdisk)
         return msgspec.structs.replace(

@@ -22,11 +22,13 @@ from msgspec.structs import replace
 
 from kvorum.container.volumes import devices
 from kvorum.container.volumes.service import ContainerVolumes
-from kvorum.core.background import cancelled_on_exit, keep_running, start_task
+from kvorum.core import clock
+from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, QmpError
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.core.reconciler import TICK_S, Reconciler, Signal, running, until
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.running import LogLine
@@ -39,7 +41,7 @@ from kvorum.storage.model import StorageStatus
 
 log = logging.getLogger(__name__)
 CHECK = "failed-disks"
-TICK_S, PROBE_EVERY_S, ANSWER_S = 1.0, 10.0, 5.0
+LOOK_S, ANSWER_S = 1.0, 5.0
 FORGET_S = 600.0
 """A disk counts as failed for so long after an error from which the guest has gone on."""
 LOSS_LISTED_S = 86400.0
@@ -99,6 +101,8 @@ class DiskFailures(Participant):
         self._probes: dict[int, asyncio.Task[None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._held_until: dict[int, float] = {}
+        self._probed_tick = 0.0
+        self._has_probed = Signal()
 
     def of(self, vmid: int) -> DiskFailure | None:
         """Returns a guest's failure. That of a guest which could not go on stays until its next start."""
@@ -121,7 +125,7 @@ class DiskFailures(Participant):
                 return failure.error.reason
             if probe.done() or not (self._run(vmid) and self._volumes(vmid)):
                 return ""
-            await asyncio.wait([probe], timeout=TICK_S)
+            await asyncio.wait([probe], timeout=LOOK_S)
 
     def may_start(self, vmid: int) -> bool:
         """Returns whether an operation is running that may start a guest. A reader may hang on the disk."""
@@ -149,9 +153,7 @@ class DiskFailures(Participant):
         with contextlib.suppress(GuestError, TimeoutError):  # both come only after SIGKILL
             await guest.stop("its disk has failed")
             async with asyncio.timeout(CLEAN_UP_S):
-                async for _ in manager.changes():
-                    if manager.running(vmid) is not guest:
-                        break
+                await until(lambda: manager.running(vmid) is not guest, on=[manager.changes])
         if self._has_remains(vmid):
             self._leave_stuck(guest.config, log_line)
 
@@ -195,27 +197,33 @@ class DiskFailures(Participant):
             guest, failure = self._manager.vm(vmid), self._current(vmid)
             if guest is not None and failure is not None and failure.is_paused and guest.status == "io-error":
                 guest.io_error = failure.error  # QEMU's status does not tell the disk from its replica
+        manager, signals = self._manager, (self._containers.released, self._has_probed)
+        watch = Reconciler(
+            "failed disks", self._watch,
+            on=[manager.changes, manager.publisher.states.watch, *(each.watch for each in signals)],
+            every_s=TICK_S, while_=lambda: manager.all_running() or self._losses, pause_s=0.1,
+        )  # fmt: skip
         try:
-            async with cancelled_on_exit(keep_running("failed disks", self._watch)):
+            async with running(watch):
                 yield
         finally:
             for task in self._tasks:
                 task.cancel()
 
-    async def _watch(self) -> None:
-        """ext4 has no event for its errors."""
-        manager, probed_at = self._manager, time.monotonic()
-        while True:
-            running = [guest.vmid for guest in manager.all_running() if not guest.is_incoming]
-            if time.monotonic() - probed_at >= PROBE_EVERY_S:
-                probed_at = time.monotonic()
-                self._probes = {vmid: task for vmid, task in self._probes.items() if not task.done()}
-                for vmid in filter(self._is_replicated, running):
-                    self._probe(vmid)
-            for vmid in {*running, *self._failures}:
-                await self._look(vmid)
-            self._follow_ends()
-            await asyncio.sleep(TICK_S)
+    async def _watch(self) -> float | None:
+        manager = self._manager
+        vmids = [guest.vmid for guest in manager.all_running() if not guest.is_incoming]
+        if (tick := (clock.now() + 0.001) // TICK_S) != self._probed_tick:
+            self._probed_tick = tick
+            self._probes = {vmid: task for vmid, task in self._probes.items() if not task.done()}
+            for vmid in filter(self._is_replicated, vmids):
+                self._probe(vmid)
+        for vmid in {*vmids, *self._failures}:
+            await self._look(vmid)
+        self._follow_ends()
+        # A container's ext4 has no event for its errors. A VM's first error has one.
+        is_unsure = any((vm := manager.vm(vmid)) is None or vm.io_error for vmid in vmids)
+        return LOOK_S if is_unsure or self._failures else None
 
     def _follow_ends(self) -> None:
         manager, now, new = self._manager, time.time(), self._containers.losses
@@ -248,7 +256,7 @@ class DiskFailures(Participant):
         if guest is not None and guest.io_error is not None and guest.status != "running":
             if (known := self._current(vmid)) is None or not known.is_paused:
                 with contextlib.suppress(QmpError):  # QEMU may report an error after the guest has gone on
-                    await guest.refresh(TICK_S)
+                    await guest.refresh(LOOK_S)
             error: IoError | None = guest.io_error
             if error and error.blames_storage and guest.status == "io-error" and not guest.waits_for_replica:
                 return DiskFailure(error=error, run=run, is_paused=True)
@@ -299,18 +307,21 @@ class DiskFailures(Participant):
                 continue
             error = partial(IoError, key=key, volume=str(volume))
             silence = error(cause=f"no answer for {disk_probe.HANG_S:g} s", at=time.time())
-            hang = {vmid: DiskFailure(error=silence, run=run, hangs=True)}
-            timer = asyncio.get_running_loop().call_later(disk_probe.HANG_S, self._probed.update, hang)
+            hang = DiskFailure(error=silence, run=run, hangs=True)
+            timer = asyncio.get_running_loop().call_later(disk_probe.HANG_S, self._note_probe, vmid, hang)
             try:
                 text = await in_own_thread(partial(disk_probe.read_error, opened.path))
             finally:
                 timer.cancel()
             if text:
-                self._probed[vmid] = DiskFailure(
-                    error=error(cause=f"read failed: {text}", at=time.time(), is_read=True), run=run
-                )
+                failed = error(cause=f"read failed: {text}", at=time.time(), is_read=True)
+                self._note_probe(vmid, DiskFailure(error=failed, run=run))
                 return
         self._probed.pop(vmid, None)
+
+    def _note_probe(self, vmid: int, failure: DiskFailure) -> None:
+        self._probed[vmid] = failure
+        self._has_probed.notify()
 
     # Helpers
 

@@ -83,7 +83,7 @@ class GuestManager:
         self._strays = StrayQemus(store)
         self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
         self._agents: dict[int, AgentChannel] = {}
-        self._publisher = Publisher(store, self._records, report_crash)
+        self.publisher = Publisher(store, self._records, self._running, report_crash, self._tidy)
         self._runners = runners
         self._report_crash = report_crash
 
@@ -288,6 +288,7 @@ class GuestManager:
         """Register a running guest with the manager, and watch for its end."""
         assert guest.vmid not in self._running, f"guest {guest.vmid} adopted twice"
         self._running[guest.vmid] = guest
+        guest.on_change = self.publisher.guest_events.notify
         self.stuck.discard(guest.vmid)
         self.crashes.end(guest.vmid)
         self._watchers[guest.vmid] = asyncio.create_task(self._watch(guest), name=f"watch {guest.vmid}")
@@ -305,13 +306,11 @@ class GuestManager:
         self._watchers.clear()
         await self.crashes.save()
 
-    async def publish_forever(self) -> None:
-        """Publish the guests' status records periodically, and whenever ``notify_change`` is called."""
-        while True:
-            for type, runner in self._runners().items():
-                runner.measure(self.all_running(type))
-            self.crashes.prune(time.time())
-            await self._publisher.publish()
+    def _tidy(self) -> None:
+        for guest in (guests := self.all_qemus()):
+            self.starter.files.shorten_output(guest.vmid)
+            guest.memory.share_with(len(guests))
+        self.crashes.prune(time.time())
 
     def _is_migrating_away(self, vmid: int) -> bool:
         """Returns whether a guest is migrating to another node. If so, its QEMU here will end soon."""
@@ -326,11 +325,11 @@ class GuestManager:
 
     def notify_change(self) -> None:
         """Publish the guests' status records right away, because a guest's state has changed."""
-        self._publisher.notify_change()
+        self.publisher.changes.notify()
 
     def changes(self) -> AsyncIterator[None]:
         """Yields at once, and whenever a guest here has started, ended, paused, resumed or had a hotplug."""
-        return self._publisher.changes()
+        return self.publisher.changes.watch()
 
     async def _watch(self, guest: Running) -> WritesLost | None:
         """Wait until a guest ends, and clean up. A crash and lost writes go to the cluster's log."""

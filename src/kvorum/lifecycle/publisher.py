@@ -2,68 +2,78 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable, Collection
 
-from kvorum.core.errors import KvorumError
+from kvorum.core import clock
+from kvorum.core.guest_types import GuestType
+from kvorum.core.reconciler import TICK_S, Reconciler, Signal, running
 from kvorum.guests.status.records import Records
-from kvorum.guests.status.statistics import INTERVAL_S, KEY, TTL_S, encode_records
+from kvorum.guests.status.statistics import KEY, encode_records
 from kvorum.lifecycle import stray_qemus
 from kvorum.lifecycle.stray_qemus import StrayReporter
-from kvorum.store import Store
+from kvorum.store import Store, viewers
 from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
+SETTLE_S = 0.1
+"""Merges a flood of events, and keeps the work out of a guest's short pause, as in a migration."""
+BOOT_S = 30
+"""The figures of a guest change quickly for this long after its start."""
+TTL_S, VIEWED_TTL_S = 30.0, 15.0
+"""How long the guests of a lost node are still shown as they were."""
+
 
 class Publisher:
-    """Publishes the guests' status records every ``INTERVAL_S``, and whenever a guest has started or ended.
+    """Publishes the records after each change, and while guests run also at each tick, or faster for a page.
 
-    If a guest runs on this node although the node has no configuration for it, the publisher calls
-    ``report_crash`` with a message.
+    ``vmids`` are the running guests. ``report_crash`` gets a message if one of them has no configuration on
+    this node. ``tidy`` is called before each publication.
     """
 
-    def __init__(self, store: Store, records: Records, report_crash: Callable[[str], None]) -> None:
-        self._store = store
-        self._records = records
-        self._report_crash = report_crash
+    def __init__(
+        self, store: Store, records: Records, vmids: Collection[int], report_crash: Callable[[str], None],
+        tidy: Callable[[], None],
+    ) -> None:  # fmt: skip
+        self._store, self._records, self._vmids = store, records, vmids
+        self._report_crash, self._tidy = report_crash, tidy
         self._strays = StrayReporter()
-        self._changed = asyncio.Event()
-        self._next_change = asyncio.Event()
-        """Wakes the readers of ``changes``. It is never cleared, but replaced."""
+        self.changes = Signal()
+        """See ``GuestManager.changes``."""
+        self.guest_events = Signal()
+        """See ``Running.on_change``."""
+        self.states = Signal()
+        """Follows a guest's event, and a change of its configuration or of the membership."""
 
-    def notify_change(self) -> None:
-        """Make ``publish`` stop waiting, so that the guests' status is published again at once.
+    async def run(self) -> None:
+        """Publish until cancelled."""
+        store = self._store
+        files = store.on_files(*(type.config_folder(store.node) for type in GuestType), "identities/")
+        events = [self.guest_events.watch, files, store.watch_membership]
+        changes = [self.changes.watch, self.states.watch, store.on_published(viewers.KEY)]
+        async with running(Reconciler("guests' events", self._settle, on=events)):
+            await Reconciler(
+                "guests' status", self._publish, on=changes, every_s=TICK_S, while_=lambda: self._vmids
+            ).run()
 
-        Also wakes the readers of ``changes``.
-        """
-        self._changed.set()
-        self._next_change.set()
-        self._next_change = asyncio.Event()
+    async def _settle(self) -> None:
+        await clock.sleep(SETTLE_S)
+        self.states.notify()
 
-    async def changes(self) -> AsyncIterator[None]:
-        """Yields at once, and then after each ``notify_change``. Changes in quick succession count as one."""
-        while True:
-            change = self._next_change
-            yield
-            await change.wait()
-
-    async def publish(self) -> None:
-        """Publish the guests' status once, then wait for the next interval or for ``notify_change``."""
-        due = asyncio.get_running_loop().time() + INTERVAL_S
-        self._changed.clear()
-        strays = self._records.strays()
+    async def _publish(self) -> float | None:
+        self._tidy()
+        store, strays, own = self._store, self._records.strays(), self._records.all()
         for text in self._strays.of(strays):
             log.error("%s", text)
             self._report_crash(text)
-        with contextlib.suppress(KvorumError):
-            # Publish the strays first. If a guest's configuration has just been moved away, the guest then
-            # enters the list of strays before it leaves the other list, so it is never missing from both.
-            compressed = not node_versions(self._store).too_old("0.2")
-            for key, records in ((stray_qemus.KEY, strays), (KEY, self._records.all())):
-                await self._store.publish(key, encode_records(records, compressed=compressed), TTL_S)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout_at(due):
-                await self._changed.wait()
+        is_viewed = bool(self._vmids) and viewers.exist(store)
+        # Publish the strays first. If a guest's configuration has just been moved away, the guest then
+        # enters the list of strays before it leaves the other list, so it is never missing from both.
+        compressed = not node_versions(store).too_old("0.2")
+        for key, records in ((stray_qemus.KEY, strays), (KEY, own)):
+            data = encode_records(records, compressed=compressed)
+            store.keep_published(key, data, VIEWED_TTL_S if is_viewed else TTL_S)
+        # No event tells that a migration has left a stray behind, or that a stray was unmounted.
+        is_steady = not strays and sum(record.uptime >= BOOT_S for record in own) == len(self._vmids)
+        return None if is_steady and not is_viewed else viewers.LIVELY_S

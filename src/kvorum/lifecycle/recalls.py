@@ -8,24 +8,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections import defaultdict
 from collections.abc import Collection
 from pathlib import Path
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import config_file
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.status.statistics import KEY, read_records
 from kvorum.storage import Storages
+from kvorum.storage.config import FILE
 from kvorum.storage.images import delegations
 from kvorum.storage.names import owner
 from kvorum.store import Store
 
-LOOK_EVERY_S = 2.0
-"""How often the node looks for started and changed guests. There is no event for published values."""
+PAUSE_S = 2.0
+"""Merges the events, because each node's new figures are one."""
 REPEAT_S = 30.0
 """How often the node recalls for an unchanged guest. Any program on the guest's node may get a delegation."""
 
@@ -48,18 +50,18 @@ class Recalls:
         self._storages = storages
         self._recalled_at: dict[tuple[int, int, int], float] = {}
         """The time of the last recall, by the guest's id, its QEMU's pid and its configuration's version."""
-
-    async def run(self) -> None:
-        """Recall delegations until the task is cancelled."""
-        while True:
-            await asyncio.sleep(LOOK_EVERY_S)
-            with contextlib.suppress(KvorumError):  # storage.cfg is invalid, or the store is down
-                await self.recall_due()
+        self.reconciler = Reconciler(
+            "recall of NFS delegations", self.recall_due,
+            on=[store.on_published(KEY), store.on_files("nodes/", FILE), store.watch_membership],
+            every_s=TICK_S, while_=lambda: self._recalled_at,
+        )  # fmt: skip
 
     async def recall_due(self) -> None:
         """Recall for each guest that was started or changed, or whose last recall is ``REPEAT_S`` ago."""
         entries = [entry for entry in self._storages.config().entries if entry.shared]
+        self.reconciler.pause_s = PAUSE_S if entries else 0.0
         if not entries or not await asyncio.to_thread(delegations.are_possible):
+            self._recalled_at = {}
             return
         online = self._store.membership.online
         duties = {
@@ -78,7 +80,7 @@ class Recalls:
 
     def _due(self, nodes: Collection[str]) -> list[tuple[str, GuestConfig]]:
         """Returns the running guests of ``nodes`` that need a recall, and notes that they get one now."""
-        now, recalled_at, due = time.monotonic(), {}, []
+        now, recalled_at, due = clock.now(), {}, []
         for node in nodes:
             for record in read_records(self._store, node).get(node, ()):
                 file = config_file(self._store, node, record.vmid) if record.pid else None

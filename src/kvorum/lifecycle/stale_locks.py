@@ -24,6 +24,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskLocked, GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.registry import Registry, fenced_folder
@@ -37,8 +38,6 @@ from kvorum.store import Delete, Store
 from kvorum.vm.machine.starter import QemuStarter
 
 log = logging.getLogger(__name__)
-
-RETRY_S = 10.0
 
 
 def was_fenced(store: Store, vmid: int) -> bool:
@@ -137,22 +136,14 @@ class StaleLocks:
                     f"{config.type.noun}"
                 )
 
-    async def run(self) -> None:
-        """Pass the locks of each guest that HA brings to this node, and remove the records of fencing."""
-        changed = asyncio.Event()
-
-        async def watch() -> None:
-            async for _ in self._store.watch(fenced_folder(self._store.node)):
-                changed.set()
-
-        async with asyncio.TaskGroup() as group:
-            group.create_task(watch())
-            while True:
-                changed.clear()
-                await self.settle()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(RETRY_S):
-                        await changed.wait()
+    def reconciler(self) -> Reconciler:
+        """Returns the reconciler that passes the locks of each guest that HA brings to this node."""
+        store = self._store
+        return Reconciler(
+            "locks of fenced nodes", self.settle,
+            on=[store.on_files(fenced_folder(store.node)), store.watch_membership],
+            every_s=TICK_S, while_=lambda: any(self._recorded_guests()),
+        )  # fmt: skip
 
     async def settle(self) -> None:
         """Use up this node's records of fencing. A record stays while its guest's storage does not answer."""

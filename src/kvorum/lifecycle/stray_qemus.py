@@ -7,13 +7,16 @@ stray is a running or mounted guest whose configuration file was deleted or move
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
-import time
 from collections.abc import Iterable, Mapping
 
+from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.reconciler import until
 from kvorum.guests.registry import MOUNTED
+from kvorum.guests.status import statistics
 from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.store import Store
 
@@ -26,7 +29,6 @@ but must not change or remove any.
 STRAY_AFTER_S = 3.0
 PROPAGATION_S = 5.0
 """How long it may take until the other nodes learn that a guest has stopped."""
-_POLL_S = 0.1
 
 
 def read_strays(store: Store) -> Mapping[str, list[GuestRecord]]:
@@ -53,7 +55,7 @@ class StrayReporter:
         Each guest is reported only once. ``strays`` must list all guests that currently run without a
         configuration.
         """
-        now, messages = time.monotonic(), {record.vmid: record.problem for record in strays}
+        now, messages = clock.now(), {record.vmid: record.problem for record in strays}
         self._since = {vmid: self._since.get(vmid, now) for vmid in messages}
         due = [vmid for vmid, since in self._since.items() if now - since >= STRAY_AFTER_S]
         self._since.update(dict.fromkeys(due, math.inf))
@@ -101,9 +103,11 @@ class StrayQemus:
         Each node publishes which guests it runs. A guest that has just stopped may still be listed as
         running. So this method waits up to ``PROPAGATION_S`` for an update before it raises the error.
         """
-        for _ in range(round(PROPAGATION_S / _POLL_S)):
-            if not self.node_of(vmid, besides):
-                return
-            await asyncio.sleep(_POLL_S)  # there is no event for published values
+        store = self._store
+        changes = [store.on_published(KEY), store.on_published(statistics.KEY), store.watch_membership]
+        if self.node_of(vmid, besides):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PROPAGATION_S):
+                    await until(lambda: not self.node_of(vmid, besides), on=changes)
         if refusal := self.refusal(vmid, besides):
             raise GuestError(refusal)

@@ -7,8 +7,8 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.core.guest_types import GuestType
+from kvorum.core import reconciler
+from kvorum.core.background import cancelled_on_exit
 from kvorum.guests.disk_ids import follow_hand_edits
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
@@ -50,23 +50,18 @@ async def attached(
 async def running(manager: GuestManager, host: HostGuests) -> AsyncIterator[None]:
     """Publish the guests' status while the context is open. The daemon must be ``attached``."""
     store, storages = manager.store, manager.storages
-    host_devices, configs = manager.starter.host_devices, f"{GuestType.VM.config_folder(store.node)}/"
-    tasks = [
-        keep_running("locks of fenced nodes", manager.stale_locks.run),
-        keep_running("recall of NFS delegations", Recalls(store, storages).run),
-        keep_running("the node's offer", lambda: offers.publish_forever(store, manager.starter, storages)),
-        keep_running("disk ids", lambda: follow_hand_edits(store)),
-        keep_running("ballooning", Ballooning(manager).run),
-        keep_running("changes of CPU models", lambda: offers.watch_cpu_models(store, manager.starter)),
-        keep_running("return of PCI devices", host_devices.release_forever),
-        keep_running("changes of mappings", host_devices.watch_mappings),
-        keep_running("changes of guests' devices", lambda: host_devices.watch_configs(configs)),
-        keep_running("USB devices", UsbWatch(manager).run),
-        keep_running("record of crashes", manager.crashes.keep_saving),
-        keep_running("guests' statistics", manager.publish_forever),
+    reconcilers = [
+        manager.stale_locks.reconciler(),
+        Recalls(store, storages).reconciler,
+        offers.publisher(store, manager.starter, storages),
+        reconciler.Reconciler("disk ids", lambda: follow_hand_edits(store)),
+        Ballooning(manager).reconciler,
+        manager.starter.host_devices.reconciler(),
+        manager.crashes.reconciler,
     ]
+    tasks = map(asyncio.create_task, (UsbWatch(manager).run(), manager.publisher.run()))
     try:
-        async with cancelled_on_exit(*tasks):
+        async with reconciler.running(*reconcilers), cancelled_on_exit(*tasks):
             host.resume()
             yield
     finally:

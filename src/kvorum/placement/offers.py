@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 import zlib
 from collections.abc import Mapping
-from pathlib import Path
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.fit import Offer
 from kvorum.guests.vm_config import cpu_models
 from kvorum.storage import Storages
@@ -23,8 +22,6 @@ from kvorum.vm.machine.machine_versions import common_types
 from kvorum.vm.machine.starter import QemuStarter
 
 KEY = "offer"
-INTERVAL_S = 10.0
-REPEAT_S = 30.0
 TTL_S = 90.0
 LIST_DEADLINE_S = 5.0
 _CONTENT = ("iso", "snippets")
@@ -74,29 +71,17 @@ def common_machine_types(store: Store, starter: QemuStarter) -> list[str]:
     return common_types({*facts.machine_types, *facts.machines.values()}, (o.newest_machine for o in others))
 
 
-async def publish_forever(store: Store, starter: QemuStarter, storages: Storages) -> None:
-    """Publish this node's offer whenever it has changed, and before it expires."""
-    published, repeat_at = b"", 0.0
+def publisher(store: Store, starter: QemuStarter, storages: Storages) -> Reconciler:
+    """Returns the reconciler of this node's offer. No event tells about a new bridge or a copied file."""
     devices = starter.host_devices
-    while True:
-        devices.changed.clear()
-        with contextlib.suppress(KvorumError):
-            files = await local_files(store.node, storages)
-            data = encode(
-                msgspec.structs.replace(own(starter), files=files, mappings=await devices.offered())
-            )
-            if data != published or time.monotonic() >= repeat_at:
-                await store.publish(KEY, data, TTL_S)
-                published, repeat_at = data, time.monotonic() + REPEAT_S
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(INTERVAL_S):  # no event tells about a new bridge or a copied file
-                await devices.changed.wait()
 
+    async def publish() -> None:
+        files = await local_files(store.node, storages)
+        offer = msgspec.structs.replace(own(starter), files=files, mappings=await devices.offered())
+        store.keep_published(KEY, encode(offer), TTL_S)
 
-async def watch_cpu_models(store: Store, starter: QemuStarter) -> None:
-    """Wake ``publish_forever`` after each change of the custom CPU models, until the task is cancelled."""
-    async for _ in store.watch(f"{Path(cpu_models.FILE).parent}/"):
-        starter.host_devices.changed.set()
+    changes = [devices.changed.watch, store.on_files("mapping/", cpu_models.FILE)]
+    return Reconciler("the node's offer", publish, on=changes, every_s=TICK_S)
 
 
 async def local_files(node: str, storages: Storages) -> dict[str, frozenset[str]]:

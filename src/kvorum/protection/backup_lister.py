@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 
 import msgspec
 
 from kvorum.backup.jobs import overdue
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import clock
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import KEYS, BackupList, Entry
 from kvorum.storage import StorageEntry, Storages, statistics
@@ -26,12 +27,8 @@ from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.host.probe import Probe
 from kvorum.store import File, Store
 
-log = logging.getLogger(__name__)
-
 CHANGES_KEY = "backup-changes"
 """The key under which a node publishes when it last changed the backups of each storage."""
-TICK_S = 2.0
-"""How often the other nodes' published values are looked at. These have no events."""
 FOLDER_EVERY_S, SERVER_EVERY_S = 60.0, 600.0
 """The pause between two periodic listings: of a folder, and of a repository or a backup server."""
 RETRY_S = 15.0
@@ -65,46 +62,42 @@ class BackupLister:
 
     def __init__(self, store: Store, storages: Storages, on_change: Callable[[], None]) -> None:
         self._store, self._storages, self._on_change = store, storages, on_change
-        self._wake = storages.volumes.backups_changed
         self._watches: dict[str, _Watch] = {}
         self._made = Memo(_backups_made)
         self._values = Memo(backup_lists.encode)
-        self._sent: dict[str, tuple[bytes, float]] = {}
+        self._sent: dict[str, bytes] = {}
+        changes = [
+            storages.volumes.backups_changed.watch,
+            store.on_files(overdue.FILE, "storage.cfg"),
+            store.watch_membership,
+            *map(store.on_published, (statistics.KEY, KEYS[0], CHANGES_KEY)),
+        ]
+        self._reconciler = Reconciler("lists of backups", self._step, on=changes)
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """List and publish while the context is open."""
-        async with cancelled_on_exit(keep_running("lists of backups", self._run)):
-            yield
+        try:
+            async with running(self._reconciler):
+                yield
+        finally:
+            async with cancelled_on_exit(*(watch.task for watch in self._watches.values() if watch.task)):
+                self._watches = {}
 
-    async def _run(self) -> None:
-        self._watches = {}
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._follow_files())
-            while True:
-                self._wake.clear()
-                try:
-                    self._forget_removed_storages()
-                    self._start_listings(group)
-                    await self._publish()
-                except KvorumError as error:
-                    log.debug("can't publish the lists of backups: %s", error)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(TICK_S):
-                        await self._wake.wait()
-
-    async def _follow_files(self) -> None:
-        async for change in self._store.watch():
-            if change.path in (overdue.FILE, "storage.cfg"):
-                self._wake.set()
+    async def _step(self) -> float | None:
+        self._forget_removed_storages()
+        self._start_listings()
+        self._publish()
+        idle = (watch for watch in self._watches.values() if watch.task is None)
+        return min((watch.due_at - clock.now() for watch in idle), default=None)
 
     def _forget_removed_storages(self) -> None:
         changes = self._storages.volumes.backup_changes
         for id in changes.keys() - {entry.id for entry in self._storages.config().entries}:
             del changes[id]
 
-    def _start_listings(self, group: asyncio.TaskGroup) -> None:
-        wanted, now = self._own_storages(), time.monotonic()
+    def _start_listings(self) -> None:
+        wanted, now = self._own_storages(), clock.now()
         for id in [id for id, watch in self._watches.items() if wanted.get(id) != watch.entry]:
             if (task := self._watches.pop(id).task) is not None:
                 task.cancel()
@@ -112,10 +105,12 @@ class BackupLister:
             if id not in self._watches:
                 with contextlib.suppress(KvorumError):  # the list of problems has invalid settings
                     self._watches[id] = _Watch(self._storages, entry)
-            if (watch := self._watches.get(id)) is None or watch.task is not None or now < watch.rests_until:
+            if (watch := self._watches.get(id)) is None or watch.task is not None:
                 continue
-            if (changes := self._changes(entry)) != watch.changes or now >= watch.due_at:
-                watch.changes, watch.task = changes, group.create_task(self._list(watch))
+            if (changes := self._changes(entry)) != watch.changes:
+                watch.due_at = watch.rests_until
+            if now >= watch.due_at:
+                watch.changes, watch.task = changes, asyncio.create_task(self._list(watch))
 
     def _own_storages(self) -> dict[str, StorageEntry]:
         """Returns the storages that answer here, and that no other node lists."""
@@ -145,32 +140,28 @@ class BackupLister:
         return own, {node: at for node, at in by_node.items() if at}
 
     async def _list(self, watch: _Watch) -> None:
-        began, started = time.time(), time.monotonic()
+        began, started = time.time(), clock.now()
         is_late = watch.probe.is_running
         result = await watch.probe.ask(DEADLINE_S)
-        ended = time.monotonic()
+        ended = clock.now()
         if result.error or not is_late:  # a listing that hung is of an unknown time
             watch.result = BackupList(watch.entry.id, began, None if result.error else result.value)
         watch.rests_until = ended + min(REST * (ended - started), _MAX_REST_S)
         every_s = FOLDER_EVERY_S if watch.is_folder else SERVER_EVERY_S
         watch.due_at = watch.rests_until + (RETRY_S if result.error or is_late else every_s)
         watch.task = None
-        self._wake.set()
+        self._reconciler.wake()
 
-    async def _publish(self) -> None:
+    def _publish(self) -> None:
         results = tuple(watch.result for watch in self._watches.values() if watch.result is not None)
         values = dict(zip(KEYS, self._values.of(results), strict=False))
         if changes := self._storages.volumes.backup_changes:
             values[CHANGES_KEY] = msgspec.msgpack.encode(changes)
-        now, has_changed = time.monotonic(), False
-        for key, value in reversed(values.items()):  # the first key says how many parts count
-            before, sent_at = self._sent.get(key, (b"", 0.0))
-            is_lost = self._store.node not in self._store.published(key)
-            if value != before or now - sent_at > (TICK_S if is_lost else TTL_S / 3):
-                await self._store.publish(key, value, TTL_S)
-                self._sent[key] = value, now
-                has_changed |= value != before
-        if has_changed:
+        # The first key says how many parts count, so it follows the new parts, and precedes withdrawals.
+        for key in (*reversed(values), *(self._sent.keys() - values.keys())):
+            self._store.keep_published(key, values.get(key), TTL_S)
+        if values != self._sent:
+            self._sent = values
             self._on_change()
 
 

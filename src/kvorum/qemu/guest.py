@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -67,6 +67,7 @@ class RunningGuest:
         self.tpm = tpm
         """The guest's swtpm, which ends together with QEMU."""
         self.status = "prelaunch"
+        self.on_change: Callable[[], None] = lambda: None
         self.end_reason = ""
         """Why the guest was stopped or has shut itself down. Stays empty if QEMU crashes."""
         self.io_error: io_errors.IoError | None = None
@@ -124,6 +125,7 @@ class RunningGuest:
         """Record that QEMU has not answered for too long."""
         if self.responsive.is_set():
             self.responsive.clear()
+            self.on_change()
             log.warning("%s", self.unresponsive_message)
 
     @property
@@ -214,7 +216,10 @@ class RunningGuest:
 
     async def refresh(self, deadline_s: float = DEADLINE_S) -> str:
         """Ask QEMU for the status. Raises like ``Monitor.execute``."""
-        self.status = (await self.monitor.execute("query-status", deadline_s=deadline_s))["status"]
+        status = (await self.monitor.execute("query-status", deadline_s=deadline_s))["status"]
+        if status != self.status:
+            self.status = status
+            self.on_change()
         if self.status == "shutdown":
             self.has_shut_down.set()
         if self.status == "io-error" and self.io_error is None:
@@ -304,6 +309,7 @@ class RunningGuest:
             with contextlib.suppress(QmpLost):
                 while True:
                     event = await events.next()
+                    self.on_change()
                     self._has_run |= event.name == "RESUME"
                     match event.name:
                         case "SHUTDOWN":
@@ -341,5 +347,6 @@ class RunningGuest:
         is_known, self.io_error = self.io_error is not None, error
         if is_known:
             return
+        self.on_change()
         level = logging.INFO if self.waits_for_replica else logging.ERROR
         log.log(level, "VM %d is paused: %s", self.vmid, self.io_error_message)

@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from kvorum.core.guest_errors import QmpError, QmpLate
+from kvorum.core.reconciler import Reconciler
 from kvorum.qemu.qmp import DEADLINE_S, Monitor
 
 if TYPE_CHECKING:
@@ -58,20 +59,26 @@ class NoMonitor(Monitor):
 
 
 async def run_heartbeat(guest: RunningGuest, address: str) -> None:
-    """Keep ``guest.responsive`` up to date until the process ends. ``address`` is the QMP socket's path."""
-    loop = asyncio.get_running_loop()
-    while not guest.process.ended.is_set():
-        timer = loop.call_later(UNRESPONSIVE_AFTER_S, guest.mark_unresponsive)
+    """Keep ``guest.responsive`` up to date until cancelled. ``address`` is the QMP socket's path."""
+
+    async def ask() -> float | None:
+        if guest.process.ended.is_set():
+            return None
+        timer = asyncio.get_running_loop().call_later(UNRESPONSIVE_AFTER_S, guest.mark_unresponsive)
         try:
             if guest.monitor.closed.is_set():
                 await guest.switch_monitor(await Monitor.connect(f"VM {guest.vmid}", address, _NO_DEADLINE_S))
             if not await guest.memory.read_if_due(guest.monitor, _NO_DEADLINE_S):
                 await guest.monitor.execute("query-status", deadline_s=_NO_DEADLINE_S)
-            guest.responsive.set()
         except QmpError:
             if not await guest.process.wait(RECONNECT_DELAY_S):
                 guest.mark_unresponsive()
-            continue
+            return 0.0
         finally:
             timer.cancel()
-        await guest.process.wait(ASK_EVERY_S)
+        if guest.hang:
+            guest.responsive.set()
+            guest.on_change()
+        return None
+
+    await Reconciler(f"heartbeat of VM {guest.vmid}", ask, every_s=ASK_EVERY_S).run()

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import reconciler
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.storage import statistics, stray_ids
 from kvorum.storage.config import FILE
 from kvorum.storage.kinds.lvm import archive
 from kvorum.storage.storages import Storages
-from kvorum.store import Store
-
-log = logging.getLogger(__name__)
+from kvorum.store import Store, viewers
 
 
 @asynccontextmanager
@@ -26,39 +23,19 @@ async def running(storages: Storages, store: Store) -> AsyncIterator[None]:
     def uses_lvm() -> bool:
         return any("vgname" in entry.options for entry in storages.config().entries)
 
-    async with cancelled_on_exit(
-        keep_running("publish storages", lambda: _publish(storages, store)),
-        keep_running("publish stray ids", lambda: stray_ids.publish_forever(storages, store)),
-        keep_running("trim LVM's archive", lambda: archive.trim_forever(uses_lvm)),
+    async def publish() -> float | None:
+        records = None
+        with contextlib.suppress(KvorumError):  # the list of problems shows an invalid storage.cfg
+            records = await statistics.collect(storages, store.node)
+        store.keep_published(statistics.KEY, None if records is None else statistics.encode(records))
+        await storages.release_mounts()
+        is_awaited = viewers.exist(store) or not all(record.available for record in records or ())
+        return TICK_S / 2 if is_awaited else None
+
+    settings = store.on_files(FILE)
+    async with reconciler.running(
+        Reconciler("state of storages", publish, on=[settings], every_s=TICK_S),
+        stray_ids.publisher(storages, store),
+        archive.trimmer(uses_lvm, settings),
     ):
         yield
-
-
-async def _publish(storages: Storages, store: Store) -> None:
-    """Publish the state of the storages periodically, and after each change of storage.cfg."""
-    changed = asyncio.Event()
-    async with asyncio.TaskGroup() as group:
-        group.create_task(_watch(store, changed, storages.volumes.changed))
-        while True:
-            changed.clear()
-            await _publish_once(storages, store)
-            await storages.release_mounts()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(statistics.INTERVAL_S):
-                    await changed.wait()
-
-
-async def _watch(store: Store, *events: asyncio.Event) -> None:
-    async for change in store.watch(FILE):
-        if change.path == FILE:
-            for event in events:
-                event.set()
-
-
-async def _publish_once(storages: Storages, store: Store) -> None:
-    """Publish the state of the storages once. Skips this if storage.cfg is invalid or the store is down."""
-    try:
-        records = await statistics.collect(storages, store.node)
-        await store.publish(statistics.KEY, statistics.encode(records), statistics.TTL_S)
-    except KvorumError as error:
-        log.info("can't publish the state of the storages: %s", error)

@@ -1,6 +1,6 @@
 """Collects, encodes and decodes the storage statistics that the nodes share with each other.
 
-Every few seconds, each node publishes a list of ``StorageRecord`` under the key ``storages``, encoded in
+Each node publishes a list of ``StorageRecord`` under the key ``storages``, encoded in
 MessagePack. ``read_records`` decodes the lists of all nodes. Each storage is queried with its own deadline,
 so a dead storage is reported as unavailable and does not delay the others.
 """
@@ -16,8 +16,6 @@ from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Store
 
 KEY = "storages"
-INTERVAL_S = 5.0
-TTL_S = 25.0
 
 
 class StorageRecord(msgspec.Struct, frozen=True, kw_only=True):

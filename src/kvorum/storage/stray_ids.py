@@ -6,12 +6,12 @@ storages in the background, so ``read`` waits for no storage and no node.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 
 import msgspec
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
+from kvorum.storage.config import FILE
 from kvorum.storage.storages import Storages
 from kvorum.store import VALUE_BYTES, Store
 
@@ -40,22 +40,18 @@ async def publish(storages: Storages, store: Store) -> list[int]:
 
     before = accounted_for()  # a guest that is destroyed meanwhile leaves a listing that is out of date
     ids = sorted(await storages.disk_owners() - before - accounted_for())[:_MAX_IDS]
-    value = msgspec.msgpack.encode(ids)
-    if ids or store.published(KEY).get(store.node, value) != value:
-        await store.publish(KEY, value, TTL_S)
+    store.keep_published(KEY, msgspec.msgpack.encode(ids) if ids else None, TTL_S)
     return ids
 
 
-async def publish_forever(storages: Storages, store: Store) -> None:
-    """Publish the ids periodically, and after this node has changed volumes or storage.cfg has changed."""
-    changed, ids = storages.volumes.changed, list[int]()
-    while True:
-        changed.clear()
-        earlier = ids
-        with contextlib.suppress(KvorumError):
-            ids = await publish(storages, store)
-        await asyncio.sleep(PAUSE_S)
-        if ids == earlier:  # a new id may be of a guest that another node is just destroying
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(INTERVAL_S):
-                    await changed.wait()
+def publisher(storages: Storages, store: Store) -> Reconciler:
+    """Returns the reconciler that calls ``publish``. No event tells about a disk that was made by hand."""
+    ids: list[int] = []
+
+    async def step() -> float | None:
+        nonlocal ids
+        earlier, ids = ids, await publish(storages, store)
+        return None if ids == earlier else 0.0  # another node may just be destroying a new id's guest
+
+    changes = [storages.volumes.changed.watch, store.on_files(FILE)]
+    return Reconciler("stray ids", step, on=changes, every_s=INTERVAL_S, pause_s=PAUSE_S)

@@ -22,6 +22,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Itera
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import Signal
 from kvorum.storage import names
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, Claimant, Strength, VolumeNeeded, frozen
 from kvorum.storage.errors import StorageError
@@ -62,17 +63,16 @@ class Volumes:
         self._claimants = claimants
         self._operations: dict[str, tuple[str, Callable[[], Iterable[str]]]] = {}
         self.in_change: list[int] = []
-        self.changed = asyncio.Event()
-        """Is set when this node may have other volumes than before. ``stray_ids`` clears it."""
+        self.changed = Signal()
+        """Tells that this node may have other volumes than before."""
         self.backup_changes: dict[str, float] = {}
         """When this node last removed or tested a backup, in Unix seconds, by storage."""
-        self.backups_changed = asyncio.Event()
-        """Is set with each such change. The lister of backups clears it."""
+        self.backups_changed = Signal()
 
     def note_changed_backups(self, storage: str) -> None:
         """Have a storage's backups listed again."""
         self.backup_changes[storage] = time.time()
-        self.backups_changed.set()
+        self.backups_changed.notify()
 
     # Opening
 
@@ -167,7 +167,7 @@ class Volumes:
             yield holder
         finally:
             del self._operations[holder]
-            self.changed.set()
+            self.changed.notify()
 
     @contextlib.contextmanager
     def changing(self, vmid: int) -> Iterator[None]:
@@ -177,7 +177,7 @@ class Volumes:
             yield
         finally:
             self.in_change.remove(vmid)
-            self.changed.set()
+            self.changed.notify()
 
     async def claims(self, volumes: Collection[VolumeId], only: str = "") -> dict[VolumeId, list[Claim]]:
         """Returns who needs each of these disks. Accesses no storage, so it finds no unnamed linked clones.
@@ -293,7 +293,7 @@ class Volumes:
         async with self.opened.lock(Path(_Places(self._storage).of(volume))):  # nobody opens it meanwhile
             await self.check_unneeded(volume, releasing=releasing, insist=insist)
             existed = await self._storage(volume.storage).free(volume)
-        self.changed.set()
+        self.changed.notify()
         if names.content(volume) == "backup":
             self.note_changed_backups(volume.storage)
         return existed

@@ -21,7 +21,8 @@ from three_nodes import ThreeNodes, running_cluster, until
 
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import arrival, preparation, transfer
-from kvorum.storage import Storages, space, statistics, stray_ids
+from kvorum.storage import Storages, space, stray_ids
+from kvorum.storage import service as storage_service
 from kvorum.storage import storages as storages_module
 from kvorum.storage.kinds.lvm import group as lvm_group
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
@@ -213,8 +214,7 @@ def allow_for_emulation():
     storages_module.CONTENT_DEADLINE_S = preparation.CONTENT_DEADLINE_S = 120.0
     arrival.ARRIVE_S = transfer.STALL_S = 120.0
     if "failover" not in sys.argv:  # HA needs the nodes' reports on their storages
-        statistics.INTERVAL_S = stray_ids.INTERVAL_S = 600.0
-        statistics.TTL_S = 3000.0
+        storage_service.TICK_S = stray_ids.INTERVAL_S = 600.0
     space.MIN_WATCH_S = 30.0
 
 

@@ -77,8 +77,8 @@ async def test_the_dialog_gets_typed_obstacles_from_the_offer_that_a_node_publis
 
     before = await answer()
     assert before["allowed_nodes"] == ["n2"] and before["unknown"]["n2"][0]["code"] == "cd"
-    publisher = offers.publish_forever(target.store, target.manager.starter, target.storages)
-    async with cancelled_on_exit(asyncio.create_task(publisher)), asyncio.timeout(60):
+    publisher = offers.publisher(target.store, target.manager.starter, target.storages)
+    async with cancelled_on_exit(asyncio.create_task(publisher.run())), asyncio.timeout(60):
         while not offers.read(source.store):
             await asyncio.sleep(0.01)
     (obstacle,) = (await answer())["not_allowed_nodes"]["n2"]["obstacles"]

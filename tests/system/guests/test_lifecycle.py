@@ -263,7 +263,7 @@ async def test_a_guest_that_ignores_the_power_button_is_stopped_only_by_force(no
 
 async def test_a_guests_state_is_published_to_all_nodes(node: Node) -> None:
     await configure(node, SMALL + "name: told\n")
-    task = asyncio.create_task(node.manager.publish_forever())
+    task = asyncio.create_task(node.manager.publisher.run())
     await asyncio.sleep(0)
     await node.manager.start(100)
     async with asyncio.timeout(5):

@@ -238,7 +238,7 @@ async def test_no_second_qemu_starts_while_one_that_the_daemon_does_not_know_liv
 async def test_a_guest_that_another_node_runs_neither_starts_nor_is_destroyed_here(world: World) -> None:
     await set_states(world, "running", "elsewhere")
     manager = world.nodes["n1"].manager
-    publisher = asyncio.create_task(manager.publish_forever())
+    publisher = asyncio.create_task(manager.publisher.run())
     message = r"VM 100 runs on node 'n1'.*'qm stop 100'"
     async with asyncio.timeout(5):
         while not stray_qemus.read_strays(world.nodes["n2"].store).get("n1"):

@@ -77,7 +77,6 @@ class Node(Hardware):
 async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
     require_qemu()
     emulate_usb(monkeypatch)
-    monkeypatch.setattr(usb_watch, "SETTLE_S", 0)
     monkeypatch.setattr(usb_watch, "RETRY_S", 3600)
     node = Node(
         tmp_path, guests_world.Node("n1", tmp_path, MemoryStore("n1"), await guests_world.qemu_facts())

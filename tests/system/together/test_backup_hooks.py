@@ -16,6 +16,7 @@ from three_nodes import ThreeNodes, until
 from kvorum.backup.jobs import scripts, watch
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.job import BackupJobs
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Identity
 from kvorum.notifications.delivery import Deliveries
@@ -197,9 +198,8 @@ async def test_a_job_that_ends_early_is_reported_once(
 
 
 async def test_a_script_that_a_node_cannot_run_is_reported_before_the_job_is_due(
-    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+    three_nodes: ThreeNodes,
 ) -> None:
-    monkeypatch.setattr(scripts, "EVERY_S", 0.5)
     await three_nodes.create(100, "n2")
     hook = three_nodes.root / "hook"
     job = {"id": "nightly", "schedule": "2199-1-1", "all": 1, "storage": "shared", "script": str(hook)}
@@ -214,6 +214,7 @@ async def test_a_script_that_a_node_cannot_run_is_reported_before_the_job_is_due
     )
     assert "no executable file" in str(await three_nodes.call("GET", "/cluster/log", on="n2"))
     script(hook, "#!/bin/sh\n")
+    clock.current().advance(scripts.EVERY_S)
     await until(lambda: b"true" in three_nodes["n1"].store.published(scripts.KEY).get("n2", b""))
     assert "kvorum-trouble" not in await three_nodes.call("GET", "/cluster/backup/nightly")
 

@@ -7,20 +7,18 @@ from typing import Any
 import pytest
 from three_nodes import NAMES, TaskFailed, ThreeNodes, until
 
+from kvorum.core import clock
+from kvorum.core.reconciler import TICK_S
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.placement import offers
 
 SHARED, ISO, HOOK = "shared:0.01", "iso/a.iso", "snippets/hook"
 
 
-@pytest.fixture(autouse=True)
-def prompt_offers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(offers, "INTERVAL_S", 0.2)
-
-
 async def give_bridges(cluster: ThreeNodes, node: str, *bridges: str) -> None:
     resources: Any = cluster[node].service(GuestManager).starter.resources
     resources.bridges = lambda: frozenset(bridges)
+    clock.current().advance(TICK_S)
     await until(lambda: offers.of_node(cluster[node].store, node).bridges == frozenset(bridges))
 
 
@@ -34,6 +32,7 @@ async def give_file(cluster: ThreeNodes, node: str, name: str, data: bytes) -> N
     def files(of: str) -> frozenset[str]:
         return offers.of_node(cluster[of].store, of).files.get("local", frozenset())
 
+    clock.current().advance(TICK_S)
     await until(lambda: name in files(node) and all(map(files, NAMES)))
 
 

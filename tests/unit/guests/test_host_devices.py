@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from built import services_in
+from driven_clock import hurry
 from fake_hardware import Hardware
 from msgspec.structs import replace
 
@@ -21,7 +22,7 @@ from kvorum.guests.vm_config.passthrough import HostPci, Virtiofs
 from kvorum.storage.host.mount_table import Mounted
 from kvorum.store.memory import MemoryStore
 from kvorum.vm.machine.devices import Extras, devices_of, virtiofs
-from kvorum.vm.passthrough import host_devices, host_use, sysfs
+from kvorum.vm.passthrough import host_use, sysfs
 from kvorum.vm.passthrough.claims import Claim
 from kvorum.vm.passthrough.host_devices import HostDevices
 
@@ -68,7 +69,6 @@ GPU_TAKEN = ["pcieport", "vfio-pci", "vfio-pci", "mpt3sas"]
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     monkeypatch.setattr(host_use, "addresses", lambda: {"eno1": "192.0.2.7"})
-    monkeypatch.setattr(host_devices, "_CLOSE_PAUSE_S", 0)
     return Node(tmp_path)
 
 
@@ -413,6 +413,7 @@ async def test_a_device_that_was_half_taken_goes_back_once_the_kernel_allows_it(
 async def test_a_device_is_not_unbound_while_a_process_has_it(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    hurry()
     await node.take(100, OTHER)
     monkeypatch.setattr(node.host.sysfs, "is_open", lambda group: True)
     await node.host.release(100)

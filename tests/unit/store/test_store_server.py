@@ -13,7 +13,7 @@ import pytest
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.store import Change, File, StoreClient, Write
+from kvorum.store import Change, File, StoreClient, Write, viewers
 from kvorum.store.daemon import running_store
 from kvorum.store.disk.database import load
 from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY
@@ -47,6 +47,12 @@ async def test_other_users_than_root_see_nothing_private_and_change_nothing(
                         await client.write("user.cfg", b"x")
                     with pytest.raises(KvorumError, match="only root"):
                         await client.publish("k", b"v")
+                    with pytest.raises(KvorumError, match="only root"):
+                        await client.publish(viewers.KEY, b"more")
+                await late.publish(*viewers.SIGN)
+                assert viewers.exist(late)
+                with pytest.raises(KvorumError, match="only root"):  # too soon
+                    await early.publish(*viewers.SIGN)
         assert root.read("priv/key") is not None
 
 

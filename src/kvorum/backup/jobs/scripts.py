@@ -7,7 +7,6 @@ found, and the check of jobs.cfg reads the results of all nodes.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import logging
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from kvorum.backup.jobs import backup_jobs, watch
 from kvorum.core.entry_checks import Known
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import readable, visible
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.sections import Problem, Section
 from kvorum.storage.host import programs
 from kvorum.store import Store
@@ -48,34 +48,26 @@ def problems(job: Section, known: Known) -> Iterator[Problem]:
         yield Problem(job.line_of("script"), _cause(script, failing), fatal=len(failing) == len(runs))
 
 
-async def keep_publishing(store: Store, on_new_error: Callable[[str], None]) -> None:
-    """Publish this node's results after each change of jobs.cfg, and every ``EVERY_S`` seconds."""
-    changed, last = asyncio.Event(), dict[str, Found]()
+def publisher(store: Store, on_new_error: Callable[[str], None]) -> Reconciler:
+    """Returns the reconciler that publishes this node's results. No event tells about a changed script."""
+    last: dict[str, Found] = {}
 
-    async def follow() -> None:
-        async for _ in store.watch(FILE):
-            changed.set()
+    async def step() -> None:
+        nonlocal last
+        jobs, before = _local_jobs(store), last
+        scripts = {id: job.options["script"] for id, job in jobs.items()}
+        runs = {script: await asyncio.to_thread(_can_run, script) for script in set(scripts.values())}
+        last = {id: Found(readable(script), runs[script]) for id, script in scripts.items()}
+        store.keep_published(KEY, msgspec.json.encode(last) if last else None, 3 * EVERY_S)
+        for id, found in last.items():
+            if not found.runs and found != before.get(id):
+                problem = Problem(jobs[id].line_of("script"), _cause(found.script, [store.node]))
+                on_new_error(f"{FILE} {problem}")
 
-    async with asyncio.TaskGroup() as group:
-        group.create_task(follow(), name="changes of hook scripts")
-        while True:
-            changed.clear()
-            jobs, before = _local_jobs(store), last
-            scripts = {id: job.options["script"] for id, job in jobs.items()}
-            runs = {script: await asyncio.to_thread(_can_run, script) for script in set(scripts.values())}
-            last = {id: Found(readable(script), runs[script]) for id, script in scripts.items()}
-            try:
-                if last or before:
-                    await store.publish(KEY, msgspec.json.encode(last), 3 * EVERY_S)
-            except KvorumError as error:
-                log.info("can't publish the state of the hook scripts: %s", error)
-            for id, found in last.items():
-                if not found.runs and found != before.get(id):
-                    problem = Problem(jobs[id].line_of("script"), _cause(found.script, [store.node]))
-                    on_new_error(f"{FILE} {problem}")
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(EVERY_S):
-                    await changed.wait()
+    def has_scripts() -> bool:
+        return any("script" in job.options for job in backup_jobs(store).values())
+
+    return Reconciler("hook scripts", step, on=[store.on_files(FILE)], every_s=EVERY_S, while_=has_scripts)
 
 
 def _local_jobs(store: Store) -> dict[str, Section]:

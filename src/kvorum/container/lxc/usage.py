@@ -13,7 +13,7 @@ import msgspec
 from kvorum.guests.status.statistics import Traffic, traffic
 
 IDLE_SHARE = 0.01
-IDLE_INTERVAL_S = 10.0
+IDLE_INTERVAL_S = 9.0
 """A container that uses less than ``IDLE_SHARE`` of a core has its other figures read only this often."""
 _CACHE = re.compile(rb"^(?:in)?active_file (\d+)$", re.MULTILINE)
 _DISK = re.compile(rb" rbytes=(\d+) wbytes=(\d+)")
@@ -42,7 +42,7 @@ class Meter:
         self._ports = ports
         self._disk = disk
         self._used_s: float | None = None
-        self._at = 0.0
+        self.at = 0.0
         self._figures_due = 0.0
         self.cores = 0.0
         """How many cores the container has kept busy between the last two measurements."""
@@ -52,9 +52,9 @@ class Meter:
         """Take a measurement. For an idle container, it reads only one small file."""
         words, now = self._read("cpu.stat").split(None, 2), time.monotonic()
         used_s = int(words[1]) / 1e6 if words else 0.0
-        if self._used_s is not None and now > self._at:
-            self.cores = max(0.0, used_s - self._used_s) / (now - self._at)
-        self._used_s, self._at = used_s, now
+        if self._used_s is not None and now > self.at:
+            self.cores = max(0.0, used_s - self._used_s) / (now - self.at)
+        self._used_s, self.at = used_s, now
         if self.cores >= IDLE_SHARE or now >= self._figures_due:
             self._figures_due = now + IDLE_INTERVAL_S
             self.figures = self._figures()

@@ -21,6 +21,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, WritesLost
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import Signal
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
@@ -77,6 +78,7 @@ class ContainerVolumes:
         self._has_read_records = False
         self.losses: dict[int, str] = {}
         """Why released volumes may lack their last writes, by guest id, until ``DiskFailures`` takes it."""
+        self.released = Signal()
         self.finisher = Finisher(
             "volumes of containers", self._release_unwanted, self._pending, asyncio.Event(),
             Urgency.BEFORE_REQUESTS, needs_quorum=False,
@@ -322,6 +324,7 @@ class ContainerVolumes:
         if attachment.loss:
             self.losses[vmid] = attachment.loss
         del self._attachments[vmid]
+        self.released.notify()
         self._unwanted.discard(vmid)
 
     # Replacing a QEMU that has ended

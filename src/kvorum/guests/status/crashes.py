@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
+import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Literal, TypedDict
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 
 from kvorum.core import durable
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.core.reconciler import Reconciler
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.registry import Registry
 from kvorum.storage import identities
@@ -107,7 +109,7 @@ class Crashes:
         self._registry, self._file, self._on_change = registry, file, on_change
         self._records: dict[int, CrashRecord] = {}
         self._saved: list[CrashRecord] = []
-        self._changed = asyncio.Event()
+        self.reconciler = Reconciler("crashes", self._tidy, every_s=REPEAT_S, while_=lambda: self._records)
         self._save_lock = asyncio.Lock()
 
     def current(self, vmid: int) -> CrashRecord | None:
@@ -152,7 +154,7 @@ class Crashes:
         for vmid, record in list(self._records.items()):
             if not record.is_needed(now):
                 del self._records[vmid]
-                self._changed.set()
+                self.reconciler.wake()
             elif self._registry.store.membership.quorate and self.current(vmid) is None:
                 self.end(vmid)
 
@@ -182,12 +184,9 @@ class Crashes:
             except OSError as error:
                 log.error("can't write '%s': %s", self._file, error.strerror)
 
-    async def keep_saving(self) -> None:
-        """Save each change, until cancelled."""
-        while True:
-            await self._changed.wait()
-            self._changed.clear()
-            await self.save()
+    async def _tidy(self) -> None:
+        self.prune(time.time())
+        await self.save()
 
     def _latest(self, vmid: int) -> CrashRecord | None:
         record = self._records.get(vmid)
@@ -197,7 +196,7 @@ class Crashes:
 
     def _set(self, record: CrashRecord) -> None:
         self._records[record.vmid] = record
-        self._changed.set()
+        self.reconciler.wake()
         self._on_change()
 
     def _identity(self, vmid: int) -> str:

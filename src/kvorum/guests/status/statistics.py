@@ -19,12 +19,8 @@ from kvorum.core.guest_types import ApiName, GuestType
 from kvorum.store import VALUE_BYTES, Store
 
 KEY = "guests"
-INTERVAL_S = 1.2
-"""How often a node publishes the status and resource usage of its guests, in seconds.
-
-The web interface should show values that are at most 2 s old. This interval leaves a margin for busy nodes.
-"""
-TTL_S = 15.0
+FRESH_S = 0.8
+"""A guest's usage is measured when its record is needed, unless the last sample is younger than this."""
 SILENT = "does not answer"
 """The ``qmpstatus`` of a guest whose QEMU runs, but does not answer."""
 

@@ -9,7 +9,9 @@ from collections.abc import Callable
 
 import psutil
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.node_options import node_option
 from kvorum.qemu.guest import RunningGuest
@@ -37,12 +39,16 @@ class Ballooning:
         self._manager = manager
         self._memory = memory
         self._rounds_to_wait = 0
+        self.reconciler = Reconciler(
+            "ballooning", self._step, on=[manager.changes], every_s=TICK_S, while_=manager.all_qemus
+        )
 
-    async def run(self) -> None:
-        """Adjust the balloons until the task is cancelled."""
-        while True:
-            await asyncio.sleep(INTERVAL_S)  # no event tells about the node's use of memory
-            await self.adjust()
+    async def _step(self) -> float | None:
+        if not any(Limits.of(guest.config).is_automatic for guest in self._manager.all_qemus()):
+            return None
+        await clock.sleep(INTERVAL_S)  # no event tells about the node's memory, and none may add a round
+        await self.adjust()
+        return 0.0
 
     async def adjust(self) -> None:
         """Do one round. A guest that is paused or does not answer is left out."""

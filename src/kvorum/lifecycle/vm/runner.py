@@ -6,17 +6,19 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 
 import msgspec
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.running import LogLine, Runner
 from kvorum.guests.status.crashes import Crash
 from kvorum.guests.status.statistics import (
+    FRESH_S,
     SILENT,
     GuestRecord,
     ProcessUsage,
@@ -161,29 +163,27 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
         await self._starter.release(guest.vmid)
         if self._manager.running(guest.vmid) is guest:
             self._starter.files.remove(guest.vmid)
+            for by_vmid in (self._usage, self._cpu_shares, self._traffic):
+                by_vmid.pop(guest.vmid, None)
         return ""  # a VM flushes its disks itself
 
     def in_use(self) -> Collection[int]:
         return ()
 
-    def measure(self, guests: Sequence[RunningGuest]) -> None:
-        for guest in guests:
-            vmid = guest.vmid
-            self._starter.files.shorten_output(vmid)
-            guest.memory.share_with(len(guests))
-            sample = usage(guest.record.pid)
-            if sample is not None:
-                self._cpu_shares[vmid] = cpu_share(self._usage.get(vmid), sample, guest.config.cpus)
-                self._usage[vmid] = sample
-            numbers = (int(key.removeprefix("net")) for key in guest.config.nics)
-            self._traffic[vmid] = traffic(tap_name(vmid, number) for number in numbers)
-        for by_vmid in (self._usage, self._cpu_shares, self._traffic):
-            for vmid in by_vmid.keys() - {guest.vmid for guest in guests}:
-                del by_vmid[vmid]
+    def _measure(self, guest: RunningGuest) -> None:
+        vmid, before = guest.vmid, self._usage.get(guest.vmid)
+        if before is not None and time.monotonic() - before.at < FRESH_S:
+            return
+        if (sample := usage(guest.record.pid)) is not None:
+            self._cpu_shares[vmid] = cpu_share(before, sample, guest.config.cpus)
+            self._usage[vmid] = sample
+        numbers = (int(key.removeprefix("net")) for key in guest.config.nics)
+        self._traffic[vmid] = traffic(tap_name(vmid, number) for number in numbers)
 
     def record(self, guest: RunningGuest, stopped: GuestRecord) -> GuestRecord:
         if guest.record.only_disks:
             return stopped
+        self._measure(guest)
         sample, net = self._usage.get(guest.vmid), self._traffic.get(guest.vmid, Traffic())
         unresponsive = guest.unresponsive_message if sample is not None and sample.stopped else guest.hang
         now = time.time()
@@ -211,10 +211,15 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
 
 async def _end_after_shutdown(manager: GuestManager, guest: RunningGuest) -> None:
     """End a QEMU that outlives its guest, unless a live restore or the setting ``args`` still needs it."""
-    while "shutdown" not in guest.config.text("args"):
+
+    async def end() -> float | None:
+        if "shutdown" in guest.config.text("args"):
+            return None
         await guest.has_shut_down.wait()
         if (busy := manager.gate.busy(guest.vmid)) is None or busy.kind is not Kind.RESTORE:
             with contextlib.suppress(KvorumError):  # QEMU is ending, or still flushes its disks
                 if await guest.refresh() == "shutdown":
                     await guest.stop("guest-shutdown")
-        await asyncio.sleep(1.0)
+        return 1.0
+
+    await Reconciler(f"end of VM {guest.vmid}", end).run()

@@ -6,15 +6,15 @@ earlier daemon has started. It runs only while a guest has a setting for a USB d
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import os
 from collections.abc import AsyncIterator
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, GuestLocked
+from kvorum.core.reconciler import Reconciler, running, until
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.obstacles import Obstacle, Unavailable
 from kvorum.guests.vm_config.hardware import Usb
@@ -39,38 +39,29 @@ class UsbWatch:
     def __init__(self, manager: GuestManager) -> None:
         self._manager = manager
         self._host = manager.starter.host_devices
-        self._due = self._host.usb_changed
         self._served: dict[tuple[int, str], Usb] = {}
         """The settings that had their device last, by VM id and key. No other setting gets that device."""
 
     async def run(self) -> None:
         """Watch until the task is cancelled."""
-        async with cancelled_on_exit(keep_running("guests with USB devices", self._watch_guests)):
-            while True:
-                await self._due.wait()
-                self._due.clear()
-                if self._settings():
-                    await self._while_needed()
-                    self._served.clear()
+        changes = [self._manager.changes, self._host.usb_changed.watch]
+        async with running(Reconciler("events of USB devices", self._watch_kernel, on=changes)):
+            mappings = self._manager.store.on_files("mapping/")
+            await Reconciler("USB devices", self._step, on=[*changes, mappings]).run()
 
-    async def _watch_guests(self) -> None:
-        async for _ in self._manager.changes():
-            self._due.set()
-
-    async def _while_needed(self) -> None:
-        async with cancelled_on_exit(keep_running("events of USB devices", self._watch_kernel)):
-            while self._settings():
-                await asyncio.sleep(SETTLE_S)
-                self._due.clear()
-                pause_s = RETRY_S if await self.connect_all() else BUSY_RETRY_S
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(pause_s):
-                        await self._due.wait()
+    async def _step(self) -> float | None:
+        if not self._settings():
+            self._served.clear()
+            return None
+        await clock.sleep(SETTLE_S)
+        return RETRY_S if await self.connect_all() else BUSY_RETRY_S
 
     async def _watch_kernel(self) -> None:
-        if (events := self._host.sysfs.open_events()) is not None:
+        if self._settings() and (events := self._host.sysfs.open_events()) is not None:
             with events:
-                await usb.watch(events, self._due.set)
+                reader = Reconciler("USB events", lambda: usb.watch(events, self._host.usb_changed.notify))
+                async with running(reader):
+                    await until(lambda: not self._settings(), on=[self._manager.changes])
 
     def _settings(self) -> list[tuple[RunningGuest, str, Usb]]:
         return [

@@ -10,11 +10,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
+from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import MemoEach
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import Reconciler, Signal
 from kvorum.guests.obstacles import Mapped, Unavailable
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.hardware import Usb
@@ -62,10 +65,10 @@ class HostDevices:
     ) -> None:
         self.sysfs = Sysfs(root)
         self.virtiofsd = root / VIRTIOFSD
-        self.changed = asyncio.Event()
-        """Set whenever a PCI device is taken or given back, or a mapping changes."""
-        self.usb_changed = asyncio.Event()
-        """Set whenever a running guest may get or lose a USB device."""
+        self.changed = Signal()
+        """Tells that a PCI device was taken or given back."""
+        self.usb_changed = Signal()
+        """Tells that a running guest may get or lose a USB device."""
         self.stuck: dict[int, str] = {}
         """Why the devices of a guest that has ended are not back yet, by VM id."""
         self.unreturned: dict[int, str] = {}
@@ -74,7 +77,6 @@ class HostDevices:
         self._configs = configs
         self._claims = Claims(paths.run / "pci")
         self._reservations = Reservations(paths.state / "pci-devices.json", self.sysfs)
-        self._names_changed = asyncio.Event()
         self._mutex = asyncio.Lock()
         self._holders: set[int] = set()
         """The guests that have taken devices from this daemon. Their QEMU may not exist yet."""
@@ -87,17 +89,6 @@ class HostDevices:
         """Returns the cluster's mappings of one kind, by name."""
         file = self._store.read(kind.file)
         return self._files.of(kind, file.text if file else "")
-
-    async def watch_mappings(self) -> None:
-        """Set ``changed`` after each change of a mapping, until the task is cancelled."""
-        async for _ in self._store.watch("mapping/"):
-            for event in (self.changed, self.usb_changed, self._names_changed):
-                event.set()
-
-    async def watch_configs(self, folder: str) -> None:
-        """Notice each change in the store's folder of this node's guests, until the task is cancelled."""
-        async for _ in self._store.watch(folder):
-            self._names_changed.set()
 
     def entries(self, kind: Kind, name: str) -> tuple[Entry, ...]:
         """Returns a mapping's entries for this node. Raises ``Unavailable`` if there are none."""
@@ -171,7 +162,7 @@ class HostDevices:
             claim = await self._choose(vmid, key, setting, entries)
             self._holders.add(vmid)
             self._claims.save(vmid, [*self._claims.of(vmid), claim])
-            self.changed.set()
+            self.changed.notify()
             await self.sysfs.load_vfio()
             if claim.mediated:  # under the mutex, because it changes the number of available devices
                 await self.sysfs.create_mediated(claim.addresses[0], setting.mdev, claim.mediated)
@@ -251,15 +242,23 @@ class HostDevices:
                     await self._release(vmid)
                     await self._return_unnamed()
 
-    async def release_forever(self) -> None:
-        """Call ``settle`` now, after each change of a guest or a mapping, and every ``RETRY_S``."""
-        while True:
-            self._names_changed.clear()
-            await self.settle()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S):
-                    await self._names_changed.wait()
-                await asyncio.sleep(SETTLE_S)
+    def reconciler(self) -> Reconciler:
+        """Returns the reconciler that calls ``settle`` while any PCI device is taken or reserved."""
+
+        async def step() -> float | None:
+            if self._reservations.of_earlier_boot():
+                await self.settle()
+            elif self._reservations.of_this_boot() or self._claims.all():
+                await clock.sleep(SETTLE_S)
+                await self.settle()
+            else:
+                return None
+            return RETRY_S
+
+        store = self._store
+        files = store.on_files("mapping/", GuestType.VM.config_folder(store.node))
+        changes = [files, store.watch_membership, self.changed.watch]
+        return Reconciler("return of PCI devices", step, on=changes, pause_s=0.1)
 
     async def settle(self) -> None:
         """Free the devices of guests that have ended, and bring the drivers in line with the reservations."""
@@ -310,7 +309,7 @@ class HostDevices:
         await self.sysfs.bind(address, driver, former.override)
         await self._reservations.remove([address])
         log.info("PCI device %s is back with the node", address)
-        self.changed.set()
+        self.changed.notify()
 
     async def _release_abandoned(self) -> None:
         for vmid in self._claims.all():
@@ -324,7 +323,7 @@ class HostDevices:
                 await self._give_back(vmid, claims[-1])
                 claims.pop()
                 self._claims.save(vmid, claims)
-                self.changed.set()
+                self.changed.notify()
         except (KvorumError, OSError) as error:
             if self.stuck.get(vmid) != str(error):
                 log.warning("VM %d: a PCI device is not back with the node yet: %s", vmid, error)
@@ -341,7 +340,7 @@ class HostDevices:
                     break
                 if not tries_left:
                     raise GuestError(f"a process still uses PCI device {claim.addresses[0]}")
-                await asyncio.sleep(_CLOSE_PAUSE_S)
+                await clock.sleep(_CLOSE_PAUSE_S)
             with contextlib.suppress(FileNotFoundError):
                 os.chown(self.sysfs.group_file(group), os.geteuid(), os.getegid())
         if claim.mediated:

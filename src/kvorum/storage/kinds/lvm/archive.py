@@ -17,6 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler, Source
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.lvm import commands
 
@@ -33,17 +34,19 @@ _SNAPSHOT = re.compile(
 """The commands with which earlier releases made and removed a thin snapshot."""
 
 
-async def trim_forever(uses_lvm: Callable[[], bool]) -> None:
-    """Trim the archive now, and then once an hour, if a storage is in LVM."""
-    stop = threading.Event()
-    try:
-        while True:
+def trimmer(uses_lvm: Callable[[], bool], settings: Source) -> Reconciler:
+    """Returns the reconciler that trims the archive once an hour, if a storage is in LVM."""
+
+    async def step() -> None:
+        stop = threading.Event()
+        try:
             with contextlib.suppress(KvorumError):  # the list of problems shows a storage that can't work
                 if uses_lvm() and (count := await asyncio.to_thread(lambda: trim(folder(), stop))):
                     log.info("removed %d old files from LVM's archive", count)
-            await asyncio.sleep(EVERY_S)
-    finally:
-        stop.set()
+        finally:
+            stop.set()
+
+    return Reconciler("LVM's archive", step, on=[settings], every_s=EVERY_S, while_=uses_lvm)
 
 
 def folder() -> Path:

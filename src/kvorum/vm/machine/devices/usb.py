@@ -71,7 +71,7 @@ class UsbDevice(Device):
         try:
             await _change_usb(plugging, after, self.key, old, new)
         except BaseException:
-            plugging.starter.host_devices.usb_changed.set()  # the watch connects the old device again
+            plugging.starter.host_devices.usb_changed.notify()  # the watch reconnects the old device
             raise
 
     async def remove_backend(self, plugging: Plugging) -> None:
