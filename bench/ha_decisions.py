@@ -16,12 +16,12 @@ from dataclasses import replace
 from figures import show, spread
 
 from kvorum.ha.manager.decisions import decide
-from kvorum.ha.manager.placement import Scheduler
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Node, Result, State, Status, Usage
 from kvorum.ha.outlook.admission import admission
 from kvorum.ha.settings.config import RESOURCES, RULES, HaFile, resources, rules
-from kvorum.ha.settings.rules import compile_rules
+from kvorum.placement.affinity import compile_rules
+from kvorum.placement.board import Scheduler
 
 NODES, GUESTS, RULE_COUNT, ROUNDS = 32, 5_000, 500, 20
 GIB = 1 << 30

@@ -19,11 +19,13 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import content_type_error, is_cloudinit
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.fit import Code, Node
 from kvorum.guests.gate import Gate
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.vm_config import VmConfig
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.placement import Code, Guest, Node, offers
+from kvorum.placement import offers
+from kvorum.placement.guest import Guest
 from kvorum.placement.rules import start_obstacles
 from kvorum.storage import Storages, names
 from kvorum.vm.cloudinit.drive import check_type

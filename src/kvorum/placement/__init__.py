@@ -8,21 +8,3 @@
 Migration, its dialog, ``ha-manager add``, HA's outlook and placement, and the failover all ask ``judge``.
 They differ only in how much they know about the node. ``offers`` publishes a node's facts to the cluster.
 """
-
-from kvorum.guests.fit import Code, Finding, Node, Offer, ReplicaDisk, Run, Verdict, Way
-from kvorum.placement.guest import Demands, Guest
-from kvorum.placement.rules import judge
-
-__all__ = [
-    "Code",
-    "Demands",
-    "Finding",
-    "Guest",
-    "Node",
-    "Offer",
-    "ReplicaDisk",
-    "Run",
-    "Verdict",
-    "Way",
-    "judge",
-]

@@ -25,6 +25,7 @@ from kvorum.core import features
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.changes import ConfigChange
+from kvorum.guests.fit import Verdict
 from kvorum.guests.registry import config_path
 from kvorum.guests.status import statistics
 from kvorum.ha.daemons import takeover
@@ -38,7 +39,6 @@ from kvorum.operations.migration.departure import until_gone
 from kvorum.operations.migration.options import MigrationOptions
 from kvorum.operations.migration.source import Migration, Services
 from kvorum.operations.vm.change import Changes
-from kvorum.placement import Verdict
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.qemu.process import Identity
 from kvorum.storage import Storages, inspect, mounts, opened

@@ -14,9 +14,8 @@ from fake_world import GIB, WORLD, World, data
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import parse
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Findings, local_disks
+from kvorum.guests.fit import Code, Finding, Findings, Node, Verdict, Way, local_disks
 from kvorum.interface import plain
-from kvorum.placement import Code, Finding, Node, Verdict, Way
 from kvorum.placement.guest import needs_of
 from kvorum.protection.setup.model import PARTS, RETENTION, Backup, Choices, Plan, Step
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan

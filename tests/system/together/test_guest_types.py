@@ -13,9 +13,11 @@ from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
+from kvorum.guests.fit import Code, Node, Offer, Way
 from kvorum.lifecycle import start_problems
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.placement import Code, Guest, Node, Offer, Way, judge
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 
 PATH = "nodes/n1/lxc/200.conf"
 TEXT = """hostname: dns

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.guests.fit import Node, Offer, Way
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models
-from kvorum.placement import Guest, Node, Offer, Way, judge
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 
 TEXT = """# ours
 cpu-model: avx

@@ -6,9 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.guests.fit import Finding, Node, Offer, ReplicaDisk, Run, Verdict, Way
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import VmConfig
-from kvorum.placement import Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
+from kvorum.placement import offers
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import VALUE_BYTES
 

@@ -9,11 +9,11 @@ import pytest
 from guests_world import World
 
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.guests.fit import Node
 from kvorum.guests.vm_config import VmConfig, options
 from kvorum.interface.decode import Decoder
 from kvorum.operations.migration.request import DiskRequest, Request, TargetFacts, problems
 from kvorum.operations.vm.methods.disks import UnlinkParameters
-from kvorum.placement import Node
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.vm.cloudinit import CloudInit
 from kvorum.vm.machine.commandline import NodeFacts

@@ -8,10 +8,10 @@ import pytest
 from guests_world import MemoryStore
 
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.guests.fit import Node
 from kvorum.operations.migration import network
 from kvorum.operations.migration.request import Request, TargetFacts, problems
 from kvorum.operations.migration.transport import transport
-from kvorum.placement import Node
 
 OWN_ADDRESSES = ("127.0.0.1", "::1", "198.51.100.7", "198.51.100.9", "192.0.2.7", "2001:db8::7")
 

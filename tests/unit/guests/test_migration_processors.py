@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.guests.fit import Node, Offer, Run, Way
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import VmConfig
 from kvorum.operations.migration import processors
-from kvorum.placement import Guest, Node, Offer, Run, Way, judge
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 from kvorum.vm.machine.cpu import cpu_argument
 
 V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})

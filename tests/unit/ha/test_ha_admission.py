@@ -11,11 +11,11 @@ from dataclasses import replace
 import pytest
 
 from kvorum.ha.manager.decisions import decide
-from kvorum.ha.manager.placement import Scheduler
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Node, Request, Resource, Result, State, Status, Usage
 from kvorum.ha.outlook.admission import Cause, Shortage, admission, outlook
-from kvorum.ha.settings.rules import NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.placement.board import Scheduler
 
 GIB = 1 << 30
 

@@ -7,7 +7,7 @@ import pytest
 from kvorum.core.errors import KvorumError
 from kvorum.ha.model import Request, Resource
 from kvorum.ha.settings.config import GROUPS, RESOURCES, RULES, HaFile, groups, resources, rules
-from kvorum.ha.settings.rules import Group, NodeAffinity, ResourceAffinity
+from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity
 
 WRITTEN = """\
 # our machines

@@ -10,6 +10,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from kvorum.guests.fit import Node as Target
+from kvorum.guests.fit import Offer, Verdict, Way
 from kvorum.guests.processor import Processor
 from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
@@ -18,18 +20,19 @@ from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.manager.crm import Transaction
 from kvorum.ha.manager.decisions import decide
-from kvorum.ha.manager.placement import Board, Prefer, Scheduler
 from kvorum.ha.manager.round import Decisions, Facts
 from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.methods.checks import assess
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings import changes
-from kvorum.ha.settings.rules import Constraints
 from kvorum.ha.status.reports import LRM, LrmReport, encode
 from kvorum.operations.migration.request import Request, TargetFacts, problems
-from kvorum.placement import Demands, Guest, Offer, Verdict, Way, judge, offers
-from kvorum.placement import Node as Target
+from kvorum.placement import offers
+from kvorum.placement.affinity import Constraints
+from kvorum.placement.board import Board, Prefer, Scheduler
+from kvorum.placement.guest import Demands, Guest
+from kvorum.placement.rules import judge
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import MakeDirectory, Member, Membership

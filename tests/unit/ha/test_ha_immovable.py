@@ -11,9 +11,9 @@ from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.manager.status_file import parse_status, render_status
 from kvorum.ha.model import MOVE_ATTEMPTS, Fit, ManagerStatus, Mode, Node, NodeState, Resource, State, Status
-from kvorum.ha.settings.rules import ResourceAffinity, Rule, compile_rules
 from kvorum.ha.status import overview
 from kvorum.ha.status.reports import CrmReport, FailedJob, LrmReport, with_useful_retries
+from kvorum.placement.affinity import ResourceAffinity, Rule, compile_rules
 
 NODES = ("n1", "n2", "n3")
 STUCK, FREE = "vm:100", "vm:101"

@@ -21,7 +21,7 @@ from kvorum.ha.model import (
     Status,
     Stop,
 )
-from kvorum.ha.settings.rules import NodeAffinity, compile_rules
+from kvorum.placement.affinity import NodeAffinity, compile_rules
 
 
 def test_a_guest_whose_move_ended_before_its_node_died_belongs_to_the_target() -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kvorum.ha.manager.placement import Board, Prefer, Scheduler
 from kvorum.ha.model import Node, Resource, State, Status, Usage
-from kvorum.ha.settings.rules import Constraints, NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.placement.affinity import Constraints, NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.placement.board import Board, Prefer, Scheduler
 
 GIB = 1 << 30
 

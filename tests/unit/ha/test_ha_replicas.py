@@ -7,12 +7,12 @@ from collections.abc import Mapping
 import pytest
 
 from kvorum.ha.manager.decisions import decide
-from kvorum.ha.manager.placement import Scheduler
 from kvorum.ha.manager.round import Decisions, Facts
 from kvorum.ha.manager.waits import Cause as Waits
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status, Usage
 from kvorum.ha.outlook.admission import Cause, outlook
-from kvorum.ha.settings.rules import Constraints, NodeAffinity, ResourceAffinity, compile_rules
+from kvorum.placement.affinity import Constraints, NodeAffinity, ResourceAffinity, compile_rules
+from kvorum.placement.board import Scheduler
 
 NODES = ("n1", "n2", "n3")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.ha.model import Resource
-from kvorum.ha.settings.rules import Group, NodeAffinity, ResourceAffinity, Rule, compile_rules, group_rules
+from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity, Rule, compile_rules, group_rules
 
 NODES = ("n1", "n2", "n3")
 

@@ -11,8 +11,7 @@ import pytest
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, parse
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import local_disks
-from kvorum.placement import Code, Finding, Verdict
+from kvorum.guests.fit import Code, Finding, Verdict, local_disks
 from kvorum.protection import verdict
 from kvorum.protection.setup.model import Backup, Choices, GuestPlan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan

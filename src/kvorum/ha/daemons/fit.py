@@ -13,11 +13,12 @@ from typing import NamedTuple
 
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import ON_EVERY_NODE
+from kvorum.guests.fit import ON_EVERY_NODE, Code, Node, Offer, ReplicaDisk, Verdict, Way
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
-from kvorum.placement import Code, Demands, Guest, Node, Offer, ReplicaDisk, Verdict, Way, judge, offers
-from kvorum.placement.guest import needs_of
+from kvorum.placement import offers
+from kvorum.placement.guest import Demands, Guest, needs_of
+from kvorum.placement.rules import judge
 from kvorum.replication.transfer import announcement, carried, contents
 from kvorum.store import File, Store
 

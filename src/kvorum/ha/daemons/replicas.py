@@ -21,11 +21,11 @@ from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.registry import Registry, lock_of
 from kvorum.ha.manager.round import Lock, Takeover
 from kvorum.ha.manager.sentences import loss_clause
 from kvorum.ha.model import Event, sid_of, vmid_of
-from kvorum.placement import ReplicaDisk
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.record import Failover
 from kvorum.replication.jobs import age_limit

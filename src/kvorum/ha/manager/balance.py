@@ -9,9 +9,9 @@ import math
 from collections.abc import Collection
 from typing import NamedTuple
 
-from kvorum.ha.manager.placement import weighted_load
 from kvorum.ha.manager.round import Round
 from kvorum.ha.model import MOVING, Move, State, Usage
+from kvorum.placement.board import weighted_load
 
 
 class _Candidate(NamedTuple):

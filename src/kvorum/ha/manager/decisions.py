@@ -24,10 +24,10 @@ from kvorum.ha.manager.orders import (
     RecoveredOrder,
     ResourceOrder,
 )
-from kvorum.ha.manager.placement import Board
 from kvorum.ha.manager.round import Decisions, Facts, Round
 from kvorum.ha.manager.waits import Cause
 from kvorum.ha.model import MOVING, ManagerStatus, Mode, Move, NodeState, Request, Result, State, Status, Stop
+from kvorum.placement.board import Board
 
 MAX_PASSES = 50
 """The maximum number of passes over the resources in one round. A round ends when a pass changes nothing."""

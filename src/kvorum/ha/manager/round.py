@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from kvorum.ha.manager.orders import Order
-from kvorum.ha.manager.placement import Board, Scheduler
 from kvorum.ha.manager.waits import Cause, Wait
 from kvorum.ha.model import (
     MOVING,
@@ -26,7 +25,8 @@ from kvorum.ha.model import (
     State,
     Status,
 )
-from kvorum.ha.settings.rules import Constraints
+from kvorum.placement.affinity import Constraints
+from kvorum.placement.board import Board, Scheduler
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.corosync import Configuration
 from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Code
 from kvorum.ha.daemons import late_resets
 from kvorum.ha.daemons.cluster import ballot_of
 from kvorum.ha.daemons.fit import FitFacts
@@ -21,10 +22,9 @@ from kvorum.ha.outlook import preconditions
 from kvorum.ha.outlook.preconditions import contradictions, obstacles, targets
 from kvorum.ha.settings.changes import Draft
 from kvorum.ha.settings.config import members
-from kvorum.ha.settings.rules import Constraints
 from kvorum.ha.status.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.status.reports import ENABLE, daemons_run, lrm_reports
-from kvorum.placement import Code
+from kvorum.placement.affinity import Constraints
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import File, Store
 from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration

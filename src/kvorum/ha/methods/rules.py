@@ -31,8 +31,8 @@ from kvorum.ha.methods.models import (
 )
 from kvorum.ha.settings.changes import Draft, change, read
 from kvorum.ha.settings.config import RULES, members
-from kvorum.ha.settings.rules import group_rule
 from kvorum.interface import Boolean, Command, Context, Fields, Parameters, method, split_list
+from kvorum.placement.affinity import group_rule
 
 TROUBLE, GROUP = "kvorum-trouble", "kvorum-group"
 _PATH = "/cluster/ha/rules/{rule}"

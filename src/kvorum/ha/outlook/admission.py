@@ -15,10 +15,10 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from kvorum.ha.manager.decisions import survey
-from kvorum.ha.manager.placement import Board, Prefer
 from kvorum.ha.manager.round import UNFINISHED, Facts
 from kvorum.ha.manager.transitions import NO_FIT, NO_REPLICA
 from kvorum.ha.model import ManagerStatus, Request, State, Status
+from kvorum.placement.board import Board, Prefer
 
 _UNTOUCHED_STATES = frozenset({State.ERROR, State.FREEZE})
 _RECOVERED_REQUESTS = frozenset({Request.STARTED, Request.STOPPED})

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.fit import Code, Finding, Verdict
 from kvorum.ha.model import type_of
-from kvorum.ha.settings.rules import Constraints
-from kvorum.placement import Code, Finding, Verdict
+from kvorum.placement.affinity import Constraints
 
 _DISKS = frozenset({Code.REPLICA, Code.EXCLUDED, Code.PATH})
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 
 from kvorum.cluster.quorum import Device, Shape, Voter
 from kvorum.cluster.votes.current import configuration_of
+from kvorum.guests.fit import Code
 from kvorum.guests.registry import containers, owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha.agent import Policy
@@ -29,7 +30,6 @@ from kvorum.ha.outlook.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.settings import changes
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
-from kvorum.placement import Code
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import announcement

@@ -11,7 +11,7 @@ from kvorum.ha.manager.orders import ResourceOrder
 from kvorum.ha.model import ManagerStatus, Move, NodeState, Request, State, vmid_of
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import COMMANDS, Draft, queue_order, read, read_status
-from kvorum.ha.settings.rules import Constraints, obey_group
+from kvorum.placement.affinity import Constraints, obey_group
 from kvorum.store import Store
 
 

@@ -21,7 +21,7 @@ from kvorum.ha.manager.orders import ArmOrder, Order, render_order
 from kvorum.ha.model import ManagerStatus, Resource
 from kvorum.ha.settings import config
 from kvorum.ha.settings.config import GROUPS, RESOURCES, RULES, HaFile
-from kvorum.ha.settings.rules import Constraints, NodeAffinity, compile_rules, group_rules
+from kvorum.placement.affinity import Constraints, NodeAffinity, compile_rules, group_rules
 from kvorum.store import (
     Edit,
     File,

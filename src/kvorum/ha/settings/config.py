@@ -30,7 +30,7 @@ from kvorum.ha.fencing.fence_devices import (
     parse_options,
 )
 from kvorum.ha.model import Request, Resource
-from kvorum.ha.settings.rules import Group, NodeAffinity, ResourceAffinity, Rule
+from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity, Rule
 
 RESOURCES, RULES, GROUPS = "ha/resources.cfg", "ha/rules.cfg", "ha/groups.cfg"
 FENCING = "ha/fence.cfg"

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from kvorum.ha.agent import Policy
-from kvorum.ha.manager.placement import Scheduler
 from kvorum.ha.model import ManagerStatus, NodeState, Request, Resource, State, Status, Usage
-from kvorum.ha.settings.rules import Group, NodeAffinity, ResourceAffinity, Rule
 from kvorum.ha.simulate.commands import checked_sid, read_command
 from kvorum.ha.simulate.fields import SCENARIO, Fields, WrongScenario
+from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity, Rule
+from kvorum.placement.board import Scheduler
 
 _GIB = 1 << 30
 NODE_SIZE = Usage(24, 128 * _GIB)

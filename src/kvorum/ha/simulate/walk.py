@@ -26,13 +26,13 @@ from kvorum.ha.fencing.timing import FAST, Timing
 from kvorum.ha.manager.crm import Owner, StoredState, Transaction
 from kvorum.ha.manager.orders import Order
 from kvorum.ha.model import Resource
-from kvorum.ha.settings.rules import Constraints
 from kvorum.ha.simulate.corosync import Corosync
 from kvorum.ha.simulate.disks import Disks
 from kvorum.ha.simulate.host import Exit, Host
 from kvorum.ha.simulate.obstacles import Obstacles
 from kvorum.ha.simulate.recovery import check_recovery
 from kvorum.ha.simulate.store import Answer, Store
+from kvorum.placement.affinity import Constraints
 
 AGENT_SECONDS = (0.2, 6.0)
 """The minimum and maximum seconds that a fence agent needs to switch a node off."""

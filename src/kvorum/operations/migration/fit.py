@@ -8,10 +8,13 @@ from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.fit import Code, Finding, Node, Offer, Run, Verdict, Way
 from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import processors
-from kvorum.placement import Code, Finding, Guest, Node, Offer, Run, Verdict, Way, judge, offers
+from kvorum.placement import offers
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages
 from kvorum.store.node_versions import node_versions

@@ -23,6 +23,7 @@ from kvorum.core.waiting import until_done
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Node
 from kvorum.guests.vm_config import VmConfig
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history_receiver, network, processors
@@ -41,7 +42,7 @@ from kvorum.operations.migration.request import (
 from kvorum.operations.migration.session import Session
 from kvorum.operations.snapshots.states import copy_snapshots
 from kvorum.operations.volumes.names import claim_name
-from kvorum.placement import Node, offers
+from kvorum.placement import offers
 from kvorum.qemu import secret
 from kvorum.qemu.disks import node_name
 from kvorum.qemu.guest import RunningGuest

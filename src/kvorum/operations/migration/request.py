@@ -17,9 +17,11 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import migrates_without_copy
 from kvorum.guests.config.references import renamed, volume_references
 from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Node, Run, Way
 from kvorum.guests.processor import Processor
 from kvorum.operations.migration import network
-from kvorum.placement import Guest, Node, Run, Way, judge
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 from kvorum.qemu.sync_nodes import Endpoint
 from kvorum.storage import StorageEntry
 from kvorum.storage.model import Stamp

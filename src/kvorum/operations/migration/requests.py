@@ -8,7 +8,7 @@ from typing import NotRequired, TypedDict
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
-from kvorum.guests.fit import Verdict
+from kvorum.guests.fit import Code, Finding, Verdict
 from kvorum.guests.gate import Kind
 from kvorum.interface import (
     Context,
@@ -19,7 +19,6 @@ from kvorum.operations.migration.fit import verdicts
 from kvorum.operations.migration.left_behind import left_behind
 from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.operations.rights import Request, check_rights
-from kvorum.placement import Code, Finding
 from kvorum.placement.guest import needs_of
 from kvorum.storage import Storages
 

@@ -15,8 +15,8 @@ from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
 from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.fit import Code, Verdict
 from kvorum.ha.outlook import preconditions
-from kvorum.placement import Code, Verdict
 from kvorum.protection.setup.model import (
     Backup,
     Caution,

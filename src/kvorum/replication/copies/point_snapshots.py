@@ -16,6 +16,7 @@ from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Node, ReplicaDisk, Verdict, Way
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshot_tree import awake
 from kvorum.interface import TaskLog
@@ -23,7 +24,9 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.copies import Protection
 from kvorum.operations.migration.request import Request
 from kvorum.operations.snapshots.disks import present_disks
-from kvorum.placement import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.placement import offers
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer import carried, contents
 from kvorum.replication.transfer.replica import Point, Replica

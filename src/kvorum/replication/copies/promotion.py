@@ -30,14 +30,13 @@ from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import local_disks
+from kvorum.guests.fit import ReplicaDisk, Verdict, local_disks
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.operations.volumes.copying import fill
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.placement import ReplicaDisk, Verdict
 from kvorum.replication.copies import differences, primary
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,

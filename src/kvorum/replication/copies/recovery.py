@@ -26,12 +26,12 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import missing_folders
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.placement import ReplicaDisk
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.clone import Original, copy_volume
 from kvorum.replication.copies.inventory import Inventory

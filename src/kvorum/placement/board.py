@@ -20,7 +20,7 @@ from enum import Enum, auto
 
 from kvorum.core import property_string
 from kvorum.ha.model import MOVING, NOTHING, Fit, Node, Request, Resource, State, Status, Usage
-from kvorum.ha.settings.rules import Constraints
+from kvorum.placement.affinity import Constraints
 from kvorum.replication.jobs.age_limit import span
 
 MEMORY_WEIGHT = 4
