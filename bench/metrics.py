@@ -30,7 +30,7 @@ from kvorum.guests.status import statistics
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.manager import status_file
-from kvorum.ha.model import ManagerStatus, Mode, State, Status, Usage
+from kvorum.ha.model import ManagerStatus, Mode, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gaps
 from kvorum.ha.settings.config import RESOURCES
@@ -39,6 +39,7 @@ from kvorum.metrics import catalog, exporter, host, prometheus
 from kvorum.metrics.collector import Collector
 from kvorum.node import record
 from kvorum.node.facts import Sampler
+from kvorum.placement.model import Usage
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.transfer import announcement, contents
 from kvorum.store import Member, Membership

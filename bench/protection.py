@@ -22,12 +22,13 @@ from kvorum.guests.status import statistics
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.manager import status_file
-from kvorum.ha.model import ManagerStatus, Mode, State, Status, Usage
+from kvorum.ha.model import ManagerStatus, Mode, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gaps
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
 from kvorum.interface import plain, to_json
+from kvorum.placement.model import Usage
 from kvorum.protection import backup_lists, verdict_reader
 from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.protection.methods.verdicts import row_of

@@ -120,6 +120,16 @@ class Verdict:
     unknown: tuple[Finding, ...] = ()
     """What the guest needs, but the node's facts don't tell. These are never a reason to refuse."""
 
+    @property
+    def obstacle(self) -> str:
+        """The first obstacle as a sentence, or ""."""
+        return self.obstacles[0].sentence if self.obstacles else ""
+
+    @property
+    def is_emulated(self) -> bool:
+        """Whether the guest would run without KVM, although it allows KVM."""
+        return any(found.code is Code.ACCELERATOR for found in self.warnings)
+
 
 class Offer(msgspec.Struct, frozen=True):
     """What a node offers to guests. An empty ``accelerator`` and ``None`` mean that a fact is unknown.

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import NamedTuple
 
 from kvorum.core.guest_types import GuestType
-from kvorum.replication.jobs.age_limit import is_too_old
+from kvorum.placement.model import Host, Tenant
+from kvorum.replication.jobs.age_limit import is_too_old, span
 
 
 def sid_of(vmid: int, type: GuestType) -> str:
@@ -132,33 +132,6 @@ class Result(StrEnum):
     """The start has failed for a missing or damaged local disk. Needs the feature ``DAMAGED_DISKS``."""
 
 
-class Usage(NamedTuple):
-    """An amount of CPUs and memory: a requirement, a measured usage or a node's capacity."""
-
-    cpus: float = 0.0
-    memory: float = 0.0
-    """In bytes."""
-
-
-NOTHING = Usage()
-
-
-@dataclass(frozen=True, slots=True)
-class Fit:
-    """How well a guest fits the other nodes, as ``placement`` judges it. Unknown facts are left out."""
-
-    obstacles: Mapping[str, str] = field(default_factory=dict)
-    """The nodes on which the guest can't start, each with a sentence that says why."""
-    emulated: frozenset[str] = frozenset()
-    """The nodes on which the guest would run without KVM, although other nodes have it."""
-    not_live: frozenset[str] = frozenset()
-    """The nodes that will probably refuse a live migration of the guest."""
-    pinned: str = ""
-    """Why the running guest can't migrate to any node, as a sentence; empty if it can."""
-    refusals: Mapping[str, str] = field(default_factory=dict)
-    """The nodes of ``not_live`` that certainly refuse the migration, each with a sentence that says why."""
-
-
 @dataclass(frozen=True, slots=True)
 class FailedDisk:
     """An LRM's report that a local disk has failed under a running guest, or that its storage is gone."""
@@ -169,31 +142,16 @@ class FailedDisk:
 
 
 @dataclass(frozen=True, slots=True)
-class Resource:
+class Resource(Tenant):
     """A guest under HA, as ha/resources.cfg and the guest's own configuration describe it."""
 
-    sid: str
     request: Request = Request.STARTED
     max_restart: int = 1
     """How many times a failed start is retried on the same node."""
     max_relocate: int = 1
     """How many other nodes HA tries if the guest fails to start."""
-    failback: bool = True
-    """Whether the resource moves back to a node that its rules prefer, once that node is available."""
-    group: str = ""
-    node: str = ""
-    """The node that has the guest's configuration."""
     lock: str = ""
     """The lock in the guest's configuration, such as ``backup``."""
-    size: Usage = NOTHING
-    """The guest's configured CPUs and memory."""
-    usage: Usage | None = None
-    """The guest's current usage, if it was measured."""
-    copies: Mapping[str, float] | None = None
-    """The nodes that have a complete replica of the disks, or ``None`` if every node can access the disks.
-
-    Each node maps to the time of its newest restore point, in Unix seconds.
-    """
     max_replica_age: int | None = None
     """How many seconds of writes a failover may lose, or ``None`` for no limit."""
     is_sync_limit: bool = False
@@ -202,7 +160,6 @@ class Resource:
     """Maps each node whose replica does not have everything to the seconds of writes that it may lack."""
     is_intact: bool = False
     """Whether the guest's node leaves or has left in order, so that its disks are intact."""
-    fit: Fit = Fit()
     revision: int = field(default=1, compare=False)
     """The version of the guest's configuration in the store."""
     error: str = ""
@@ -231,13 +188,47 @@ class Resource:
         Neither does a guest whose own disks are intact. A failed disk may work again, so a loss then needs
         an explicit limit.
         """
-        if (
-            self.is_intact
-            or (self.has_failed_disk and self.max_replica_age is None)
-            or self.request is not Request.STARTED
-        ):
+        if self.is_intact or (self.has_failed_disk and self.max_replica_age is None) or not self.shall_run:
             return frozenset(self.lags)
         return frozenset(node for node, lag in self.lags.items() if is_too_old(lag, self.max_replica_age))
+
+    def why_too_old(self, allowed: frozenset[str]) -> str:
+        """Returns why a failover can't use the replicas on the allowed nodes; empty unless one is too old."""
+        if not (nodes := self.too_old & allowed):
+            return ""
+        lag, node = min((self.lags[node], node) for node in nodes)
+        if not self.shall_run:
+            return (
+                f"It shall stay off, and its replica on {node} may lack data, so HA leaves it on "
+                f"{self.node} until somebody starts it."
+            )
+        if self.is_intact:
+            return (
+                f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
+                f"{self.node}, unless you accept the loss with 'pvesr recover'."
+            )
+        if self.max_replica_age is None:
+            return (
+                f"Its replica on {node} is {span(max(lag, 1))} behind, and its disk may work again. It "
+                "waits, unless you set max_replica_age, or accept the loss with 'pvesr recover'."
+            )
+        if self.is_sync_limit:
+            behind = f" ({span(lag)} behind)" if lag >= 1 else ""
+            return (
+                f"Its replica on {node} is not in sync{behind}, and a guest with a synchronous job accepts "
+                f"no loss unless max_replica_age is set. It waits for {self.node}, unless you accept the "
+                "loss with 'pvesr recover'."
+            )
+        return (
+            f"Its replica on {node} is {span(max(lag, 1))} behind, and max_replica_age allows "
+            f"{span(self.max_replica_age or 0)}. It waits for {self.node}, unless you accept the "
+            f"loss with 'pvesr recover'."
+        )
+
+    @property
+    def shall_run(self) -> bool:
+        """Whether HA is to keep the guest running."""
+        return self.request is Request.STARTED
 
     @property
     def is_mounted(self) -> bool:
@@ -330,6 +321,15 @@ class Status:
     """
 
     @property
+    def locations(self) -> tuple[str, ...]:
+        """The nodes on which the guest takes memory. Its destination comes last."""
+        if self.state in (State.STOPPED, State.REQUEST_START):
+            return ()
+        if self.state is State.REQUEST_START_BALANCE:
+            return (self.target,)
+        return (self.node, self.target) if self.state in MOVING else (self.node,)
+
+    @property
     def is_stranded(self) -> bool:
         """Whether the guest stays on its node in maintenance, so that nobody should wait for it to leave."""
         # If a move is possible, the HA manager begins it as soon as it sets ``maintenance_node``.
@@ -367,10 +367,9 @@ class ManagerStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class Node(Host):
     """The state of a node at the beginning of a round."""
 
-    name: str
     member: bool = True
     """Whether the node is in the quorate partition."""
     silent: bool = False
@@ -390,11 +389,6 @@ class Node:
     mode: Mode = Mode.ACTIVE
     results: Mapping[str, Result] = field(default_factory=dict)
     """The results that the node's LRM reports, by the ``uid`` of each order."""
-    capacity: Usage = NOTHING
-    unmanaged_usage: Usage = NOTHING
-    """The CPUs and memory taken by guests on this node that are not under HA."""
-    has_watchdog: bool = True
-    """Whether the node can arm a watchdog. Without one, it can't start guests."""
     needs_agent: bool = False
     """Whether the node is never ``fenced`` by waiting, because it requires its fence agent to succeed."""
     has_waiver: bool = False

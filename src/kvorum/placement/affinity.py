@@ -15,8 +15,11 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from typing import TypeVar
 
-from kvorum.ha.model import Resource
+from kvorum.placement.model import Tenant
+
+T = TypeVar("T", bound=Tenant)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +37,10 @@ class NodeAffinity:
     """Whether the resources may run only on the listed nodes, even if all of these nodes are offline."""
     negative: bool = False
     """Whether the rule keeps the resources off the listed nodes. It then stands for all other nodes."""
+
+    def allows(self, node: str) -> bool:
+        """Returns whether a compiled rule lets its resources run on a node."""
+        return node in self.nodes or not self.strict
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +69,10 @@ class Constraints:
     conflicts: tuple[tuple[str, str], ...] = ()
     """The ignored rules, each with a sentence that says why."""
 
+    def allows(self, sid: str, node: str) -> bool:
+        """Returns false if a strict rule keeps a resource off a node."""
+        return sid not in self.nodes or self.nodes[sid].allows(node)
+
 
 @dataclass(frozen=True, slots=True)
 class Group:
@@ -78,7 +89,7 @@ def group_rule(group: str) -> str:
     return f"ha-group-{group}"
 
 
-def group_rules(groups: Iterable[Group], resources: Iterable[Resource]) -> list[NodeAffinity]:
+def group_rules(groups: Iterable[Group], resources: Iterable[Tenant]) -> list[NodeAffinity]:
     """Returns the node rules that correspond to the groups."""
     members = defaultdict[str, set[str]](set)
     for resource in resources:
@@ -90,7 +101,7 @@ def group_rules(groups: Iterable[Group], resources: Iterable[Resource]) -> list[
     ]
 
 
-def obey_group(resource: Resource, groups: Mapping[str, Group]) -> Resource:
+def obey_group(resource: T, groups: Mapping[str, Group]) -> T:
     """Returns the resource, with failback disabled if its group has ``nofailback``."""
     group = groups.get(resource.group)
     return resource if group is None or group.failback else replace(resource, failback=False)

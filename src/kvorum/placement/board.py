@@ -1,12 +1,12 @@
-"""Chooses a node for each HA resource: first by the HA rules, then by free memory and load.
+"""Chooses nodes for guests: first by the affinity rules and by what fits, then by free memory and load.
 
     board = Board(nodes, resources, constraints, Scheduler())
-    for sid, status in statuses.items():
-        board.place(sid, status)
-    node = board.choose("vm:100", status, Prefer.BEST)
+    board.put("vm:100", ("n1",))
+    best = next(board.targets("vm:100", cost, ["n2", "n3"]), None)
 
-A *board* tracks which resources are on which nodes. The HA manager creates a board for each round of
-decisions. It records every decision on the board, so that later decisions take earlier ones into account.
+A *board* tracks which guests are on which nodes. Its user records every decision on it, so that later
+decisions take earlier ones into account. HA, which calls its guests resources, has a board for each round.
+Protect and the cluster's update have one for each plan.
 """
 
 from __future__ import annotations
@@ -14,19 +14,17 @@ from __future__ import annotations
 import copy
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
 from kvorum.core import property_string
-from kvorum.ha.model import MOVING, NOTHING, Fit, Node, Request, Resource, State, Status, Usage
 from kvorum.placement.affinity import Constraints
-from kvorum.replication.jobs.age_limit import span
+from kvorum.placement.model import NOTHING, Fit, Host, Position, Tenant, Usage
 
 MEMORY_WEIGHT = 4
 """The weight of memory relative to CPUs in a node's load. Guests can share CPUs, but not memory."""
 
-_UNPLACED_STATES = frozenset({State.STOPPED, State.REQUEST_START})
 _NO_NODES: frozenset[str] = frozenset()
 _FITS = Fit()
 
@@ -94,18 +92,15 @@ class Scheduler:
 
 
 class Board:
-    """Chooses nodes for HA resources, and tracks the CPUs and memory in use on each node.
-
-    A board is mutable, and is used for one round of the HA manager's decisions.
-    """
+    """Chooses nodes for guests, and tracks the CPUs and memory in use on each node."""
 
     def __init__(
         self,
-        nodes: Iterable[Node],
-        resources: Mapping[str, Resource],
+        nodes: Iterable[Host],
+        resources: Mapping[str, Tenant],
         constraints: Constraints,
         scheduler: Scheduler,
-        spare: Collection[Node] = (),
+        spare: Collection[Host] = (),
     ) -> None:
         """Create an empty board. ``nodes`` are the nodes that may receive resources.
 
@@ -148,7 +143,7 @@ class Board:
         board._wide = self._wide and self._wide.without(node)
         return board
 
-    def place(self, sid: str, status: Status | None) -> None:
+    def place(self, sid: str, status: Position | None) -> None:
         """Record where a resource is, and update the usage of the affected nodes.
 
         A migrating resource adds to the usage of both its source node and its target node. A resource adds
@@ -161,7 +156,11 @@ class Board:
             self._avoided[sid] = frozenset(status.failed_nodes + status.avoided_nodes) - {destination}
         else:
             self._avoided.pop(sid, None)
-        locations, need = _locations(status), self.demand(sid, running=status is not None and status.running)
+        self.put(sid, status.locations if status else (), running=status is not None and status.running)
+
+    def put(self, sid: str, locations: tuple[str, ...], *, running: bool = False) -> None:
+        """Like ``place``, for a guest that has no status, on a board without spare nodes."""
+        need = self.demand(sid, running=running)
         before, old = self._locations.get(sid, ()), self._needs.get(sid, need)
         if locations == before and need == old:
             return
@@ -259,9 +258,11 @@ class Board:
         if unable := self._without_watchdog.union(self.fit(sid).obstacles):
             excluded = unable.difference(self._locations.get(sid, ()))
             ranks = tuple(usable for rank in ranks if (usable := rank - excluded))
-        if disk_nodes is None:
-            return ranks
-        return tuple(usable for rank in ranks if (usable := rank & disk_nodes))
+        return _within(ranks, disk_nodes)
+
+    def allowed(self, sid: str) -> frozenset[str]:
+        """Returns the nodes of all ``ranks``."""
+        return _NO_NODES.union(*self.ranks(sid))
 
     def _ranks_of_rule(self, sid: str) -> tuple[frozenset[str], ...]:
         rule = self._rules.nodes.get(sid)
@@ -271,7 +272,7 @@ class Board:
         if ranks is None:
             by_priority: dict[int, set[str]] = {}
             for node in self.nodes:
-                if node in rule.nodes or not rule.strict:
+                if rule.allows(node):
                     by_priority.setdefault(rule.nodes.get(node, -1), set()).add(node)
             ranks = tuple(frozenset(by_priority[priority]) for priority in sorted(by_priority, reverse=True))
             self._ranks[rule.id] = ranks
@@ -311,44 +312,10 @@ class Board:
         A resource blocks ``sid`` if a rule keeps the two apart.
         """
         others = self._rules.apart.get(sid, _NO_NODES) & self._resources.keys()
-        staying = [other for other in others if self._resources[other].request is Request.STARTED]
+        staying = [other for other in others if self._resources[other].shall_run]
         return all(self._locations.get(other, ("",))[-1:] != (node,) for other in staying)
 
-    def too_old(self, sid: str) -> str:
-        """Returns why a failover can't use the replicas on the allowed nodes; empty unless one is too old."""
-        resource = self._resources[sid]
-        if not (nodes := resource.too_old & {node for rank in self.ranks(sid) for node in rank}):
-            return ""
-        lag, node = min((resource.lags[node], node) for node in nodes)
-        if resource.request is not Request.STARTED:
-            return (
-                f"It shall stay off, and its replica on {node} may lack data, so HA leaves it on "
-                f"{resource.node} until somebody starts it."
-            )
-        if resource.is_intact:
-            return (
-                f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
-                f"{resource.node}, unless you accept the loss with 'pvesr recover'."
-            )
-        if resource.max_replica_age is None:
-            return (
-                f"Its replica on {node} is {span(max(lag, 1))} behind, and its disk may work again. It "
-                "waits, unless you set max_replica_age, or accept the loss with 'pvesr recover'."
-            )
-        if resource.is_sync_limit:
-            behind = f" ({span(lag)} behind)" if lag >= 1 else ""
-            return (
-                f"Its replica on {node} is not in sync{behind}, and a guest with a synchronous job accepts "
-                f"no loss unless max_replica_age is set. It waits for {resource.node}, unless you accept the "
-                "loss with 'pvesr recover'."
-            )
-        return (
-            f"Its replica on {node} is {span(max(lag, 1))} behind, and max_replica_age allows "
-            f"{span(resource.max_replica_age or 0)}. It waits for {resource.node}, unless you accept the "
-            f"loss with 'pvesr recover'."
-        )
-
-    def recover(self, sid: str, status: Status, unusable: Collection[str] = ()) -> str | None:
+    def recover(self, sid: str, status: Position, unusable: Collection[str] = ()) -> str | None:
         """Choose a node for a resource after a node failure. Returns ``None`` if no node may run it.
 
         For a resource with local disks, the node with the newest data is preferred. That is the original node
@@ -360,7 +327,7 @@ class Board:
         node = self._recover(sid, status, unusable)
         return self._wide._recover(sid, status, unusable) if node is None and self._wide else node
 
-    def _recover(self, sid: str, status: Status, unusable: Collection[str]) -> str | None:
+    def _recover(self, sid: str, status: Position, unusable: Collection[str]) -> str | None:
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
             return self.choose(sid, status, Prefer.BEST)
@@ -373,15 +340,13 @@ class Board:
         return None
 
     def choose(
-        self, sid: str, status: Status, prefer: Prefer, among: frozenset[str] | None = None
+        self, sid: str, status: Position, prefer: Prefer, among: frozenset[str] | None = None
     ) -> str | None:
         """Returns the node on which the resource should run, or ``None`` if no node may run it.
 
         If ``among`` is given, only the nodes in it are considered.
         """
-        ranks, current, rules = self.ranks(sid), status.node, self._rules
-        if among is not None:
-            ranks = tuple(usable for rank in ranks if (usable := rank & among))
+        ranks, current, rules = _within(self.ranks(sid), among), status.node, self._rules
         if prefer is Prefer.NEXT:
             ranks = _demoted(ranks, set(status.failed_nodes))
         prefers_current = prefer is Prefer.CURRENT
@@ -401,24 +366,45 @@ class Board:
         may_stay = prefers_current and together.keys() <= {current} and any(current in rank for rank in ranks)
         if may_stay and ranks[0] <= forbidden and self._conflicts_are_leaving(sid, current):
             return current
-        candidates = self._with_free_memory(
-            sid, ranks, current if prefers_current else "", together, forbidden
-        )
-        fits = bool(candidates)
-        if not fits:
-            candidates = next((set(rank - forbidden) for rank in ranks if not rank <= forbidden), candidates)
-        if prefer is Prefer.NEXT:
-            candidates -= set(status.failed_nodes)
-        if shared := candidates & together.keys():
-            candidates = {min(shared, key=lambda node: (-together[node], node))}
+        tried = status.failed_nodes if prefer is Prefer.NEXT else ()
+        candidates, fits = self._candidates(sid, ranks, current if prefers_current else "", tried)
         if status.maintenance_node in candidates:
             return status.maintenance_node
         if prefers_current and current in candidates:
             return current
         score = self._score(sid) if fits else self._overcommitted_bytes
+        return min(candidates, key=self._order(sid, score, prefers_current and status.running), default=None)
+
+    def targets(self, sid: str, cost: Callable[[str], object], among: Iterable[str]) -> Iterator[str]:
+        """Yields the nodes of ``among`` that may run a guest, in the order of ``choose``.
+
+        ``cost`` stands for a node's load, and must be sortable. Nodes without enough memory come last.
+        """
+        ranks, left = self.ranks(sid), frozenset(among)
+        while candidates := self._candidates(sid, _within(ranks, left), "", ())[0]:
+            yield from sorted(candidates, key=self._order(sid, cost, False))
+            left -= candidates
+
+    def _candidates(
+        self, sid: str, ranks: tuple[frozenset[str], ...], current: str, tried: Collection[str]
+    ) -> tuple[set[str], bool]:
+        """Returns the nodes that are best by the rules and by memory, and whether they have enough memory."""
+        together, forbidden = self.partners(sid), self.forbidden_nodes(sid)
+        candidates = self._with_free_memory(sid, ranks, current, together, forbidden)
+        if not (fits := bool(candidates)):
+            candidates = next((set(rank - forbidden) for rank in ranks if not rank <= forbidden), candidates)
+        candidates.difference_update(tried)
+        if shared := candidates & together.keys():
+            candidates = {min(shared, key=lambda node: (-together[node], node))}
+        return candidates, fits
+
+    def _order(
+        self, sid: str, cost: Callable[[str], object], live: bool
+    ) -> Callable[[str], tuple[object, ...]]:
+        """Returns the sort key for equal candidates. ``live`` says that the guest would migrate."""
         fit = self.fit(sid)
-        worse = fit.emulated | fit.not_live if prefers_current and status.running else fit.emulated
-        return min(candidates, key=lambda node: (node in worse, score(node), node), default=None)
+        worse = fit.emulated | fit.not_live if live else fit.emulated
+        return lambda node: (node in worse, cost(node), node)
 
     def _with_free_memory(
         self,
@@ -468,18 +454,15 @@ class Board:
         return score
 
 
+def _within(ranks: tuple[frozenset[str], ...], nodes: frozenset[str] | None) -> tuple[frozenset[str], ...]:
+    """Returns ``ranks`` with only these nodes. ``None`` stands for all."""
+    return ranks if nodes is None else tuple(usable for rank in ranks if (usable := rank & nodes))
+
+
 def _demoted(ranks: tuple[frozenset[str], ...], nodes: set[str]) -> tuple[frozenset[str], ...]:
     """Returns ``ranks`` with ``nodes`` moved behind all other nodes. Both groups keep their order."""
     reordered = [rank - nodes for rank in ranks] + [rank & nodes for rank in ranks]
     return tuple(rank for rank in reordered if rank)
-
-
-def _locations(status: Status | None) -> tuple[str, ...]:
-    if status is None or status.state in _UNPLACED_STATES:
-        return ()
-    if status.state is State.REQUEST_START_BALANCE:
-        return (status.target,)
-    return (status.node, status.target) if status.state in MOVING else (status.node,)
 
 
 def weighted_load(load: Usage, capacity: Usage) -> float:

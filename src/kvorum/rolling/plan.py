@@ -13,6 +13,9 @@ from dataclasses import dataclass, field, replace
 from kvorum.cluster.quorum.shape import Rules, Shape, has_quorum
 from kvorum.core.features import version_key
 from kvorum.core.guest_types import GuestType, named
+from kvorum.placement.affinity import Constraints
+from kvorum.placement.board import Board, Scheduler
+from kvorum.placement.model import Fit, Host, Tenant, Usage
 from kvorum.rolling.facts import Cluster, GuestReport, Packages
 from kvorum.rolling.record import Immovable, Options, Reboot
 
@@ -225,7 +228,7 @@ def place(
     for guest in sorted(running, key=lambda guest: (guest.vmid not in cluster.ha.guests, -guest.memory)):
         if (managed := cluster.ha.guests.get(guest.vmid)) is not None:
             placement = Placement(guest.vmid, True, managed.target, managed.reason)
-            if managed.target in room.memory and (lack := room.lacks_memory(guest, managed.target)):
+            if managed.target in room.board.nodes and (lack := room.lacks_memory(guest, managed.target)):
                 placement = replace(placement, reason=f"HA would move it, but {lack}", overloads=True)
         else:
             placement = _choose(room, guest, updated, (planned or {}).get(guest.vmid, ""))
@@ -250,7 +253,21 @@ class _Room:
     def __init__(self, cluster: Cluster, node: str) -> None:
         others = {name: report for name, report in cluster.reports.items() if name != node}
         self._cluster = cluster
-        self.memory = {name: one.free_memory - int(one.memory * RESERVE) for name, one in others.items()}
+        hosts = (
+            Host(
+                name,
+                capacity=Usage(0, one.memory - int(one.memory * RESERVE)),
+                unmanaged_usage=Usage(0, one.memory - one.free_memory),
+            )
+            for name, one in others.items()
+        )
+        closed = {name: f"{name} is in maintenance" for name in cluster.ha.maintenance}
+        guests = (
+            Tenant(str(guest.vmid), size=Usage(0, guest.memory), fit=Fit({**guest.obstacles, **closed}))
+            for guest in cluster.reports[node].guests
+        )
+        # Only HA's guests have rules, and HA's own board has applied them.
+        self.board = Board(hosts, {guest.sid: guest for guest in guests}, Constraints(), Scheduler())
         self._space = {name: dict(report.storages) for name, report in others.items()}
 
     def copies(self, guest: GuestReport, target: str) -> Mapping[str, int]:
@@ -258,16 +275,17 @@ class _Room:
         return {} if target in self._cluster.replicas.get(guest.vmid, ()) else guest.local
 
     def lacks_memory(self, guest: GuestReport, target: str) -> str:
-        free = max(self.memory[target], 0)
-        return f"{target} has {_gib(free)} of memory left for its {_gib(guest.memory)}" * (
-            guest.memory > free
+        if self.board.fits(str(guest.vmid), target):
+            return ""
+        return (
+            f"{target} has {_gib(self.board.free_memory(target))} of memory left for its {_gib(guest.memory)}"
         )
 
     def obstacle(self, guest: GuestReport, target: str) -> str:
         """Returns why a node can't take a guest, or ""."""
-        if target in self._cluster.ha.maintenance:
-            return f"{target} is in maintenance"
-        if reason := guest.obstacles.get(target) or self.lacks_memory(guest, target):
+        if reason := self.board.fit(str(guest.vmid)).obstacles.get(target) or self.lacks_memory(
+            guest, target
+        ):
             return reason
         for storage, size in self.copies(guest, target).items():
             if (free := self._space[target].get(storage)) is None:
@@ -277,22 +295,22 @@ class _Room:
         return ""
 
     def take(self, guest: GuestReport, target: str) -> None:
-        if target in self.memory:
-            self.memory[target] -= guest.memory
+        if target in self.board.nodes:
+            self.board.put(str(guest.vmid), (target,))
             for storage, size in self.copies(guest, target).items():
                 if storage in self._space[target]:
                     self._space[target][storage] -= size
 
 
 def _choose(room: _Room, guest: GuestReport, updated: Collection[str], planned: str) -> Placement:
-    def rank(name: str) -> tuple[object, ...]:
-        return name != planned, bool(room.copies(guest, name)), name not in updated, -room.memory[name], name
+    def cost(name: str) -> tuple[object, ...]:
+        free = room.board.free_memory(name)
+        return name != planned, bool(room.copies(guest, name)), name not in updated, -free
 
-    reasons = []
-    for name in sorted(room.memory, key=rank):
-        if not (reason := room.obstacle(guest, name)):
+    for name in room.board.targets(str(guest.vmid), cost, room.board.nodes):
+        if not room.obstacle(guest, name):
             return Placement(guest.vmid, False, name, copied=sum(room.copies(guest, name).values()))
-        reasons.append(reason.rstrip("."))
+    reasons = (room.obstacle(guest, name).rstrip(".") for name in sorted(room.board.nodes, key=cost))
     return Placement(guest.vmid, False, reason="; ".join([*dict.fromkeys(reasons)][:2]) or "no node is left")
 
 
@@ -374,5 +392,5 @@ def _missed_version(cluster: Cluster, plan: Plan, node: NodePlan) -> str:
     return version if not node.packages.file_version and version_key(own) < version_key(version) else ""
 
 
-def _gib(size: int) -> str:
+def _gib(size: float) -> str:
     return f"{size / _GIB:.3g} GiB"

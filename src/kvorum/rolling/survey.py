@@ -125,8 +125,7 @@ class Survey:
             outlook = outlooks.get(status.node) or Outlook(status.node, {}, {})
             started = resource.request is Request.STARTED and status.state is not State.ERROR
             reason = _why_it_stays(status, started, nodes) or outlook.stays(sid)
-            # A replica that is too old for a failover is still good for a migration.
-            target = outlook.moves.get(sid) or min(self._replicas(vmid_of(sid)) - {status.node}, default="")
+            target = outlook.target(sid)
             yield (
                 vmid_of(sid),
                 HaGuest(

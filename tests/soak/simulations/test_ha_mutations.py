@@ -31,11 +31,12 @@ from kvorum.ha.fencing.power import Power
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager import crm
 from kvorum.ha.manager.round import Round
-from kvorum.ha.model import Fit, NodeState, Status
+from kvorum.ha.model import NodeState, Status
 from kvorum.ha.simulate import host
 from kvorum.ha.simulate.faults import walk
 from kvorum.ha.simulate.walk import Shape, Violation
 from kvorum.placement.board import Board
+from kvorum.placement.model import Fit
 from kvorum.replication.transfer import contents
 
 Patch = pytest.MonkeyPatch

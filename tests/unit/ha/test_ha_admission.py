@@ -12,10 +12,11 @@ import pytest
 
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts
-from kvorum.ha.model import ManagerStatus, Node, Request, Resource, Result, State, Status, Usage
+from kvorum.ha.model import ManagerStatus, Node, Request, Resource, Result, State, Status
 from kvorum.ha.outlook.admission import Cause, Shortage, admission, outlook
 from kvorum.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
 from kvorum.placement.board import Scheduler
+from kvorum.placement.model import Usage
 
 GIB = 1 << 30
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.ha.model import Usage
+from kvorum.placement.model import Usage
 from kvorum.store.memory import MemoryStore
 
 

@@ -9,10 +9,11 @@ import pytest
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Decisions, Facts
 from kvorum.ha.manager.waits import Cause as Waits
-from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status, Usage
+from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status
 from kvorum.ha.outlook.admission import Cause, outlook
 from kvorum.placement.affinity import Constraints, NodeAffinity, ResourceAffinity, compile_rules
 from kvorum.placement.board import Scheduler
+from kvorum.placement.model import Usage
 
 NODES = ("n1", "n2", "n3")
 
@@ -175,3 +176,12 @@ def test_the_outlook_names_a_missing_replica() -> None:
 
     assert cause_for({}) is Cause.REPLICA
     assert cause_for({"n3": 1.0}) is None
+
+
+def test_a_guest_with_too_old_replicas_would_migrate_only_to_a_node_that_its_rule_allows() -> None:
+    old = dict.fromkeys(("n2", "n3"), 900.0)
+    resource = Resource("vm:1", node="n1", copies=old, lags=old, max_replica_age=60)
+    rules = compile_rules([NodeAffinity("r", frozenset({"vm:1"}), {"n1": 0, "n3": 0}, strict=True)], NODES)
+    facts = Facts({name: Node(name) for name in NODES}, {"vm:1": resource}, rules)
+    predicted = outlook(ManagerStatus({"vm:1": Status(State.STARTED, "n1", seen=True)}), facts, "n1")
+    assert (predicted.moves, predicted.target("vm:1"), predicted.stays("vm:1")) == ({}, "n3", "")

@@ -12,6 +12,10 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, parse
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Code, Finding, Verdict, local_disks
+from kvorum.ha.manager.round import Facts
+from kvorum.ha.model import Node, Resource
+from kvorum.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.placement.model import Usage
 from kvorum.protection import verdict
 from kvorum.protection.setup.model import Backup, Choices, GuestPlan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
@@ -52,6 +56,35 @@ def test_replicas_are_spread_by_the_nodes_memory_and_avoid_a_node_that_could_not
     plans = plan([guest()] * 6, CLUSTER, Choices()).guests
     assert sorted(each.replica.steps[0].settings["target"] for each in plans) == ["n2"] * 2 + ["n3"] * 4
     assert planned(guest(found={"n3": Finding(Code.BRIDGE, "no vmbr1", "add it")})).targets == ["n2", "n3"]
+
+
+def with_rule(rule: Rule) -> ClusterFacts:
+    resources = {"vm:101": Resource("vm:101", node="n3")}
+    return replace(CLUSTER, ha=Facts({}, resources, compile_rules([rule], CLUSTER.memory)))
+
+
+def test_no_replica_is_planned_on_a_node_that_a_strict_rule_forbids() -> None:
+    cluster = with_rule(NodeAffinity("rack", frozenset({"vm:100"}), {"n1": 0, "n2": 0}, strict=True))
+    managed = guest(ha_state="started")
+    result = planned(managed, cluster)
+    assert (result.targets, result.replica.steps[0].settings["target"]) == (["n2"], "n2")
+    without_n2 = replace(cluster, memory={"n1": 64, "n3": 64})
+    for refused in (planned(managed, cluster, target="n3"), planned(managed, without_n2)):
+        obstacle = refused.replica.obstacle
+        assert obstacle is not None and (obstacle.code, obstacle.value) == ("ruled-out", "n3")
+
+
+@pytest.mark.parametrize(
+    "cluster",
+    [
+        with_rule(NodeAffinity("near", frozenset({"vm:100"}), {"n2": 1})),
+        with_rule(ResourceAffinity("apart", frozenset({"vm:100", "vm:101"}), together=False)),
+        replace(CLUSTER, ha=Facts({"n3": Node("n3", has_watchdog=False)}, {})),
+        replace(CLUSTER, ha=Facts({"n3": Node("n3", capacity=Usage(8, GIB))}, {})),
+    ],
+)
+def test_the_replica_goes_to_the_node_that_ha_would_choose(cluster: ClusterFacts) -> None:
+    assert planned(guest(f"{DISK}\nmemory: 2048"), cluster).targets == ["n2", "n3"]
 
 
 def test_backups_beside_the_disks_and_too_little_space_are_named() -> None:

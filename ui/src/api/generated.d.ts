@@ -1521,7 +1521,7 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
             message: string;
             value: string;
           };
@@ -1553,7 +1553,7 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
             message: string;
             value: string;
           };
@@ -1585,7 +1585,7 @@ export interface Answers {
             volumes: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
             message: string;
             value: string;
           };

@@ -39,6 +39,7 @@ export const deProtection: ProtectionText = {
       alone: () => "Dafür ist ein zweiter Knoten nötig.",
       "needs-replica": () => "HA braucht ein Replikat, weil die VM lokale Disks hat.",
       "no-storage": () => "Kein Storage dieses Knotens nimmt Sicherungen auf.",
+      "ruled-out": (nodes) => `Eine strikte HA-Regel schließt diese Knoten aus: ${nodes}.`,
       "no-target": (storages) => `Kein anderer Knoten ist online und hat diese Storages: ${storages}.`,
       excluded: (disks) =>
         `Die Replikation lässt diese lokalen Disks aus: ${disks}. Nehmen Sie sie auf, oder verschieben Sie sie auf ein gemeinsames Storage.`,

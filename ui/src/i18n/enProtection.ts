@@ -34,6 +34,7 @@ export const enProtection = {
       alone: () => "This needs a second node.",
       "needs-replica": () => "HA needs a replica, because the VM has local disks.",
       "no-storage": () => "No storage of the VM's node takes backups.",
+      "ruled-out": (nodes: string) => `A strict HA rule keeps the VM off these nodes: ${nodes}.`,
       "no-target": (storages: string) => `No other node is online and has these storages: ${storages}.`,
       excluded: (disks: string) =>
         `Replication leaves out these local disks: ${disks}. Include them, or move them to a shared storage.`,

@@ -38,7 +38,6 @@ from kvorum.ha.model import (
     Request,
     Resource,
     State,
-    Usage,
     label_of,
     sid_in,
     type_of,
@@ -50,6 +49,7 @@ from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status import reports
 from kvorum.ha.status.reports import FailedJob, LrmReport
 from kvorum.interface import TaskLog, Work
+from kvorum.placement.model import Usage
 from kvorum.store import Expect, Severity, Store
 from kvorum.tasks import TaskRunner
 

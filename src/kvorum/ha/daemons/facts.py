@@ -22,7 +22,7 @@ from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
-from kvorum.ha.model import NOTHING, ManagerStatus, Mode, Request, Resource, Usage, sid_in, type_of, vmid_of
+from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, sid_in, type_of, vmid_of
 from kvorum.ha.outlook import replica_age
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import read_file
@@ -30,6 +30,7 @@ from kvorum.ha.settings.config import GROUPS, RESOURCES
 from kvorum.ha.status.reports import LrmReport, failed_disks
 from kvorum.placement.affinity import obey_group
 from kvorum.placement.board import Scheduler
+from kvorum.placement.model import NOTHING, Usage
 from kvorum.replication.jobs import first_sync
 from kvorum.replication.jobs.age_limit import limit_for
 from kvorum.store import File, Store

@@ -15,9 +15,9 @@ from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ON_EVERY_NODE, Code, Node, Offer, ReplicaDisk, Verdict, Way
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
-from kvorum.ha.model import Fit
 from kvorum.placement import offers
 from kvorum.placement.guest import Demands, Guest, needs_of
+from kvorum.placement.model import Fit
 from kvorum.placement.rules import judge
 from kvorum.replication.transfer import announcement, carried, contents
 from kvorum.store import File, Store
@@ -227,6 +227,4 @@ def _judge(guest: Guest, node: Node) -> _Answer:
     if guest.local_disks and not node.replica:
         return _Answer(node.name, "", False, live, pinned, refusal)  # ``Resource.copies`` rules this node out
     verdict = judge(guest, node, Way.FAILOVER)
-    obstacle = verdict.obstacles[0].sentence if verdict.obstacles else ""
-    emulated = any(found.code is Code.ACCELERATOR for found in verdict.warnings)
-    return _Answer(node.name, obstacle, emulated, live, pinned, refusal)
+    return _Answer(node.name, verdict.obstacle, verdict.is_emulated, live, pinned, refusal)

@@ -10,8 +10,9 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from kvorum.ha.manager.round import Round
-from kvorum.ha.model import MOVING, Move, State, Usage
+from kvorum.ha.model import MOVING, Move, State
 from kvorum.placement.board import weighted_load
+from kvorum.placement.model import Usage
 
 
 class _Candidate(NamedTuple):

@@ -34,7 +34,7 @@ from collections.abc import Callable
 
 from kvorum.ha.manager.round import LOCKS, UNFINISHED, Lock, Round, Takeover
 from kvorum.ha.manager.waits import Cause
-from kvorum.ha.model import Mode, Move, NodeState, Request, Result, State, Status, Stop, vmid_of
+from kvorum.ha.model import Mode, Move, NodeState, Request, Resource, Result, State, Status, Stop, vmid_of
 from kvorum.placement.board import Board, Prefer
 
 NO_REPLICA = "No other node that is online has a complete replica of its disks."
@@ -392,7 +392,7 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     else:
         target = round.board.recover(sid, status)
     if target is None:
-        too_old = round.board.wide.too_old(sid)
+        too_old = resource.why_too_old(round.board.wide.allowed(sid))
         if too_old and resource.is_intact and resource.request is Request.STARTED and round.lost(status.node):
             round.wait(
                 sid,
@@ -402,7 +402,7 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
                 f"ha-manager fence-confirm {status.node}",
             )
         else:
-            round.wait(sid, *_why_no_target(round.board.wide, sid))
+            round.wait(sid, *_why_no_target(round.board.wide, round.resources[sid]))
         if resource.request is Request.DISABLED:
             round.change(sid, State.STOPPED)
         return
@@ -424,10 +424,11 @@ def _take_over(round: Round, takeover: Takeover) -> None:
     round.amend(sid, recovered_from=takeover.source)
 
 
-def _why_no_target(board: Board, sid: str) -> tuple[Cause, str]:
+def _why_no_target(board: Board, resource: Resource) -> tuple[Cause, str]:
     """Returns why none of the board's nodes can take over a resource."""
+    sid = resource.sid
     disk_nodes, obstacle = board.with_disks(sid), board.obstacle(sid)
-    if too_old := board.too_old(sid):
+    if too_old := resource.why_too_old(board.allowed(sid)):
         return Cause.TOO_OLD, too_old
     if disk_nodes is not None and not disk_nodes & board.nodes.keys():
         return Cause.REPLICA, " ".join(filter(None, (NO_REPLICA, obstacle, _other_copies(sid))))
@@ -487,7 +488,7 @@ def _why_no_failover(round: Round, sid: str, status: Status) -> str:
         return (
             f"It did not start from its replica on {', '.join(status.tried_replicas)}. {_other_copies(sid)}"
         )
-    return _why_no_target(round.board.wide.without(status.node), sid)[1]
+    return _why_no_target(round.board.wide.without(status.node), round.resources[sid])[1]
 
 
 _AWAY = (NodeState.UNKNOWN, NodeState.FENCE)

@@ -19,7 +19,7 @@ from kvorum.ha.fencing.ballots import Ballots
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import label_of, type_of, vmid_of
 from kvorum.ha.outlook import preconditions
-from kvorum.ha.outlook.preconditions import contradictions, obstacles, targets
+from kvorum.ha.outlook.preconditions import contradictions, obstacles
 from kvorum.ha.settings.changes import Draft
 from kvorum.ha.settings.config import members
 from kvorum.ha.status.overview import late_reset_message, no_watchdog_message
@@ -56,7 +56,8 @@ def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
     }
     verdicts = {  # as they will be once the replication jobs have run
         node: fits.failover(vmid, file, node, replicated=node in replicated)
-        for node in targets(sid, owner, rules, nodes)
+        for node in sorted(nodes)
+        if node != owner and rules.allows(sid, node)
     }
     if refusals := obstacles(sid, verdicts, owner):
         lacks_replica = all(

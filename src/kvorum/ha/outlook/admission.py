@@ -4,7 +4,7 @@
         for sid, shortage in outlook.shortages.items():
             print(sid, shortage.message)       # "vm:100 No other node has enough memory left. …"
 
-The prediction uses the same placement code as a real failover (``placement.Board``).
+The prediction uses the same placement code as a real failover (``placement.board``).
 """
 
 from __future__ import annotations
@@ -65,12 +65,18 @@ class Outlook:
     """The node's started resources that can't migrate away, each with the reason."""
     last_resorts: Mapping[str, str] = field(default_factory=dict)
     """Maps each started resource that only a node in maintenance could run to that node."""
+    migrations: Mapping[str, str] = field(default_factory=dict)
+    """Maps each started resource to the target of a migration, if a failover could not use that node."""
+
+    def target(self, sid: str) -> str:
+        """Returns the node to which a maintenance would move a started resource, unless it ``stays``."""
+        return self.migrations.get(sid) or self.moves.get(sid, "")
 
     def stays(self, sid: str) -> str:
         """Returns why a maintenance would not move a started resource off the node, or ""."""
         if sid in self.last_resorts and sid not in self.immovable:
             return f"The only other node that could run it, {self.last_resorts[sid]}, is in maintenance."
-        shortage = self.shortages.get(sid) if sid not in self.moves else None
+        shortage = None if self.target(sid) else self.shortages.get(sid)
         # A migration brings the replica up to date, so its age is no obstacle.
         has_no_target = shortage is not None and shortage.cause is not Cause.TOO_OLD
         return self.immovable.get(sid) or (shortage.message if shortage and has_no_target else "")
@@ -118,7 +124,7 @@ def _outlook(
 ) -> Outlook:
     whole, board = board, board.without(node)
     shortages, left_behind = dict[str, Shortage](), dict[str, Shortage]()
-    moves, immovable, last_resorts = {}, {}, {}
+    moves, immovable, last_resorts, migrations = {}, {}, {}, {}
     for sid in sids:
         resource, status = facts.resources.get(sid), statuses[sid]
         if (
@@ -132,22 +138,23 @@ def _outlook(
         target = board.recover(sid, recovering)
         runs = resource.request is Request.STARTED
         used = board if target in board.nodes else board.wide
-        if target is None and (too_old := used.too_old(sid)):
+        if target is None and (too_old := resource.why_too_old(used.allowed(sid))):
             (shortages if runs else left_behind)[sid] = Shortage(Cause.TOO_OLD, too_old)
         elif runs and (target is None or not used.fits(sid, target)):
             shortages[sid] = _find_shortage(used, sid)
         elif target is None:
             left_behind[sid] = _find_shortage(used, sid)
-        # A migration accepts a replica of any age.
-        has_no_other = runs and used is not board and not board.choose(sid, recovering, Prefer.BEST)
-        if has_no_other and (spare := used.choose(sid, recovering, Prefer.BEST)):
-            last_resorts[sid] = spare
+        if runs and target not in board.nodes:  # a migration accepts a replica of any age
+            if other := board.choose(sid, recovering, Prefer.BEST):
+                migrations[sid] = other
+            elif spare := used.choose(sid, recovering, Prefer.BEST):
+                last_resorts[sid] = spare
         if runs and (reason := whole.immovable(sid, node)):
             immovable[sid] = reason
         if target is not None:
             moves[sid] = target
             board.place(sid, Status(State.STARTED if runs else State.REQUEST_STOP, target))
-    return Outlook(node, moves, shortages, left_behind, immovable, last_resorts)
+    return Outlook(node, moves, shortages, left_behind, immovable, last_resorts, migrations)
 
 
 def _find_shortage(board: Board, sid: str) -> Shortage:
@@ -157,7 +164,7 @@ def _find_shortage(board: Board, sid: str) -> Shortage:
     disk_nodes = board.with_disks(sid)
     if disk_nodes is not None and not disk_nodes & board.nodes.keys():
         return Shortage(Cause.REPLICA, f"{NO_REPLICA} {board.obstacle(sid)}".rstrip())
-    allowed = {node for rank in board.ranks(sid) for node in rank}
+    allowed = board.allowed(sid)
     if not allowed and (obstacle := board.obstacle(sid)):
         return Shortage(Cause.FIT, f"{NO_FIT} {obstacle}")
     if not allowed:

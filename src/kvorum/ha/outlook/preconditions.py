@@ -18,13 +18,6 @@ from kvorum.placement.affinity import Constraints
 _DISKS = frozenset({Code.REPLICA, Code.EXCLUDED, Code.PATH})
 
 
-def targets(sid: str, owner: str, constraints: Constraints, nodes: Collection[str]) -> list[str]:
-    """Returns the nodes other than ``owner`` on which rules and groups allow a resource to run."""
-    rule = constraints.nodes.get(sid)
-    allowed = rule.nodes if rule is not None and rule.strict else nodes
-    return sorted(node for node in nodes if node in allowed and node != owner)
-
-
 def obstacles(sid: str, verdicts: Mapping[str, Verdict], owner: str) -> list[str]:
     """Returns the reasons to refuse a guest, from the verdicts on a failover to each node that may run it.
 

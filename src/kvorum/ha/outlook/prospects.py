@@ -24,7 +24,7 @@ from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.fit import Cluster, remarks
 from kvorum.ha.daemons.replicas import Coverage
 from kvorum.ha.manager.round import Facts
-from kvorum.ha.model import ManagerStatus, Mode, Node, Resource, vmid_of
+from kvorum.ha.model import ManagerStatus, Mode, Node, vmid_of
 from kvorum.ha.outlook.admission import Cause, Outlook, Shortage, outlooks
 from kvorum.ha.outlook.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.settings import changes
@@ -63,7 +63,7 @@ class Prospects:
         self._store = store
         self._guests = GuestFacts(store)
         self._freshness = FreshnessReader(store)
-        self._resources: dict[str, Resource] = {}
+        self._facts = Facts({}, {})
         self._cache: tuple[_CacheKey, tuple[Outlook, ...]] | None = None
 
     def outlooks(self) -> tuple[Outlook, ...]:
@@ -78,15 +78,22 @@ class Prospects:
             self._guests.replicas.coverage(),
             self._guests.fits.cluster(),
             announcement.published(self._store),
-            int(time.time()) if any(r.lags and r.max_replica_age for r in self._resources.values()) else 0,
+            int(time.time())
+            if any(r.lags and r.max_replica_age for r in self._facts.resources.values())
+            else 0,
         )
         if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))
             record = read_status(self._store)
-            self._resources = self._guests.resources(record=record)
-            facts = Facts(nodes, self._resources, constraints, self._guests.scheduler())
-            self._cache = key, outlooks(record, facts)
+            resources = self._guests.resources(record=record)
+            self._facts = Facts(nodes, resources, constraints, self._guests.scheduler())
+            self._cache = key, outlooks(record, self._facts)
         return self._cache[1]
+
+    def facts(self) -> Facts:
+        """Returns the nodes, resources and rules by which HA chooses. Raises like ``outlooks``."""
+        self.outlooks()
+        return self._facts
 
     def failover_shortages(self) -> dict[str, Shortage]:
         """Returns the resources that could not fail over to another node, each with the reason.
@@ -107,12 +114,11 @@ class Prospects:
     def situation(self) -> Situation:
         """Returns the cluster-wide state of HA that ``node_loss`` needs."""
         status: ManagerStatus = read_status(self._store)
-        self.outlooks()  # reads the resources
         lrms = reports.lrm_reports(self._store)
         armed = (node for node, lrm in lrms.items() if lrm.state == "active" and lrm.mode is not Mode.DISARM)
         waived = waivers.read(self._store, self._store.membership.nodes)
         return Situation(
-            self._resources,
+            self.facts().resources,
             {
                 sid: replace(entry, seen=False) if entry.node in waived else entry
                 for sid, entry in status.resources.items()
@@ -169,7 +175,7 @@ class Prospects:
 
     def accepts_no_loss(self, sid: str) -> bool:
         """Returns whether a resource of the last ``outlooks`` fails over only without a loss."""
-        return sid in self._resources and self._resources[sid].max_replica_age == 0
+        return sid in self._facts.resources and self._facts.resources[sid].max_replica_age == 0
 
     def left_behind(self, sid: str, target: str) -> list[str]:
         """Returns a sentence for each thing that a resource would lose in a failover to ``target``.

@@ -98,7 +98,7 @@ def _check_target(store: Store, sid: str, target: str, record: ManagerStatus) ->
 
 def _check_rule(rules: Constraints, sid: str, target: str) -> None:
     rule = rules.nodes.get(sid)
-    if rule is not None and rule.strict and target not in rule.nodes:
+    if rule is not None and not rule.allows(target):
         raise KvorumError(
             f"{sid} can't move to {target}, because the strict rule '{rule.id}' keeps it off that node. "
             "Change or disable the rule first."

@@ -330,8 +330,8 @@ def _resource(section: Section, values: _SectionReader) -> Resource | None:
         request,
         values.number("max_restart", 1),
         values.number("max_relocate", 1),
-        values.flag("failback", True),
-        section.options.get("group", ""),
+        failback=values.flag("failback", True),
+        group=section.options.get("group", ""),
         max_replica_age=values.number("max_replica_age", 0) if "max_replica_age" in section.options else None,
     )
 

@@ -15,10 +15,11 @@ from kvorum.ha.agent import Action, Job, Leaving
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.orders import Order, parse_order
 from kvorum.ha.manager.round import Facts, Lock
-from kvorum.ha.model import Node, NodeState, Request, Usage
+from kvorum.ha.model import Node, NodeState, Request
 from kvorum.ha.simulate.machine import Failures, Machine
 from kvorum.ha.simulate.scenario import GUEST_SIZE, GUEST_USAGE, Scenario, resource
 from kvorum.placement.affinity import compile_rules, group_rules, obey_group
+from kvorum.placement.model import Usage
 
 ROUND_SECONDS = 20
 ROUNDS_IN_BATCH = 5

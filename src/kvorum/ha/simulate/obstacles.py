@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from kvorum.ha.manager.crm import Owner
 from kvorum.ha.manager.round import Decisions, Facts
-from kvorum.ha.model import Fit, ManagerStatus, Move, State
+from kvorum.ha.model import ManagerStatus, Move, State
+from kvorum.placement.model import Fit
 
 if TYPE_CHECKING:
     from kvorum.ha.simulate.walk import World

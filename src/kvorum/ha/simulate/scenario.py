@@ -8,11 +8,12 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from kvorum.ha.agent import Policy
-from kvorum.ha.model import ManagerStatus, NodeState, Request, Resource, State, Status, Usage
+from kvorum.ha.model import ManagerStatus, NodeState, Request, Resource, State, Status
 from kvorum.ha.simulate.commands import checked_sid, read_command
 from kvorum.ha.simulate.fields import SCENARIO, Fields, WrongScenario
 from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity, Rule
 from kvorum.placement.board import Scheduler
+from kvorum.placement.model import Usage
 
 _GIB = 1 << 30
 NODE_SIZE = Usage(24, 128 * _GIB)
@@ -112,9 +113,9 @@ def _resource(sid: str, fields: Fields, notes: list[str]) -> Resource:
         Request.STARTED if request == "enabled" else Request(request),
         int(fields.number("max_restart", 1)),
         int(fields.number("max_relocate", 1)),
-        fields.flag("failback", default=True),
-        fields.text("group", ""),
-        fields.text("node"),
+        failback=fields.flag("failback", default=True),
+        group=fields.text("group", ""),
+        node=fields.text("node"),
     )
 
 

@@ -23,7 +23,7 @@ StepKind = Literal[
 ]
 ObstacleCode = Literal[
     "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
-    "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed",
+    "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed", "ruled-out",
 ]  # fmt: skip
 WarningCode = Literal["no-majority", "same-storage", "same-node", "unlisted", "target-offline"]
 

@@ -16,7 +16,11 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.fit import Code, Verdict
+from kvorum.ha.manager.round import Facts
+from kvorum.ha.model import sid_of
 from kvorum.ha.outlook import preconditions
+from kvorum.placement.board import Board
+from kvorum.placement.model import Fit, Host, Tenant, Usage
 from kvorum.protection.setup.model import (
     Backup,
     Caution,
@@ -100,6 +104,11 @@ class GuestFacts:
     findings: Mapping[Part, Sequence[Finding]] = field(default_factory=dict)
     """The guest's verdict, as far as the caller may see it."""
 
+    @property
+    def sid(self) -> str:
+        """The resource id that the guest has, or gets, under HA."""
+        return sid_of(self.config.vmid, self.config.type)
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
@@ -116,13 +125,15 @@ class ClusterFacts:
     may: Callable[[str, str], bool]
     """Returns whether the caller has a privilege on a path."""
     now: float
+    ha: Facts = field(default_factory=lambda: Facts({}, {}))
+    """The nodes, resources and rules by which HA chooses."""
 
 
 def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> Plan:
     """Returns the plan for some guests. Their new replicas are spread over the nodes."""
-    replicas, plans = Counter(cluster.replicas), []
+    board, replicas, plans = _board(guests, cluster), Counter(cluster.replicas), []
     for guest in guests:
-        plans.append(_guest_plan(guest, replace(cluster, replicas=replicas), choices))
+        plans.append(_guest_plan(guest, replace(cluster, replicas=replicas), board, choices))
         replicas.update(step.settings["target"] for step in plans[-1].steps() if step.kind == "add-job")
     return Plan(guests=plans, space=list(_space(guests, plans, choices)))
 
@@ -136,7 +147,7 @@ def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -
     return storages[0] if storages else None
 
 
-def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> GuestPlan:
+def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, board: Board, choices: Choices) -> GuestPlan:
     def part(name: Part, found: list[Step] | Obstacle, by_default: bool = True) -> PartPlan:
         if isinstance(found, Obstacle):
             return PartPlan(state="blocked", obstacle=found)
@@ -147,10 +158,8 @@ def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> G
         is_chosen, warnings = choices.wanted.get(name, by_default), _cautions(name, guest, cluster, choices)
         return PartPlan(state="chosen" if is_chosen else "offered", steps=found, warnings=warnings)
 
-    targets, active = (
-        _targets(guest, cluster),
-        [job for job in _active(guest) if job.target in cluster.memory],
-    )
+    targets = _targets(guest, cluster, board)
+    active = [job for job in _active(guest) if job.target in cluster.memory]
     # A take-over disables a job that would overwrite a newer replica. So only the user enables a job.
     is_disabled = not active and any(job.disabled and not job.removing for job in guest.jobs)
     replica = part("replica", _replica_steps(guest, cluster, targets, choices), not is_disabled)
@@ -198,22 +207,44 @@ def _copied(guest: GuestFacts) -> dict[str, str]:
     return {key: disk.volume.storage for key, disk in disks if disk.volume and disk.flag("replicate", True)}
 
 
-def _targets(guest: GuestFacts, cluster: ClusterFacts) -> list[str]:
-    """Returns the nodes that can keep a new replica.
+def _board(guests: Sequence[GuestFacts], cluster: ClusterFacts) -> Board:
+    """Returns HA's board, as it would be if HA ran on all online nodes and each had the guests' replicas."""
+    ha, tenants = cluster.ha, dict[str, Tenant](cluster.ha.resources)
+    for guest in guests:
+        verdicts, size = guest.failovers.items(), Usage(guest.config.cpus, guest.config.memory_mib << 20)
+        fit = Fit(
+            {node: verdict.obstacle for node, verdict in verdicts if verdict.obstacles},
+            frozenset(node for node, verdict in verdicts if verdict.is_emulated),
+        )
+        tenants[guest.sid] = Tenant(guest.sid, size=size, fit=fit)
+    hosts = (ha.nodes.get(name) or Host(name) for name in cluster.memory)
+    board = Board(hosts, tenants, ha.constraints, ha.scheduler)
+    for sid, resource in ha.resources.items():
+        board.put(sid, (resource.node,) if resource.shall_run else ())
+    return board
 
-    Those that can start the guest come first, and of those the one with the most memory for each replica.
-    """
+
+def _with_storages(guest: GuestFacts, cluster: ClusterFacts) -> set[str]:
+    """Returns the online nodes that have the storages for a replica, and no job of the guest."""
     storages, taken = set(_copied(guest).values()), {job.target for job in guest.jobs}
 
     def has_storages(node: str) -> bool:
         obstacles = guest.failovers[node].obstacles
         return not any(found.code is Code.STORAGE and found.value in storages for found in obstacles)
 
-    def rank(node: str) -> tuple[int, float, str]:
+    return set(filter(has_storages, (cluster.memory.keys() & guest.failovers.keys()) - taken))
+
+
+def _targets(guest: GuestFacts, cluster: ClusterFacts, board: Board) -> list[str]:
+    """Returns the nodes for a new replica in HA's order, and then those that can't start the guest now."""
+
+    def cost(node: str) -> tuple[int, float, str]:
         load = (cluster.replicas.get(node, 0) + 1) / max(1, cluster.memory[node])
         return len(guest.failovers[node].obstacles), load, node
 
-    return sorted(filter(has_storages, (cluster.memory.keys() & guest.failovers.keys()) - taken), key=rank)
+    able = {node for node in _with_storages(guest, cluster) if cluster.ha.constraints.allows(guest.sid, node)}
+    best = list(board.targets(guest.sid, cost, able))
+    return best + sorted(able.difference(best), key=cost)
 
 
 def _replica_steps(
@@ -234,11 +265,14 @@ def _replica_steps(
         return _obstacle(
             "no-snapshots", "storage {} has no snapshots; move the disks to one that has", *unable
         )
-    allowed = [node for node in targets if choices.target in (node, "", guest.node)]
+    wanted = {node for node in _with_storages(guest, cluster) if choices.target in (node, "", guest.node)}
+    allowed = [node for node in targets if node in wanted]
     if not targets and (offline := _offline_targets(guest, cluster)):
         return _obstacle(
             "offline", "its job's target {} is offline, and no other node can replace it", *offline
         )
+    if wanted and not allowed:
+        return _obstacle("ruled-out", "a strict HA rule keeps the guest off these nodes: {}", *sorted(wanted))
     if not allowed:
         which = f"node '{choices.target}' is offline or lacks" if targets else "no other online node has"
         return _obstacle("no-target", f"{which} these storages: {{}}", *sorted(set(copied.values())))
@@ -305,7 +339,7 @@ def _ha_obstacle(guest: GuestFacts, holders: set[str]) -> Obstacle | None:
     }
     if not verdicts:
         return _obstacle("needs-replica", "HA needs a replica, because the disks are on a local storage")
-    if reasons := preconditions.obstacles(f"{config.type.prefix}:{config.vmid}", verdicts, guest.node):
+    if reasons := preconditions.obstacles(guest.sid, verdicts, guest.node):
         first = next((found.message for each in verdicts.values() for found in each.obstacles), "")
         return Obstacle(code="unfit", message=" ".join(reasons).removesuffix("."), value=first)
     return None

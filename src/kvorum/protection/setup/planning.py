@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -168,6 +169,8 @@ class _Reader:
             replicas=Counter(job.target for job in replication.jobs(store).values()),
             without_ha=nodes_without_ha(store), backup_jobs=working, may=ctx.rights(), now=time.time(),
         )  # fmt: skip
+        with contextlib.suppress(KvorumError):  # HA's record is unreadable, which the verdict reports
+            self.cluster = replace(self.cluster, ha=ctx.service(Prospects).facts())
 
     def guest(self, vmid: int) -> GuestFacts:
         """Returns a guest's facts, except those that only its node knows."""
