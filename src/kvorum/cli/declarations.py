@@ -94,7 +94,7 @@ def _check_confirmations(entries: Mapping[str, Any]) -> None:
 
 
 def render(table: Mapping[str, Any]) -> str:
-    """Returns the text of ``commands.json``, with one method or command per line for readable diffs."""
+    """Returns the text of ``commands.json``, with one method or command per line, as ``Table`` needs."""
     lines = []
     for section, content in sorted(table.items()):
         if section == "methods":

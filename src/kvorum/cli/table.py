@@ -116,14 +116,17 @@ class Table:
     """All commands and methods."""
 
     def __init__(self, raw: Mapping[str, Any]) -> None:
-        self._methods: Mapping[str, Mapping[str, Any]] = raw["methods"]
+        self._methods: Mapping[str, Mapping[str, Any] | str] = raw["methods"]
         self._commands: Mapping[str, Mapping[str, Mapping[str, Any]]] = raw["commands"]
         self._aliases: Mapping[str, Mapping[str, str]] = raw["aliases"]
 
     @classmethod
     def load(cls, path: Path = FILE) -> Table:
         """Read the generated file. Raises ``OSError`` or ``ValueError`` if the installation is damaged."""
-        return cls(json.loads(path.read_bytes()))
+        # The methods come last, one per line. They are most of the file, so each stays text until it is used.
+        head, methods = path.read_text("utf-8").split(',\n "methods": {\n')
+        lines = (line.removeprefix('  "').split('": ', 1) for line in methods.split("\n") if '"' in line)
+        return cls({**json.loads(head + "}"), "methods": dict(lines)})
 
     @property
     def programs(self) -> tuple[str, ...]:
@@ -197,7 +200,8 @@ class Table:
 
     def method(self, verb: str, path: str) -> MethodEntry:
         """Returns an API method, or raises ``KeyError``. ``path`` is a template such as ``/nodes/{node}``."""
-        raw = self._methods[f"{verb} {path}"]
+        entry = self._methods[f"{verb} {path}"]
+        raw = json.loads(entry.removesuffix(",")) if isinstance(entry, str) else entry
         return MethodEntry(
             verb=verb,
             path=path,

@@ -16,7 +16,7 @@ from kvorum.cluster.keys.node_files import default_address, local_addresses
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.store import REMOVED, Store
+from kvorum.store import Store
 from kvorum.systemd import Systemd
 
 COROSYNC_UNIT = "corosync.service"
@@ -38,7 +38,7 @@ class Host:
         self.next_authkey = paths.corosync / "authkey.next"
         """The file with the key that will replace ``authkey`` during a key renewal (see ``corosync_key``)."""
         self.backups = paths.database.parent / "backup"
-        self.removed = paths.database.with_name(REMOVED)
+        self.removed = paths.removal_marker
         """The marker file that exists if the cluster removed this node. Its text tells the admin why."""
 
     async def facts(self) -> HostFacts:

@@ -1,7 +1,7 @@
 """Implements ``pvecm status`` and ``pvecm nodes`` by asking this node's Corosync directly.
 
 Both commands work even if no daemon of Kvorum is running. The module imports little, because these commands
-have to be fast.
+have to be fast. For the same reason, its imports use named tuples instead of dataclasses.
 """
 
 from __future__ import annotations
@@ -12,11 +12,12 @@ import socket
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
 from kvorum.cluster.quorum import Device, Explanation, Rules, Shape, StoreAccess, Voter, explain
 from kvorum.cluster.quorum.explanation import no_quorum
+from kvorum.cluster.votes.exclusion import manual_edit_advice, missing_address, removal
 from kvorum.cluster.watch.counted import link_lines
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import NodeVersion, NodeVersions, parse_version_file, version_file_path
@@ -49,8 +50,7 @@ _FLAGS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class StatusNode:
+class StatusNode(NamedTuple):
     """A member of the local partition. ``address`` belongs to the member's first link."""
 
     nodeid: int
@@ -60,8 +60,7 @@ class StatusNode:
     flags: Flag
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterView:
+class ClusterView(NamedTuple):
     """The state of Corosync that ``pvecm status`` and ``pvecm nodes`` print."""
 
     cluster_name: str
@@ -88,15 +87,15 @@ def status_text() -> str:
     view = _read_view_or_explain()
     address_problem = "" if view.local.quorate else _missing_address()
     access, ha, refused, warnings = read_store_status(Paths.system().etc_pve)
-    shape = replace(view.shape, ha=ha)
+    shape = view.shape._replace(ha=ha)
     if shape.device is not None and shape.device.host:
         from kvorum.cluster.qdevice.guests import node_of_guest_at
 
         node = node_of_guest_at(shape.device.host, Paths.system().etc_pve, STORE_S)
-        shape = replace(shape, device=replace(shape.device, guest_node=node))
-    explanation = explain_view(replace(view, shape=shape), access)
+        shape = shape._replace(device=shape.device._replace(guest_node=node))
+    explanation = explain_view(view._replace(shape=shape), access)
     extra = [*refused_edits(refused), *warnings]
-    if access.writable and (advice := _manual_edit_advice(int(view.config_version))):
+    if access.writable and (advice := manual_edit_advice(Paths.system(), int(view.config_version))):
         extra.append(advice)
     blocks = [status_block(view, time.time()), quorum_block(explanation, extra, local_fault=address_problem)]
     if lines := link_lines(view.other_nodes, view.links):
@@ -129,15 +128,7 @@ def _read_view_or_explain() -> ClusterView:
         raise
 
 
-def _manual_edit_advice(version: int) -> str:
-    from kvorum.cluster.votes.exclusion import manual_edit_advice
-
-    return manual_edit_advice(Paths.system(), version)
-
-
 def _missing_address() -> str:
-    from kvorum.cluster.votes.exclusion import missing_address
-
     return missing_address(Paths.system(), socket.gethostname().partition(".")[0])
 
 
@@ -415,7 +406,5 @@ def _require_cluster() -> None:
         raise KvorumError(
             "Error: Corosync config '/etc/pve/corosync.conf' does not exist - is this node part of a cluster?"
         )
-    from kvorum.cluster.votes.exclusion import removal
-
     if reason := removal(Paths.system()):
         raise KvorumError(reason)

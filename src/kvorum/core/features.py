@@ -19,7 +19,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from typing import NamedTuple
 
 NODE_RECORD_KEY = "node"
 """The key under which a node publishes its status, version and features in the store."""
@@ -31,8 +31,7 @@ is the one test for such nodes. packaging/debian/preinst repeats the value.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Feature:
+class Feature(NamedTuple):
     """A format or protocol that older releases of Kvorum do not support."""
 
     name: str
@@ -59,8 +58,7 @@ _EARLIER_FEATURES = (
 """The names of the features up to ``OLDEST_PEER``. Never remove one: older nodes and clients check them."""
 
 
-@dataclass(frozen=True, slots=True)
-class Advertised:
+class Advertised(NamedTuple):
     """The Kvorum version and the features that a node has published.
 
     The node's version.json holds a copy of these values.
@@ -72,8 +70,7 @@ class Advertised:
     """The names of the supported features; ``None`` if the node's version is too old to publish them."""
 
 
-@dataclass(frozen=True, slots=True)
-class NodeVersion:
+class NodeVersion(NamedTuple):
     """A node of the cluster with its last published version and features."""
 
     node: str
@@ -81,11 +78,10 @@ class NodeVersion:
     advertised: Advertised
 
 
-@dataclass(frozen=True, slots=True)
-class NodeVersions:
+class NodeVersions(NamedTuple):
     """The versions and features of all nodes of the cluster, sorted by node name."""
 
-    nodes: Sequence[NodeVersion] = field(default_factory=tuple)
+    nodes: Sequence[NodeVersion] = ()
 
     def all_have(self, feature: Feature) -> bool:
         """Returns whether all nodes, including offline ones, support the feature."""
@@ -160,7 +156,7 @@ def version_file_path(node: str) -> str:
 
 def render_version_file(advertised: Advertised) -> str:
     """Returns the text of a node's version.json, with the node's version and features."""
-    return json.dumps(asdict(advertised)) + "\n"
+    return json.dumps(advertised._asdict()) + "\n"
 
 
 def parse_version_file(text: str) -> Advertised:

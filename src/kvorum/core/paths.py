@@ -84,6 +84,11 @@ class Paths(NamedTuple):
         return self.run / "pvedaemon.sock"
 
     @property
+    def removal_marker(self) -> Path:
+        """A file that exists if the cluster has removed this node. It says why the node is read-only."""
+        return self.database.with_name("removed-from-cluster")
+
+    @property
     def container_volumes(self) -> Path:
         """Where containers' volumes are mounted. It is outside of ``run``, which the package removes."""
         return self.guests_run.with_name("kvorum-volumes")

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvorum.corosync.errors import CorosyncError
 from kvorum.corosync.handle import Handle
@@ -32,24 +31,21 @@ class Reason(enum.IntEnum):
     PROCDOWN = 5
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Address:
+class Address(NamedTuple):
     """A member of a group: a process on a node."""
 
     nodeid: int
     pid: int
 
 
-@dataclass(frozen=True, slots=True)
-class Departure:
+class Departure(NamedTuple):
     """A process that joined or left the group, with the reason."""
 
     address: Address
     reason: Reason
 
 
-@dataclass(frozen=True, slots=True)
-class RingId:
+class RingId(NamedTuple):
     """The id of a ring. Corosync's totem protocol forms a new ring whenever nodes join or leave.
 
     The id has two parts: the node that formed the ring, and an increasing sequence number.

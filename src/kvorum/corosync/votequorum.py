@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from kvorum.corosync.cpg import RingId
 from kvorum.corosync.handle import Handle
@@ -41,8 +40,7 @@ class NodeState(enum.IntEnum):
     LEAVING = 3
 
 
-@dataclass(frozen=True, slots=True)
-class VoteInfo:
+class VoteInfo(NamedTuple):
     """One node's votes, together with the cluster's vote counts as seen from the local partition."""
 
     nodeid: int

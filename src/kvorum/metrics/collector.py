@@ -11,7 +11,6 @@ import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import partial
 
 from kvorum.cluster.qdevice.guests import guest_at
@@ -119,7 +118,7 @@ class Collector:
             if self._clock() >= self._device_guest[0] + _DEVICE_SEARCH_S:
                 guest = await guest_at(store, shape.device.host)
                 self._device_guest = self._clock(), guest.node if guest else ""
-            shape = replace(shape, device=replace(shape.device, guest_node=self._device_guest[1]))
+            shape = shape._replace(device=shape.device._replace(guest_node=self._device_guest[1]))
         elif (configuration := configuration_of(store)) is not None and configuration.device is not None:
             return None, None
         return shape, self._tolerated.of(shape) if quorate and store.membership.quorate else 0

@@ -6,7 +6,7 @@ Nodes of different versions send ``NodeReport`` to each other during an update, 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 import msgspec
 
@@ -157,7 +157,7 @@ class Cluster:
         device = self.shape.device
         if device is None or all(report.has_device_vote for report in self.reports.values()):
             return self.shape
-        return replace(self.shape, device=replace(device, present=False))
+        return self.shape._replace(device=device._replace(present=False))
 
     @property
     def containers(self) -> frozenset[int]:

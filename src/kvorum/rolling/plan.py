@@ -159,9 +159,9 @@ def must_reboot(packages: Packages, options: Options) -> bool:
 def holds_without(shape: Shape, node: str) -> bool:
     """Returns whether the voters that are present keep quorum without ``node``."""
     # The store needs a real majority, whatever ``two_node`` or ``pvecm expected`` tell Corosync.
-    plain = replace(shape, rules=Rules(), expected=None)
+    plain = shape._replace(rules=Rules(), expected=None)
     # Corosync in turn may expect more votes than there are.
-    strict = replace(plain, expected=max(plain.total, shape.total))
+    strict = plain._replace(expected=max(plain.total, shape.total))
     return has_quorum(strict, shape.present_nodes - {node}, device=shape.device_present)
 
 
@@ -244,7 +244,7 @@ def _has_deciding_device(cluster: Cluster, node: str, vmid: int) -> bool:
     shape = cluster.shape
     if vmid != cluster.device_guest or shape.device is None:
         return False
-    return not holds_without(replace(shape, device=replace(shape.device, present=False)), node)
+    return not holds_without(shape._replace(device=shape.device._replace(present=False)), node)
 
 
 class _Room:

@@ -26,7 +26,7 @@ from kvorum.core.paths import Paths
 from kvorum.store.api import MakeDirectory, Member
 from kvorum.store.disk.folder import TEMPORARY_ERRORS
 from kvorum.store.group.group import Group, LocalGroup
-from kvorum.store.group.membership import REMOVED, MembershipSource, read_nodes
+from kvorum.store.group.membership import MembershipSource, read_nodes
 from kvorum.store.ipc.server import Server
 from kvorum.store.protocol import Ballot
 from kvorum.store.rename_marker import RENAMING, listed_name
@@ -73,7 +73,7 @@ async def running_store(
                 in_namespace=in_namespace,
             )
         driver = ReplicaDriver(paths.database, group, node=node, nodeid=nodeid, ballot=ballot)
-        membership = MembershipSource(config, node, paths.database.with_name(REMOVED))
+        membership = MembershipSource(config, node, paths.removal_marker)
         server = Server(driver, membership, paths.store_socket)
 
         def on_ballot(ballot: Ballot) -> None:

@@ -6,6 +6,7 @@ Both are also saved in the store, so that they are still known while the node is
 from __future__ import annotations
 
 import asyncio
+from typing import TypedDict
 
 import msgspec
 
@@ -127,9 +128,14 @@ def _published(store: Store) -> dict[str, Advertised]:
     return by_node | {store.node: own_advertised(kvorum.__version__)}
 
 
+class _Record(TypedDict, total=False):
+    version: str
+    features: tuple[str, ...] | None
+
+
 def _parse_record(record: bytes) -> Advertised | None:
     try:
-        return msgspec.msgpack.decode(record, type=Advertised)
+        return Advertised(**msgspec.msgpack.decode(record, type=_Record))
     except msgspec.MsgspecError:
         return None
 

@@ -1,6 +1,5 @@
 """Tests the decisions of a node that has lost the QDevice, alone or together with other nodes."""
 
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -25,14 +24,14 @@ def shape(present: int, nodes: int = 2) -> Shape:
     ("present", "nodes", "votes"), [(1, 2, 1), (1, 3, 2), (2, 3, 1), (1, 4, 2), (2, 4, 1)]
 )
 def test_a_node_borrows_just_enough_for_a_majority_of_all_votes(present: int, nodes: int, votes: int) -> None:
-    assert lacking(replace(shape(present, nodes), expected=nodes)) == votes
+    assert lacking(shape(present, nodes)._replace(expected=nodes)) == votes
 
 
 def test_votes_are_borrowed_only_while_the_same_survivors_need_them() -> None:
     assert decide(shape(1), {"n1"}) is Action.BORROW
-    assert decide(replace(shape(1), borrowed=1), {"n1"}) is Action.WAIT
+    assert decide(shape(1)._replace(borrowed=1), {"n1"}) is Action.WAIT
     assert decide(shape(1, 4), {"n1", "n2"}) is Action.WAIT
-    assert decide(replace(shape(2), expected=4, borrowed=1), {"n1"}) is Action.GIVE_BACK
+    assert decide(shape(2)._replace(expected=4, borrowed=1), {"n1"}) is Action.GIVE_BACK
 
 
 async def test_a_node_that_the_qdevice_has_outvoted_borrows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -104,13 +104,19 @@ def test_a_hanging_or_absent_store_is_reported_and_not_waited_for(tmp_path: Path
     assert "does not answer" in read_store_status(tmp_path, wait_s=0.05)[0].reason
 
 
-def test_the_command_imports_neither_asyncio_nor_cryptography() -> None:
-    code = "import sys; from kvorum.cluster import status_text; print(*sys.modules)"
+def test_the_command_imports_nothing_slow(tmp_path: Path) -> None:
+    (tmp_path / "pve").mkdir()
+    (tmp_path / "pve/corosync.conf").write_text("totem {\n  config_version: 3\n}\n")
+    code = (
+        "import sys, kvorum.cli.main; from kvorum.cluster.status import Path, Paths, manual_edit_advice; "
+        f"manual_edit_advice(Paths.under(Path('{tmp_path}')), 3); print(*sys.modules)"
+    )
     done = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60
     )
     loaded = set(done.stdout.split())
     assert not loaded & {"asyncio", "cryptography", "aiohttp", "pydantic", "cffi", "kvorum.corosync.document"}
+    assert not loaded & {"dataclasses", "msgspec", "kvorum.store"}
 
 
 def test_links_are_listed_below_with_corosyncs_counters(monkeypatch: pytest.MonkeyPatch) -> None:

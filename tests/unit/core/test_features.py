@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from dataclasses import replace
 
 import pytest
 
@@ -109,7 +108,7 @@ def test_a_note_of_a_later_version_may_hold_more() -> None:
 
 
 def test_the_first_node_that_knows_notes_writes_them() -> None:
-    assert version_file_writer({"n3": NEW, "n1": OLD, "n2": replace(NEW, features=())}) == "n2"
+    assert version_file_writer({"n3": NEW, "n1": OLD, "n2": NEW._replace(features=())}) == "n2"
     assert version_file_writer({"n1": OLD}) is None
 
 

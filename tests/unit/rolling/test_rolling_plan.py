@@ -100,12 +100,12 @@ def test_quorum_must_hold_without_each_node(
 
 
 def test_two_node_in_corosync_is_no_majority_for_the_store() -> None:
-    assert not holds_without(replace(World.of(2).shape(), rules=Rules(two_node=True)), "n1")
+    assert not holds_without(World.of(2).shape()._replace(rules=Rules(two_node=True)), "n1")
 
 
 def test_expected_votes_count_only_if_they_make_quorum_harder() -> None:
-    assert not holds_without(replace(World.of(3).shape(), expected=4), "n1")
-    assert not holds_without(replace(World.of(2).shape(), expected=1), "n1")
+    assert not holds_without(World.of(3).shape()._replace(expected=4), "n1")
+    assert not holds_without(World.of(2).shape()._replace(expected=1), "n1")
 
 
 def test_the_guest_with_the_deciding_qdevice_is_never_shut_down() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Annotated, TypedDict
 
 from kvorum.cluster.join.admission import JOIN_API_VERSION
@@ -152,8 +151,8 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
     access = StoreAccess(membership.quorate, membership.reason)
     if shape.device is not None:
         guest = await guest_at(ctx.store, shape.device.host)
-        shape = replace(shape, device=replace(shape.device, guest_node=guest.node if guest else ""))
-    explanation = explain(replace(shape, ha=_has_ha(ctx.store)), quorate=quorate, store=access)
+        shape = shape._replace(device=shape.device._replace(guest_node=guest.node if guest else ""))
+    explanation = explain(shape._replace(ha=_has_ha(ctx.store)), quorate=quorate, store=access)
     row, refused = quorum_row(explanation), _refusal_reasons(ctx.store)
     row["sentences"] += [*refused_edits(refused), *_warnings(ctx.store)]
     if difference := node_versions(ctx.store).version_mismatch_message():

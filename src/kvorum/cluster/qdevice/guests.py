@@ -15,9 +15,8 @@ import re
 import socket
 import threading
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum.core.guest_types import GuestType
 
@@ -30,16 +29,14 @@ _ADDRESS = re.compile(r"\bip6?=([0-9A-Fa-f.:]+)")
 _RESOLVE_S = 2.0
 
 
-@dataclass(frozen=True, slots=True)
-class Guest:
+class Guest(NamedTuple):
     """A guest's id, and the name of the node that owns the guest."""
 
     vmid: str
     node: str
 
 
-@dataclass(frozen=True, slots=True)
-class MachineAddresses:
+class MachineAddresses(NamedTuple):
     """A machine's IP addresses (``ips``), and its MAC addresses in lower case (``macs``)."""
 
     ips: frozenset[str]

@@ -9,13 +9,12 @@ This module does no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from kvorum.cluster.quorum.shape import Shape
 
 
-@dataclass(frozen=True, slots=True)
-class Caution:
+class Caution(NamedTuple):
     """One warning about the cluster's setup. The web interface looks up the translation by ``kind``."""
 
     kind: str

@@ -12,7 +12,7 @@ Does no I/O.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from kvorum.cluster.quorum.cautions import Caution, cautions
 from kvorum.cluster.quorum.losses import Choice, Sets, losses, restoring_sets
@@ -22,16 +22,14 @@ _MAX_LISTED_SETS = 8
 """A message lists at most this many sets of voters. The API still returns all sets."""
 
 
-@dataclass(frozen=True, slots=True)
-class StoreAccess:
+class StoreAccess(NamedTuple):
     """Whether /etc/pve can be changed on this node. If it can't, ``reason`` says why."""
 
     writable: bool
     reason: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Explanation:
+class Explanation(NamedTuple):
     """The state of a cluster's quorum."""
 
     quorate: bool

@@ -7,8 +7,7 @@ group. For example, the single result "any 16 of 32" stands for 600 million sets
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, has_quorum
 
@@ -20,11 +19,10 @@ incomplete.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Choice:
+class Choice(NamedTuple):
     """A selection of voters: any ``count`` of the voters in ``names``, such as "any 2 of a, b, c"."""
 
-    count: int
+    count: int  # type: ignore[assignment]  # hides the method of tuples
     names: tuple[str, ...]
 
 

@@ -6,14 +6,13 @@ The rules come from votequorum(5) and corosync-qdevice(8). Does no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence, Set
-from dataclasses import dataclass
+from typing import NamedTuple
 
 DEVICE = "Qdevice"
 """The QDevice's name in Corosync's own tools."""
 
 
-@dataclass(frozen=True, slots=True)
-class Voter:
+class Voter(NamedTuple):
     """A node and its votes."""
 
     name: str
@@ -21,8 +20,7 @@ class Voter:
     present: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Device:
+class Device(NamedTuple):
     """The QDevice. It is ``present`` if this partition has its vote."""
 
     votes: int
@@ -33,8 +31,7 @@ class Device:
     """If the QDevice runs in a guest of this cluster, the name of that guest's node. Otherwise ""."""
 
 
-@dataclass(frozen=True, slots=True)
-class Rules:
+class Rules(NamedTuple):
     """The options of Corosync's votequorum. The field names are those of votequorum(5)."""
 
     two_node: bool = False
@@ -58,8 +55,7 @@ class Rules:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Shape:
+class Shape(NamedTuple):
     """The voters and options that determine a cluster's quorum. The ``nodes`` are sorted by id."""
 
     nodes: tuple[Voter, ...]

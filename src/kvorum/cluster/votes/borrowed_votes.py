@@ -14,7 +14,6 @@ import asyncio
 import enum
 import logging
 from collections.abc import Set
-from dataclasses import replace
 
 from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.qdevice import status
@@ -44,7 +43,7 @@ class Action(enum.Enum):
 
 def decide(shape: Shape, survivors: Set[str]) -> Action:
     """Returns the next action. Does no I/O."""
-    if has_quorum(replace(shape, expected=None), shape.present_nodes, device=False):
+    if has_quorum(shape._replace(expected=None), shape.present_nodes, device=False):
         return Action.GIVE_BACK
     # The administrator has spoken for all survivors together, and not for a part of them.
     return Action.BORROW if survivors <= shape.present_nodes and not shape.borrowed else Action.WAIT
@@ -52,7 +51,7 @@ def decide(shape: Shape, survivors: Set[str]) -> Action:
 
 def lacking(shape: Shape) -> int:
     """Returns how many more votes the present nodes need for a majority, and to outvote the QDevice."""
-    needed = max(replace(shape, expected=None).needed, shape.device.votes + 1 if shape.device else 0)
+    needed = max(shape._replace(expected=None).needed, shape.device.votes + 1 if shape.device else 0)
     return needed - votes(shape, shape.present_nodes, device=False)
 
 

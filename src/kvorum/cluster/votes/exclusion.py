@@ -11,15 +11,14 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Collection
 
+from kvorum import corosync
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, DocumentError
-from kvorum.store.group.membership import REMOVED
 
 
 def removal(paths: Paths) -> str:
     """Returns the message about this node's removal from its cluster, or "" if it was not removed."""
     try:
-        return paths.database.with_name(REMOVED).read_text().strip()
+        return paths.removal_marker.read_text().strip()
     except (OSError, UnicodeDecodeError):
         return ""
 
@@ -29,13 +28,15 @@ def missing_address(paths: Paths, node: str) -> str:
     from kvorum.cluster.keys.node_files import local_addresses
 
     try:
-        configuration = Configuration.read((paths.corosync / "corosync.conf").read_text())
-    except (OSError, UnicodeDecodeError, DocumentError):
+        configuration = corosync.Configuration.read((paths.corosync / "corosync.conf").read_text())
+    except (OSError, UnicodeDecodeError, corosync.DocumentError):
         return ""
     return missing_address_message(configuration, node, local_addresses())
 
 
-def missing_address_message(configuration: Configuration, node: str, local_ips: Collection[str]) -> str:
+def missing_address_message(
+    configuration: corosync.Configuration, node: str, local_ips: Collection[str]
+) -> str:
     """Returns a message if corosync.conf lists an IP address for ``node`` that is not in ``local_ips``.
 
     Otherwise returns "". Host names are skipped, because Corosync checks them. Does no I/O.
@@ -70,8 +71,11 @@ def manual_edit_advice(paths: Paths, running_version: int) -> str:
     ``running_version`` is the config_version that Corosync runs on this node.
     """
     try:
-        stored = Configuration.read((paths.etc_pve / "corosync.conf").read_text()).config_version
-    except (OSError, UnicodeDecodeError, DocumentError):
+        text = (paths.etc_pve / "corosync.conf").read_text()
+        if text.count("config_version") == 1 and f"config_version: {running_version}\n" in text:
+            return ""  # the usual case, for which ``pvecm status`` need not load the parser
+        stored = corosync.Configuration.read(text).config_version
+    except (OSError, UnicodeDecodeError, corosync.DocumentError):
         return ""
     if running_version <= stored:
         return ""

@@ -10,8 +10,7 @@ Does no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 WINDOW_S = 60.0
 """Seconds over which loss is counted."""
@@ -30,8 +29,7 @@ Key: TypeAlias = tuple[int, int]
 """A peer's node id and a link's number."""
 
 
-@dataclass(frozen=True, slots=True)
-class LinkStats:
+class LinkStats(NamedTuple):
     """Corosync's current statistics for one peer on one link."""
 
     connected: bool
@@ -43,8 +41,7 @@ class LinkStats:
     """How often the link went down since this node's Corosync started."""
 
 
-@dataclass(frozen=True, slots=True)
-class Sample:
+class Sample(NamedTuple):
     """The statistics of all links at one moment. ``at`` is that moment, in seconds of a monotonic clock."""
 
     at: float
@@ -53,8 +50,7 @@ class Sample:
     """The node ids of the peers that were offline when the sample was taken."""
 
 
-@dataclass(frozen=True, slots=True)
-class LinkState:
+class LinkState(NamedTuple):
     """The state of one link to one peer."""
 
     nodeid: int
@@ -66,8 +62,7 @@ class LinkState:
     downs: int
 
 
-@dataclass(frozen=True, slots=True)
-class Trouble:
+class Trouble(NamedTuple):
     """One fault of a link: ``down``, ``loss`` or ``slow``."""
 
     kind: str

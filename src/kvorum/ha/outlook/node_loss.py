@@ -11,7 +11,7 @@ a list of the guests that would stay off.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Set
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -139,14 +139,14 @@ def has_majority(shape: Shape, *, without: Set[str]) -> bool:
 
     HA needs such a majority even if Corosync's options grant quorum with fewer votes.
     """
-    plain = replace(shape, rules=Rules(), expected=None)
+    plain = shape._replace(rules=Rules(), expected=None)
     return has_quorum(plain, plain.present_nodes - without, device=plain.device_present)
 
 
 def survivors(node: str, shape: Shape, situation: Situation) -> Survivors:
     """Returns what the other nodes could do if ``node`` were lost."""
     if shape.device is not None and shape.device.guest_node == node:
-        shape = replace(shape, device=replace(shape.device, present=False))
+        shape = shape._replace(device=shape.device._replace(present=False))
     others = shape.present_nodes - {node}
     # Only pve-ha-lrm confirms the heartbeats that renew a lease.
     has_lease = has_majority(shape, without={node, *(others - situation.lrms)})

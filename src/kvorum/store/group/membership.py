@@ -12,10 +12,6 @@ from kvorum.store.api import Member, Membership
 if TYPE_CHECKING:
     from kvorum.store.protocol import Status  # only the store uses the state machine
 
-REMOVED = "removed-from-cluster"
-"""The name of a marker file in the database's directory. The file exists if the cluster has removed this
-node. Its content is shown as the reason why the node is read-only.
-"""
 WARNINGS_KEY = "cluster-warnings"
 """The key under which a node publishes its warnings about links and clocks, one per line."""
 _ADDRESSES = tuple(f"ring{link}_addr" for link in range(8))
@@ -37,7 +33,7 @@ class MembershipSource:
         """Set the initial membership. Only a standalone node has quorum from the start.
 
         ``config`` is the path of corosync.conf, or ``None`` on a standalone node. ``removal_marker`` is the
-        path of the marker file ``REMOVED``, which exists if the cluster has removed this node.
+        file ``Paths.removal_marker``, which exists if the cluster has removed this node.
         """
         self.config = config
         self._removal_marker = removal_marker
