@@ -142,7 +142,7 @@ class World:
     @contextlib.asynccontextmanager
     async def others_running(self) -> AsyncIterator[None]:
         crm = Crm(self.store, self.paths.run / SOCKET, timing=FAST, on_event=lambda event: None)
-        async with cancelled_at_the_end(crm.run(), self.agent().run()):
+        async with cancelled_at_the_end(crm.run(), self.agent().reconciler.run()):
             yield
 
     def agent(self) -> GuestAgent:

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from driven_clock import hurry
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import config_path
-from kvorum.ha.outlook import gap_watch
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
@@ -54,7 +54,6 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
     monkeypatch: pytest.MonkeyPatch, three_nodes: ThreeNodes
 ) -> None:
     cluster, logged = three_nodes, list[str]()
-    monkeypatch.setattr(gap_watch, "LOOK_S", 0.2)
     monkeypatch.setattr(ClusterLog, "note", lambda self, user, text, severity: logged.append(text))
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await cluster.create(101)
@@ -92,7 +91,9 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
     file = cluster.store.read(config_path("n1", 100))
     assert file is not None
     await cluster.store.write(file.path, f"virtio1: local:100/vm-100-disk-9.raw,replicate=0\n{file.text}")
+    hurry(10)
     await until(lambda: any("remove replicate=0" in text for text in logged))
+    hurry(1)
     assert "remove replicate=0" in (await problems(cluster))["ha-unprotected"]
     assert "target" not in (await outlook(cluster, "n1"))["guests"][0]
 

@@ -12,7 +12,6 @@ from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core import reconciler
 from kvorum.core.errors import KvorumError
-from kvorum.core.reconciler import Reconciler
 from kvorum.core.sections import Section
 from kvorum.interface import Services, TaskLog, Work
 from kvorum.store import Store
@@ -44,9 +43,7 @@ async def running(
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(state_file), start)
-    async with reconciler.running(
-        Reconciler("backup jobs", scheduler.run), scripts.publisher(store, on_new_error)
-    ):
+    async with reconciler.running(scheduler.reconciler, scripts.publisher(store, on_new_error)):
         yield
 
 

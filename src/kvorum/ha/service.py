@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import reconciler
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.ha.status.failures import FailureHistory
 
@@ -18,16 +18,12 @@ if TYPE_CHECKING:
 @asynccontextmanager
 async def running(agent: GuestAgent, gaps: GapWatch) -> AsyncIterator[None]:
     """Run HA's agent while the context is open. The agent is idle unless pve-ha-lrm is running."""
-    async with cancelled_on_exit(keep_running("HA", agent.run), keep_running("HA's protection", gaps.run)):
+    async with reconciler.running(agent.reconciler, gaps.reconciler):
         yield
 
 
 @asynccontextmanager
 async def watching(shutdown: NodeShutdown, history: FailureHistory) -> AsyncIterator[None]:
     """Follow this node's shutdown and the loss of other nodes, also without HA."""
-    async with cancelled_on_exit(
-        keep_running("the node's shutdown", shutdown.run),
-        keep_running("watch for lost nodes", history.watch),
-        keep_running("write the history of failures", history.write),
-    ):
+    async with reconciler.running(shutdown.reconciler, history.watcher, history.writer):
         yield

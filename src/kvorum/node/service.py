@@ -41,7 +41,7 @@ async def running(
         keep_running("note nodes' versions", lambda: _track_node_versions(store)),
         keep_running("record history", recorder.run),
         keep_running("watch the cluster's files", lambda: edited_files.watch(store, files, warn)),
-        keep_running("realm-sync jobs", realm_jobs.run),
+        keep_running("realm-sync jobs", realm_jobs.reconciler.run),
         keep_running("stale files", remove_stale_files),
     ]
     try:

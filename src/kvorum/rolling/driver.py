@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import secrets
 import time
 
+from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.core.waiting import until_first
 from kvorum.ha.manager.orders import MaintenanceOrder, render_order
 from kvorum.ha.settings.changes import COMMANDS
@@ -21,8 +22,6 @@ from kvorum.rolling.record import FILE, Record, encode
 from kvorum.rolling.steps import Outcome, needs_driver, step, without_facts
 from kvorum.rolling.survey import Survey
 from kvorum.store import Edit, Store, edit_files
-
-log = logging.getLogger(__name__)
 
 LEASE, LEASE_S = "cluster-update", 20.0
 POLL_S = 2.0
@@ -35,34 +34,28 @@ class Driver:
 
     def __init__(self, store: Store, survey: Survey) -> None:
         self._store, self._survey = store, survey
-        self._changes = stored.Changes(store)
+        self.reconciler = Reconciler(
+            "the cluster's update", self._drive_if_due, on=[store.on_files(FILE)], retry_s=POLL_S
+        )
         self._owner = f"{store.node}-{secrets.token_hex(8)}"
         self._last: Record | None = None
         """The record that the last step left."""
         self._stalled_since = 0.0
 
-    async def run(self) -> None:
-        """Drive every update until cancelled."""
-        logged = ""
-        async with self._changes.watched():
-            while True:
-                if self._due() is None:
-                    await self._changes.wait(None)
-                    continue
-                try:
-                    await self._drive()
-                except KvorumError as error:
-                    if not isinstance(error, Conflict) and str(error) != logged:  # else another node drives
-                        logged = str(error)
-                        log.warning("can't drive the cluster's update: %s", error)
-                    await asyncio.sleep(POLL_S)
+    async def _drive_if_due(self) -> float | None:
+        try:
+            if self._due() is not None:
+                await self._drive()
+        except Conflict:  # another node drives
+            return POLL_S
+        return None
 
     def _due(self) -> Record | None:
         record = stored.read_usable(self._store)
         return record if record is not None and needs_driver(record) else None
 
     async def _drive(self) -> None:
-        await self._store.hold(LEASE, self._owner, LEASE_S)
+        await self._hold()
         try:
             for ended in await until_first(
                 asyncio.create_task(self._renew()), asyncio.create_task(self._steps())
@@ -73,10 +66,13 @@ class Driver:
                 async with asyncio.timeout(RELEASE_S):
                     await self._store.release_lease(LEASE, self._owner)
 
+    async def _hold(self) -> None:
+        await self._store.hold(LEASE, self._owner, LEASE_S)
+
     async def _renew(self) -> None:
-        while True:
-            await asyncio.sleep(LEASE_S / 3)
-            await self._store.hold(LEASE, self._owner, LEASE_S)
+        """Keep the lease, until a renewal raises ``KvorumError``."""
+        await clock.sleep(LEASE_S / 3)
+        await until(self._hold, every_s=LEASE_S / 3)
 
     async def _steps(self) -> None:
         while (record := self._due()) is not None:
@@ -89,7 +85,8 @@ class Driver:
             if not outcome.is_stalled:
                 self._stalled_since = time.monotonic()
             if outcome.record == record:
-                await self._changes.wait(POLL_S)
+                with contextlib.suppress(TimeoutError):
+                    await until(lambda: self._due() != self._last, on=self.reconciler.on, within_s=POLL_S)
 
     async def _decide(self, record: Record) -> Outcome:
         asked, full = self._store.membership.nodes, [record.turn.node] if record.turn else []

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import reconciler
 from kvorum.rolling.driver import Driver
-from kvorum.rolling.spreading import Spreader
+from kvorum.rolling.spreading import CLEAN_UP_EVERY_S, Spreader
 from kvorum.rolling.worker import Worker
 
 
 @asynccontextmanager
 async def running(driver: Driver, worker: Worker, spreader: Spreader) -> AsyncIterator[None]:
     """Take part in the cluster's updates while the context is open."""
-    tasks = keep_running("drive the cluster's update", driver.run), keep_running("update orders", worker.run)
-    async with cancelled_on_exit(*tasks, keep_running("remove old package files", spreader.keep_clean)):
+    cleaner = reconciler.Reconciler("old package files", spreader.clean_up, every_s=CLEAN_UP_EVERY_S)
+    async with reconciler.running(driver.reconciler, worker.reconciler, cleaner):
         yield

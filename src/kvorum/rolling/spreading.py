@@ -205,9 +205,3 @@ class Spreader:
         record, last = stored.read_usable(self._store), await self._updates.installer.last()
         if last is None or last.status != "running":
             await self._files.clean_up(may_expire=record is None or record.is_over)
-
-    async def keep_clean(self) -> None:
-        """Clean up every hour, until cancelled."""
-        while True:
-            await self.clean_up()
-            await asyncio.sleep(CLEAN_UP_EVERY_S)

@@ -1,12 +1,9 @@
-"""Reads, changes and watches the update's record in the store."""
+"""Reads and changes the update's record in the store."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 
-from kvorum.core.background import cancelled_on_exit
 from kvorum.rolling import control
 from kvorum.rolling.record import FILE, Record, Unreadable, decode, encode
 from kvorum.store import Edit, Store, edit_files
@@ -47,30 +44,3 @@ async def change(store: Store, edit: Callable[[Record | None], Record | None], w
         return record is not None
 
     return await edit_files(store, change_file, who=who)
-
-
-class Changes:
-    """Lets a loop sleep until the record changes."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-        self._changed = asyncio.Event()
-
-    @contextlib.asynccontextmanager
-    async def watched(self) -> AsyncIterator[None]:
-        """Watch the record while the context is open."""
-
-        async def watch() -> None:
-            async for _ in self._store.watch(FILE):
-                self._changed.set()
-
-        async with cancelled_on_exit(asyncio.create_task(watch())):
-            await asyncio.sleep(0)  # so that no change before the caller's first read is missed
-            yield
-
-    async def wait(self, timeout_s: float | None) -> None:
-        """Return once the record has changed since the previous call, or after ``timeout_s`` seconds."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._changed.wait()
-        self._changed.clear()

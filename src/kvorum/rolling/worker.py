@@ -7,17 +7,18 @@ and reports any other action as interrupted.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.rolling import control, stored
 from kvorum.rolling.local import LocalNode
-from kvorum.rolling.record import Action, Order, Record, Result
+from kvorum.rolling.record import FILE, Action, Order, Record, Result
 from kvorum.rolling.survey import voters
 from kvorum.tasks import TaskRunner
 
@@ -40,20 +41,15 @@ class Worker:
     ) -> None:
         self._local, self._manager, self._migrations, self._tasks = local, manager, migrations, tasks
         self._store = manager.store
-        self._changes = stored.Changes(self._store)
+        self.reconciler = Reconciler("update orders", self._step, on=[self._store.on_files(FILE)])
         self._rebooted_for: tuple[int, int] | None = None
 
-    async def run(self) -> None:
-        """Work until cancelled."""
-        async with self._changes.watched():
-            while True:
-                record = stored.read_usable(self._store)
-                boot = self._local.host.boot_id()
-                order = control.due_order(record, self._store.node, boot) if record is not None else None
-                if record is None or order is None or self._rebooted_for == (record.started, order.number):
-                    await self._changes.wait(None)
-                else:
-                    await self._work(record, order)
+    async def _step(self) -> None:
+        if (record := stored.read_usable(self._store)) is None:
+            return
+        order = control.due_order(record, self._store.node, self._local.host.boot_id())
+        if order is not None and self._rebooted_for != (record.started, order.number):
+            await self._work(record, order)
 
     async def _work(self, record: Record, order: Order) -> None:
         # The write also proves that this node's copy of the record is up to date.
@@ -73,25 +69,31 @@ class Worker:
                 case _:
                     await self._on_guest(record, order)
         except _Refused as refusal:
-            await asyncio.sleep(AFTER_FAILURE_S)
+            await clock.sleep(AFTER_FAILURE_S)
             await self._note(record, result=Result.REFUSED, error=str(refusal))
         except KvorumError as error:
-            await asyncio.sleep(AFTER_FAILURE_S if order.vmid else 0)
+            await clock.sleep(AFTER_FAILURE_S if order.vmid else 0)
             await self._note(record, result=Result.FAILED, error=str(error).partition("\n")[0])
         else:
             await self._note(record, result=Result.OK)
 
     async def _note(self, given: Record, **changes: object) -> bool:
         """Change the order of ``given``, waiting for quorum if need be. Returns false if it is withdrawn."""
-        while stored.read_usable(self._store) is not None:
+        is_noted = False
+
+        async def is_over() -> bool:
+            nonlocal is_noted
             try:
-                return await stored.change(
+                is_noted = await stored.change(
                     self._store, lambda now: now and control.with_order(now, given, **changes)
                 )
             except KvorumError as error:
                 log.info("can't write the record of the cluster's update: %s", error)
-                await asyncio.sleep(RETRY_S)
-        return False
+                return stored.read_usable(self._store) is None
+            return True
+
+        await until(is_over, every_s=RETRY_S)
+        return is_noted
 
     async def _check(self, record: Record) -> None:
         shape = await voters(self._store)

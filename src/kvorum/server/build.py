@@ -14,7 +14,6 @@ A constructor gets all its collaborators as arguments. If two services need each
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -58,6 +57,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
+from kvorum.core.reconciler import Signal
 from kvorum.core.recovery import Finisher, Recovery, Urgency
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.gate import Participant
@@ -282,7 +282,7 @@ def _access(store: Store, machine: Machine, services: Services) -> tuple[Authori
 
 
 def _tasks(store: Store, paths: Paths, services: Services) -> tuple[TaskRunner, ClusterLog, Part]:
-    changed = asyncio.Event()
+    changed = Signal()
     archive = services.add(Archive, Archive(paths.log / "tasks"))
     cluster_log = ClusterLog(store, "pvedaemon", save_path=paths.state / "clusterlog.json")
     services.add(ClusterLog, cluster_log)
@@ -290,7 +290,7 @@ def _tasks(store: Store, paths: Paths, services: Services) -> tuple[TaskRunner, 
     def write_log(user: str, text: str, ok: bool) -> None:
         cluster_log.note(user, text, Severity.INFO if ok else Severity.ERROR)
 
-    tasks = services.add(TaskRunner, TaskRunner(lambda: store.node, archive, changed.set, write_log))
+    tasks = services.add(TaskRunner, TaskRunner(lambda: store.node, archive, changed.notify, write_log))
     services.add(Consoles, Consoles())
     return tasks, cluster_log, tasks_service.running(store, tasks, changed, cluster_log)
 

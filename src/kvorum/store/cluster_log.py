@@ -9,7 +9,6 @@ node's entries to a file at exit, and loads them at startup. The file has the fo
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
 import time
@@ -21,7 +20,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.error_codes import Cause, cause_of
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.store.api import Store
 
 log = logging.getLogger(__name__)
@@ -29,10 +28,9 @@ log = logging.getLogger(__name__)
 KEY = "clusterlog"
 MAX_LOG_ENTRIES = 50
 """The number of entries that a node publishes, and that ``/etc/pve/.clusterlog`` shows."""
-REPEAT_S = 20.0
 TTL_S = 60.0
 SETTLE_S = 0.1
-"""Seconds for which new entries are gathered before they are published."""
+"""The shortest pause between two publications."""
 _VALUE_BYTES = 30_000
 _MESSAGE_CHARACTERS = 1_000
 
@@ -65,7 +63,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
 class ClusterLog:
     """Holds this node's entries of the cluster log.
 
-    ``note`` adds an entry, and may be called at any time. ``run`` publishes the entries.
+    ``note`` adds an entry, and may be called at any time. ``publisher`` publishes the entries.
     """
 
     def __init__(
@@ -78,7 +76,7 @@ class ClusterLog:
         self._store = store
         self._tag = tag
         self._clock = clock
-        self._changed = asyncio.Event()
+        self.publisher = Reconciler("the cluster's log", self._publish, pause_s=SETTLE_S)
         self._save_path = save_path
         published = _decode_entries(store.node, store.published(KEY).get(store.node, b"[]"))
         by_uid = {entry.uid: entry for entry in [*self._load_saved(), *published]}
@@ -104,7 +102,7 @@ class ClusterLog:
             cause_of(message),
         )
         self._entries = [entry, *self._entries][:MAX_LOG_ENTRIES]
-        self._changed.set()
+        self.publisher.wake()
 
     def save(self) -> None:
         """Save the entries to a file, so that they survive a restart of the daemon. Blocks on the disk."""
@@ -124,28 +122,10 @@ class ClusterLog:
             return []
         return [entry for entry in saved.get("data", []) if entry.node == self._store.node]
 
-    async def run(self) -> None:
-        """Publish this node's log whenever it changes, and every ``REPEAT_S`` seconds, until cancelled.
-
-        If the store is not available, the error is logged and the loop continues.
-        """
-        while True:
-            self._changed.clear()
-            try:
-                await self._store.publish(KEY, self._encode_entries(), TTL_S)
-            except KvorumError as error:
-                log.info("can't send the cluster log to the other nodes: %s", error)
-            try:
-                async with asyncio.timeout(REPEAT_S):
-                    await self._changed.wait()
-            except TimeoutError:
-                continue
-            await asyncio.sleep(SETTLE_S)
-
-    def _encode_entries(self) -> bytes:
+    async def _publish(self) -> None:
         while len(value := msgspec.json.encode(self._entries)) > _VALUE_BYTES:
             self._entries.pop()
-        return value
+        self._store.keep_published(KEY, value, TTL_S)
 
 
 def log_entries(store: Store, limit: int) -> list[Entry]:

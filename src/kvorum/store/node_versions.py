@@ -5,7 +5,7 @@ Both are also saved in the store, so that they are still known while the node is
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 from typing import TypedDict
 
 import msgspec
@@ -24,6 +24,7 @@ from kvorum.core.features import (
     version_file_path,
     version_file_writer,
 )
+from kvorum.core.reconciler import until
 from kvorum.store.api import Expect, Operation, Store, Write
 from kvorum.store.fuse.corosync_conf import PATH as CONFIGURATION
 
@@ -74,12 +75,18 @@ async def need_feature(store: Store, feature: Feature) -> None:
     Before raising, wait up to ``REPORT_S`` seconds for online nodes that have not yet published their
     version.
     """
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + REPORT_S
-    while message := (versions := node_versions(store)).missing_feature_message(feature):
-        if loop.time() >= deadline or all(node.advertised.version for node in versions.nodes if node.online):
-            raise KvorumError(message)
-        await asyncio.sleep(0.1)  # the store has no event for published values
+
+    def is_decided() -> bool:
+        versions = node_versions(store)
+        have_reported = all(node.advertised.version for node in versions.nodes if node.online)
+        return have_reported or not versions.missing_feature_message(feature)
+
+    with contextlib.suppress(TimeoutError):
+        await until(
+            is_decided, on=[store.on_published(NODE_RECORD_KEY), store.watch_membership], within_s=REPORT_S
+        )
+    if message := node_versions(store).missing_feature_message(feature):
+        raise KvorumError(message)
 
 
 async def update_version_files(store: Store) -> None:

@@ -21,7 +21,7 @@ from kvorum.core.errors import NoQuorum, OutcomeUnknown
 from kvorum.store.api import Expect, Operation, check_value
 from kvorum.store.disk.database import load
 from kvorum.store.disk.disk import Disk
-from kvorum.store.group.group import Group
+from kvorum.store.group.group import Group, LocalGroup
 from kvorum.store.names import check_operations
 from kvorum.store.protocol import (
     Adopt,
@@ -122,6 +122,8 @@ class ReplicaDriver:
         """
         self._disk_error = ""
         self._clock_sent_at = 0.0
+        self._next_tick: asyncio.TimerHandle | None = None
+        self._is_resting = False
         self._sync_barrier: Callable[[Callable[[], None]], None] | None = None
 
     @property
@@ -189,15 +191,16 @@ class ReplicaDriver:
 
         On cancellation, the node leaves the group, writes the queued records and closes the database.
         """
-        ticking = self._loop.create_task(self._tick())
+        self._tick()
         try:
             await self._group.run(self.feed)
         finally:
-            ticking.cancel()
             # Don't tell the clients that this node leaves the group. They keep their last status, so their
             # writes don't fail but wait until the store has restarted.
             self._stopping = True
             self.feed(Left("the store is stopping"))
+            if self._next_tick is not None:
+                self._next_tick.cancel()
             for future in self._waiting.values():
                 if not future.done():
                     future.set_exception(
@@ -281,18 +284,23 @@ class ReplicaDriver:
 
         If the replica has had no ``Clock`` event for ``CLOCK_SECONDS``, it gets a ``Clock`` event first.
         """
-        now = time.clock_gettime(time.CLOCK_BOOTTIME)
-        if now - self._clock_sent_at >= CLOCK_SECONDS:
-            self._clock_sent_at = now
-            self._step(Clock(now, time.time()))
+        if self._is_resting:
+            self._tick()
+        elif time.clock_gettime(time.CLOCK_BOOTTIME) - self._clock_sent_at >= CLOCK_SECONDS:
+            self._send_clock()
         self._step(event)
 
-    async def _tick(self) -> None:
-        while True:
-            now = time.clock_gettime(time.CLOCK_BOOTTIME)
-            self._clock_sent_at = now
-            self._step(Clock(now, time.time()))
-            await asyncio.sleep(CLOCK_SECONDS)
+    def _tick(self) -> None:
+        """Let the replica notice a freeze or a slow disk. An idle store without a cluster needs neither."""
+        may_rest = isinstance(self._group, LocalGroup) and not self._is_resting
+        self._send_clock()
+        self._is_resting = may_rest and self._replica.is_synced
+        self._next_tick = None if self._is_resting else self._loop.call_later(CLOCK_SECONDS, self._tick)
+
+    def _send_clock(self) -> None:
+        has_rested, self._is_resting = self._is_resting, False
+        self._clock_sent_at = time.clock_gettime(time.CLOCK_BOOTTIME)
+        self._step(Clock(self._clock_sent_at, time.time(), has_rested))
 
     def _step(self, event: Event) -> None:
         """Pass an event to the replica, and carry out the effects that the replica returns.

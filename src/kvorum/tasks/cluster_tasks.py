@@ -5,12 +5,11 @@ Each node publishes its running and recently ended tasks through the store, whic
 
 from __future__ import annotations
 
-import asyncio
 import logging
 
 import msgspec
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler, Signal
 from kvorum.store import Store
 from kvorum.tasks.record import UNKNOWN, TaskRow, row
 from kvorum.tasks.runner import TaskRunner
@@ -18,39 +17,22 @@ from kvorum.tasks.runner import TaskRunner
 log = logging.getLogger(__name__)
 
 KEY = "tasks"
-REPEAT_S = 20.0
 TTL_S = 30 * 86400.0
 """How long an offline node's tasks stay in the cluster-wide task list, in seconds.
 
 The store keeps the list in memory only.
 """
 SETTLE_S = 0.05
-"""Seconds to wait after a change, so that several changes are published together."""
+"""The shortest pause between two publications."""
 
 
-class TaskPublisher:
-    """Publishes this node's latest tasks whenever they change, and at least every ``REPEAT_S`` seconds."""
+def publisher(store: Store, runner: TaskRunner, changed: Signal) -> Reconciler:
+    """Returns the reconciler that publishes this node's latest tasks."""
 
-    def __init__(self, store: Store, runner: TaskRunner, changed: asyncio.Event) -> None:
-        self._store = store
-        self._runner = runner
-        self._changed = changed
+    async def publish() -> None:
+        store.keep_published(KEY, msgspec.json.encode([row(record) for record in runner.latest()]), TTL_S)
 
-    async def run(self) -> None:
-        """Publish the tasks until cancelled. If the store is not available, try again in the next round."""
-        while True:
-            self._changed.clear()
-            rows = [row(record) for record in self._runner.latest()]
-            try:
-                await self._store.publish(KEY, msgspec.json.encode(rows), TTL_S)
-            except KvorumError as error:
-                log.info("can't publish the tasks: %s", error)
-            try:
-                async with asyncio.timeout(REPEAT_S):
-                    await self._changed.wait()
-            except TimeoutError:
-                continue
-            await asyncio.sleep(SETTLE_S)
+    return Reconciler("the list of tasks", publish, on=[changed.watch], pause_s=SETTLE_S)
 
 
 def cluster_rows(store: Store) -> list[TaskRow]:

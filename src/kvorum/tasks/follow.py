@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeAlias
 
+from kvorum.core import clock
 from kvorum.core.error_codes import Cause
 from kvorum.tasks.record import TaskRecord
 
@@ -84,7 +85,7 @@ class Follower:
             try:
                 async with asyncio.timeout(timeout):
                     await changed.wait()
-                    await asyncio.sleep(SETTLE_S)
+                    await clock.sleep(SETTLE_S)
             except TimeoutError:
                 return []
             record, changed = self._state()

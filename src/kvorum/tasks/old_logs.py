@@ -9,6 +9,8 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from kvorum.core.reconciler import Reconciler
+
 MAX_LOGS = 30_000
 """The number of logs to keep. The files ``index`` and ``index.1`` together list about half as many tasks."""
 SMALL_BYTES = 32 << 10
@@ -46,21 +48,17 @@ class OldLogs:
         self._directory = directory
         self._needed = needed
         self._new_bytes = 0
-        self._is_due = asyncio.Event()
+        self.reconciler = Reconciler("old task logs", self._tidy)
 
     def count(self, size_bytes: int) -> None:
         """Count the log of a task that has ended."""
         self._new_bytes += max(size_bytes, SMALL_BYTES)
         if self._new_bytes >= ROUND_BYTES:
-            self._is_due.set()
+            self.reconciler.wake()
 
-    async def run(self) -> None:
-        """Remove old logs at once, and then after every ``ROUND_BYTES``. Runs until it is cancelled."""
-        while True:
-            self._new_bytes = 0
-            self._is_due.clear()
-            await asyncio.to_thread(self._remove, self._needed())
-            await self._is_due.wait()
+    async def _tidy(self) -> None:
+        self._new_bytes = 0
+        await asyncio.to_thread(self._remove, self._needed())
 
     def _logs(self) -> Iterator[Log]:
         for path in self._directory.glob("[0-9A-F]/UPID:*"):

@@ -11,6 +11,8 @@ import struct
 import termios
 from collections.abc import Callable, Sequence
 
+from kvorum.core import clock
+
 CHUNK_BYTES = 16 << 10
 END_TIMEOUT_S = 5.0
 REOPEN_WITHIN_S = 2.0
@@ -105,7 +107,7 @@ class Pty:
         now = asyncio.get_running_loop().time()
         if self._closed_at is None:
             self._closed_at = now
-        await asyncio.sleep(_POLL_INTERVAL_S)
+        await clock.sleep(_POLL_INTERVAL_S)
         return self._process.returncode is None and now - self._closed_at < REOPEN_WITHIN_S
 
     def _remove_reader(self) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
+from functools import partial
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Peers
 
@@ -20,17 +22,16 @@ async def wait_for_task(peers: Peers, node: str, upid: str) -> str:
 
     Raises ``KvorumError`` if the request to the task's node fails ``MAX_FAILURES`` times in a row.
     """
-    failures = 0
-    while True:
-        try:
-            path = f"/kvorum/nodes/{node}/ended/{upid}"
-            status = await peers.call(node, "GET", path, timeout=WAIT_S + ASK_TIMEOUT_S)
-        except KvorumError:
-            failures += 1
-            if failures == MAX_FAILURES:
-                raise
-            await asyncio.sleep(RETRY_DELAY_S)
-            continue
-        failures = 0
-        if status is not None:
-            return str(status)
+    path = f"/kvorum/nodes/{node}/ended/{upid}"
+    ask = partial(peers.call, node, "GET", path, timeout=WAIT_S + ASK_TIMEOUT_S)
+
+    async def ask_patiently() -> object:
+        for _ in range(MAX_FAILURES - 1):
+            with contextlib.suppress(KvorumError):
+                return await ask()
+            await clock.sleep(RETRY_DELAY_S)
+        return await ask()
+
+    while (status := await ask_patiently()) is None:
+        pass
+    return str(status)

@@ -13,7 +13,6 @@ With ``SharedJobStateStore``, only one node of the cluster runs the job:
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import time
 from abc import ABC, abstractmethod
@@ -26,6 +25,7 @@ from kvorum.core import durable
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.entry_checks import BOOLEAN, ENABLED, Guard, Guards
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.sections import Section, SectionFile
 from kvorum.store import Expect, File, Store, Write, edit_file
 from kvorum.tasks.schedule import JobState, due, next_run
@@ -180,19 +180,14 @@ class Scheduler:
         self._state_store = state_store
         self._start = start
         self._repeat_missed = repeat_missed
+        self.reconciler = Reconciler(
+            f"{type} jobs", self._step, on=[store.on_files(FILE)],
+            every_s=LONGEST_WAIT_S, while_=lambda: jobs_of_type(store, type),
+        )  # fmt: skip
 
-    async def run(self) -> None:
-        """Start due jobs until cancelled."""
-        changed = asyncio.Event()
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch(changed), name="changes of jobs.cfg")
-            while True:
-                changed.clear()
-                next_due = await self.start_due(time.time())
-                wait = LONGEST_WAIT_S if next_due is None else next_due - time.time()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(min(max(wait, 0.0) + 0.1, LONGEST_WAIT_S)):
-                        await changed.wait()
+    async def _step(self) -> float | None:
+        next_due = await self.start_due(time.time())
+        return None if next_due is None else max(next_due - time.time(), 0.0) + 0.1
 
     async def start_due(self, now: float) -> float | None:
         """Start the jobs that are due.
@@ -224,8 +219,3 @@ class Scheduler:
                 log.error("job '%s' of type %s could not start: %s", job.id, self._type, error)
             except Exception:
                 log.exception("job '%s' of type %s could not start", job.id, self._type)
-
-    async def _watch(self, changed: asyncio.Event) -> None:
-        async for change in self._store.watch(FILE):
-            if change.path == FILE:
-                changed.set()

@@ -6,26 +6,22 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import reconciler
 from kvorum.store import ClusterLog, Store
-from kvorum.tasks.cluster_tasks import TaskPublisher
+from kvorum.tasks.cluster_tasks import publisher
 from kvorum.tasks.runner import TaskRunner
 
 
 @asynccontextmanager
 async def running(
-    store: Store, runner: TaskRunner, changed: asyncio.Event, cluster_log: ClusterLog
+    store: Store, runner: TaskRunner, changed: reconciler.Signal, cluster_log: ClusterLog
 ) -> AsyncIterator[None]:
-    """Publish the tasks whenever ``changed`` is set. On exit, cancel all tasks and wait for them."""
+    """Publish the tasks whenever they have ``changed``. On exit, cancel all tasks and wait for them."""
     await asyncio.to_thread(runner.recover)
     runner.resume()
-    loops = [
-        keep_running("publish tasks", TaskPublisher(store, runner, changed).run),
-        keep_running("publish the cluster's log", cluster_log.run),
-        keep_running("old task logs", runner.old_logs.run),
-    ]
+    publishers = publisher(store, runner, changed), cluster_log.publisher
     try:
-        async with cancelled_on_exit(*loops):
+        async with reconciler.running(*publishers, runner.old_logs.reconciler):
             try:
                 yield
             finally:

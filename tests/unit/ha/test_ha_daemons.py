@@ -14,16 +14,20 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
+import msgspec
 import pytest
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from ha_node import FAST, World, until
+from driven_clock import elapse, hurry
+from ha_node import FAST, World, cancelled_at_the_end, until
 from msgspec import structs
 from stream_server import unix_server
 
 from kvorum.cluster.methods.keys import renew
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions
+from kvorum.core.reconciler import TICK_S, running
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import agent as agent_module
@@ -52,6 +56,7 @@ from kvorum.ha.settings.changes import queue_order, read_status
 from kvorum.ha.status import reports
 from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import NoParameters, TaskLog
+from kvorum.replication.transfer import announcement
 from kvorum.store import Delete, Expect, Operation, Store, Write, node_versions
 
 Patch = pytest.MonkeyPatch
@@ -221,7 +226,7 @@ async def test_a_guest_that_never_starts_is_given_up_until_it_is_disabled(world:
 
 
 async def test_a_start_waits_for_the_operation_that_holds_the_guest(world: World, monkeypatch: Patch) -> None:
-    monkeypatch.setattr(agent_module, "RETRY_S", 0.01)
+    hurry(20)
     world.guests.is_busy = True
     async with world.running():
         await world.configure("vm: 100\n")
@@ -241,7 +246,7 @@ async def test_a_start_that_another_operation_overtakes_has_not_failed(
         raise KvorumError("another operation was first")
 
     finish = Mock(wraps=agent_module.decisions.finish)
-    monkeypatch.setattr(agent_module, "RETRY_S", 0.01)
+    hurry(20)
     monkeypatch.setattr(agent_module.decisions, "finish", finish)
     monkeypatch.setattr(world.guests, "start", overtaken)
     async with world.running():
@@ -344,7 +349,7 @@ async def test_a_node_that_shuts_down_stays_armed_while_a_guest_is_arriving(
         return reason
 
     monkeypatch.setattr(lrm_module, "detect_exit_reason", detect)
-    monkeypatch.setattr(agent_module, "RETRY_S", 0.05)
+    hurry(20)
     monkeypatch.setattr(Crm, "_is_leader", lambda self: False)
     arriving = ManagerStatus({"vm:100": Status(State.MIGRATE, "n2", "1", "n1", seen=True)})
     await world.store.write(status_file.FILE, status_file.render_status(arriving, "n2", 1))
@@ -362,7 +367,7 @@ async def test_a_node_that_shuts_down_stays_armed_while_a_guest_is_arriving(
 async def test_the_clusters_shutdown_disarms_no_node_on_which_a_rollback_may_start_a_guest(
     world: World, monkeypatch: Patch
 ) -> None:
-    monkeypatch.setattr(agent_module, "RETRY_S", 0.05)
+    hurry(20)
     async with world.running():
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.started == {100})
@@ -379,7 +384,7 @@ async def test_the_clusters_shutdown_disarms_no_node_on_which_a_rollback_may_sta
 async def test_no_guest_moves_to_a_node_whose_lrm_is_leaving(
     world: World, monkeypatch: Patch, mode: Mode
 ) -> None:
-    monkeypatch.setattr(agent_module, "PROTECTION_TIMEOUT_S", 0.1)
+    hurry(20)
     await world.store.publish(reports.LRM, reports.encode(reports.LrmReport("active", mode, 1)))
     with pytest.raises(KvorumError, match="is not ready"):
         await world.agent()._wait_until_protected("n1")
@@ -708,3 +713,36 @@ async def test_a_stop_cuts_a_hanging_shutdown_short(
         await queue_order(world.store, ResourceOrder("vm:100", Stop(0)), who="root@pam")
         await until(lambda: world.state() is State.STOPPED)
     assert (timeouts, world.guests.started) == ([timeout, 0], set())
+
+
+async def test_without_ha_the_agent_has_no_timer_and_still_finds_a_new_lrm(world: World) -> None:
+    async with running(world.agent().reconciler):
+        await elapse(60)
+        assert not clock.current()._alarms
+        async with world.lrm_running():
+            await until(lambda: "n1" in lrm_reports(world.store))
+
+
+@pytest.mark.parametrize("news", ["file", "report", "replicas", "membership"])
+async def test_the_manager_rests_until_there_is_news(world: World, news: str) -> None:
+    store, report = world.store, reports.LrmReport("idle", Mode.ACTIVE, 1)
+    store.keep_published(reports.LRM, reports.encode(report))
+    await world.configure("vm: 100\n\tstate stopped\n")
+    crm = Crm(store, world.paths.run / "none", on_event=lambda event: None)
+    rounds = crm._round = AsyncMock(wraps=crm._round)
+    async with cancelled_at_the_end(crm.run()):
+        await elapse(3 * TICK_S + 1 - clock.now() % TICK_S)
+        rounds.reset_mock()
+        store.keep_published(reports.LRM, reports.encode(msgspec.structs.replace(report, timestamp=2)))
+        await elapse(5)
+        assert not rounds.called
+        if news == "file":
+            await store.write("storage.cfg", "")
+        elif news == "report":
+            store.keep_published(reports.LRM, None)
+        elif news == "replicas":
+            store.publish_for("n2", announcement.KEY, announcement.EMPTY)
+        else:
+            store.set_membership(store.membership)
+        await elapse(0)
+        assert rounds.called

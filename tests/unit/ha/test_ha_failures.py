@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import CodedText
+from kvorum.core.reconciler import running
 from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
 from kvorum.ha import closing
 from kvorum.ha.manager.sentences import cause, sentence
@@ -67,7 +67,7 @@ def test_the_file_keeps_the_newest_entries_and_survives_damage() -> None:
 @asynccontextmanager
 async def recording(store: MemoryStore, grace_s: float = 0) -> AsyncIterator[FailureHistory]:
     history = FailureHistory(store, grace_s, write_s=0.001)
-    async with cancelled_on_exit(*map(asyncio.create_task, (history.watch(), history.write()))):
+    async with running(history.watcher, history.writer):
         await asyncio.sleep(0.01)
         yield history
 

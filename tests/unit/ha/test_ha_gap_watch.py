@@ -6,6 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
+from driven_clock import elapse
+
+from kvorum.core import clock
+from kvorum.core.reconciler import running
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.guests.registry import config_path
 from kvorum.ha import closing
@@ -109,3 +113,17 @@ async def test_no_guest_is_promised_to_a_node_that_shuts_down() -> None:
     cluster.values[closing.CLUSTER_KEY] = {"n3": closing.BUSY}
     await cluster.write(closing.record_path("n1"), "{}")
     assert not prospects.outlooks()[0].moves and not Gaps(cluster, prospects).find()
+
+
+async def test_only_a_gap_that_lasts_is_logged_and_only_once() -> None:
+    cluster, logged = Cluster("n1", "n2", "n3"), list[str]()
+    async with running(GapWatch(cluster, Prospects(cluster), logged.append).reconciler):
+        await elapse(60)
+        assert not clock.current()._alarms
+        await cluster.vote(3)
+        for seconds, count in ((4, 0), (60, 1)):
+            await elapse(28 - clock.now() % 10)
+            await cluster.write(config_path("n1", 100), "usb0: host=1-2\n")
+            await elapse(seconds)
+            await cluster.write(config_path("n1", 100), "memory: 32\n")
+            assert len(logged) == count

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -99,11 +99,12 @@ async def test_a_decision_that_the_store_keeps_refusing_is_logged_and_not_repeat
     await store.write("ha/resources.cfg", "vm: 100\n")
     monkeypatch.setattr(store, "transact", AsyncMock(side_effect=Conflict("the store is full")))
     crm = Crm(store, tmp_path / "socket", on_event=lambda event: None)
+    crm._changed = Mock()
     await crm._round()
-    assert crm._changed.is_set() and not caplog.text
-    crm._changed.clear()
+    assert crm._changed.notify.called and not caplog.text
+    crm._changed.reset_mock()
     await crm._round()
-    assert not crm._changed.is_set() and "can't write a decision: the store is full" in caplog.text
+    assert not crm._changed.notify.called and "can't write a decision: the store is full" in caplog.text
 
 
 @pytest.mark.parametrize("has_folder", [True, False])

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 import pytest
+from driven_clock import elapse
 from msgspec.structs import replace
 
 import kvorum
@@ -161,10 +162,15 @@ async def test_a_node_without_cluster_or_quorum_writes_nothing(quorate: bool) ->
 async def test_a_feature_waits_for_the_version_of_a_node_that_has_just_joined(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    reports = iter([Advertised(), HERE])
+    store, reports = MemoryStore("n1"), [Advertised()]
     monkeypatch.setattr(
         "kvorum.store.node_versions.node_versions",
-        lambda store: NodeVersions([NodeVersion("n2", True, next(reports))]),
+        lambda store: NodeVersions([NodeVersion("n2", True, reports[-1])]),
     )
-    await need_feature(MemoryStore("n1"), FEATURES[-1])
-    assert next(reports, None) is None
+    waiting = asyncio.create_task(need_feature(store, FEATURES[-1]))
+    await elapse(1)
+    assert not waiting.done()
+    reports.append(HERE)
+    store.publish_for("n2", NODE_RECORD_KEY, b"")
+    await elapse(0)
+    waiting.result()

@@ -265,13 +265,8 @@ async def test_a_client_reconnects_quickly_after_a_good_connection(
         reader.feed_eof()
         return reader, Mock()
 
-    async def pause(seconds: float) -> None:
-        pauses.append(seconds)
-        if len(pauses) == 4:
-            raise asyncio.CancelledError
-
-    with monkeypatch.context() as patched, pytest.raises(asyncio.CancelledError):
-        patched.setattr(asyncio, "open_unix_connection", connect)
-        patched.setattr(asyncio, "sleep", pause)
-        await StoreClient(paths.store_socket)._run()
+    monkeypatch.setattr(asyncio, "open_unix_connection", connect)
+    client = StoreClient(paths.store_socket)
+    while len(pauses) < 4:
+        pauses.append(await client._mirror())
     assert pauses == [0.05, 0.1, 0.2, 0.05]

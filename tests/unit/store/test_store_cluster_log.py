@@ -9,19 +9,18 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.paths import Paths
-from kvorum.store import ClusterLog, Severity, StoreClient, cluster_log, log_entries
+from kvorum.store import VALUE_BYTES, ClusterLog, Severity, StoreClient, cluster_log, log_entries
 from kvorum.store.cluster_log import KEY, MAX_LOG_ENTRIES, merged
 from kvorum.store.daemon import running_store
 from kvorum.store.fuse.virtual_files import VirtualFiles
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.memory import MemoryStore
-from kvorum.store.replica_driver import VALUE_BYTES
 
 
 async def publish_once(store: MemoryStore, log: ClusterLog) -> None:
     """Runs the log until it has published its entries once."""
     before = store.published(KEY).get(store.node)
-    running = asyncio.create_task(log.run())
+    running = asyncio.create_task(log.publisher.run())
     async with asyncio.timeout(5):
         while store.published(KEY).get(store.node) == before:
             await asyncio.sleep(0)

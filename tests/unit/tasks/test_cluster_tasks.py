@@ -3,12 +3,13 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core.reconciler import Signal
 from kvorum.interface import TaskLog, Work
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.archive import Archive
-from kvorum.tasks.cluster_tasks import TaskPublisher, cluster_rows
+from kvorum.tasks.cluster_tasks import cluster_rows, publisher
 
 
 def both(*, online: bool) -> Membership:
@@ -18,8 +19,8 @@ def both(*, online: bool) -> Membership:
 
 async def test_tasks_of_a_node_are_listed_also_after_it_is_gone_and_none_as_running(tmp_path: Path) -> None:
     store = MemoryStore("n1", both(online=True))
-    changed = asyncio.Event()
-    runner = TaskRunner(lambda: "n1", Archive(tmp_path), changed.set, lambda *entry: None)
+    changed = Signal()
+    runner = TaskRunner(lambda: "n1", Archive(tmp_path), changed.notify, lambda *entry: None)
     runner.recover()
 
     async def succeed(log: TaskLog) -> None:
@@ -31,7 +32,7 @@ async def test_tasks_of_a_node_are_listed_also_after_it_is_gone_and_none_as_runn
     ended = runner.start(Work("qmstart", "100", succeed), "root@pam")
     await runner.wait(ended, 5)
     running = runner.start(Work("qmmigrate", "100", hangs), "root@pam")
-    news = asyncio.create_task(TaskPublisher(store, runner, changed).run())
+    news = asyncio.create_task(publisher(store, runner, changed).run())
     async with asyncio.timeout(5):
         while len(cluster_rows(store)) < 2:
             await asyncio.sleep(0)

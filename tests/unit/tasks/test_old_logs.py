@@ -54,7 +54,7 @@ async def test_a_daemon_removes_what_an_earlier_one_has_left_but_no_running_task
     files[-1].touch()
     for number, file in enumerate(files[:3]):
         os.utime(file, (number, number))
-    async with cancelled_on_exit(asyncio.create_task(runner.old_logs.run())):
+    async with cancelled_on_exit(asyncio.create_task(runner.old_logs.reconciler.run())):
         await until(lambda: not files[1].exists())
     assert [file.exists() for file in files] == [True, False, True, True]
     assert await runner.lines(old) == [LOG_REMOVED]

@@ -173,7 +173,9 @@ async def test_a_job_that_is_written_is_looked_at_at_once(tmp_path: Path) -> Non
     async def start(job: Section) -> None:
         return
 
-    running = asyncio.create_task(Scheduler(store, "vzdump", LocalJobStateStore(memory), start).run())
+    running = asyncio.create_task(
+        Scheduler(store, "vzdump", LocalJobStateStore(memory), start).reconciler.run()
+    )
     try:
         async with asyncio.timeout(10):
             while not memory.exists():

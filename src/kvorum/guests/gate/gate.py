@@ -13,6 +13,7 @@ from kvorum.core.errors import Failure, KvorumError, NoQuorum
 from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.reconciler import Signal
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation, Origin
@@ -89,6 +90,8 @@ class Gate:
         self._holders: dict[int, Operation] = {}
         self._jobs: dict[int, list[_Job]] = {}
         self._uses: Counter[int] = Counter()
+        self.changed = Signal()
+        """Tells that an operation has released its guest."""
 
     # Questions
 
@@ -272,6 +275,7 @@ class Gate:
         finally:
             del self._holders[vmid]
             mutex.release()
+            self.changed.notify()
 
     @contextlib.contextmanager
     def job(self, operation: Operation, give_way: GiveWay | None = None) -> Iterator[None]:
@@ -290,6 +294,7 @@ class Gate:
             if not jobs:
                 del self._jobs[operation.vmid]
             job.ended.set()
+            self.changed.notify()
 
     def set_progress(self, vmid: int, kind: Kind, fraction: float) -> None:
         """Note how far a guest's long job of this kind has come, from 0 to 1."""

@@ -19,17 +19,19 @@ from typing import Protocol
 import msgspec
 import psutil
 
+from kvorum.core import clock, reconciler
 from kvorum.core.error_codes import CodedText
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_errors import DiskDamaged, StorageFailed
 from kvorum.core.guest_types import GuestType
+from kvorum.core.reconciler import TICK_S, Reconciler, Signal, until
 from kvorum.core.waiting import until_first
 from kvorum.guests.gate import Participant
 from kvorum.ha import agent as decisions
 from kvorum.ha import closing
 from kvorum.ha.agent import Action, Agent, Job, Leaving
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
+from kvorum.ha.daemons.link import Grant, Link, LogText, Need, client
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import (
     FailedDisk,
@@ -55,13 +57,11 @@ from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
 
-REPORT_S = 10.0
 PROTECTION_TIMEOUT_S = 15.0
 """How many seconds a move waits for the target node to get a lease and arm its watchdog."""
-POLL_S = 0.1
 RETRY_S = 1.0
-"""Seconds before a failed action, or a failed connection to pve-ha-lrm, is retried."""
-GRANT_S, GRANT_POLL_S = 3.0, 0.01
+"""Seconds before a failed action is retried."""
+GRANT_S = 3.0
 """How long a start that has just been planned waits for the renewal of the grant."""
 START_SLOTS = max(4, psutil.cpu_count() or 1)
 """How many guests start at once. With more, each start would be slower, and some would time out."""
@@ -119,7 +119,7 @@ class GuestAgent(Participant):
         cluster_log: Callable[[str, Severity], None],
     ) -> None:
         """``socket`` is pve-ha-lrm's socket, and ``cluster_log`` writes a line to the cluster's log."""
-        self._store, self._guests, self._tasks, self._socket = store, guests, tasks, socket
+        self._store, self._guests, self._tasks = store, guests, tasks
         self._cluster_log = cluster_log
         self._followers = followers
         self._failed: dict[str, FailedJob] = {}
@@ -138,20 +138,10 @@ class GuestAgent(Participant):
         """Maps each guest that is shutting down to an event that cuts the shutdown short."""
         self._retry_at: dict[str, float] = {}
         self._starts = StartQueue()
-        self._changed = asyncio.Event()
-        self._last_report: tuple[float, object] = (0.0, None)
-
-    async def run(self) -> None:
-        """Carry out the HA manager's decisions until cancelled. Does nothing while pve-ha-lrm is down."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch(self._store.watch("ha")))
-            group.create_task(self._watch(self._store.watch("nodes")))
-            group.create_task(self._watch(self._guests.changes()))
-            while True:
-                with contextlib.suppress(OSError):
-                    async with connected(self._socket) as link:
-                        await self._serve_link(link)
-                await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
+        self._changed, self._granted = Signal(), Signal()
+        self._last_report: object = None
+        self.reconciler = client(store, socket, self._serve_link)
+        """Carries out the HA manager's decisions. Does nothing while pve-ha-lrm is down."""
 
     def check_arrival(self, vmid: int) -> None:
         """Refuse a guest that HA moves here, if this node may have disarmed its watchdog.
@@ -170,42 +160,31 @@ class GuestAgent(Participant):
                 f"protect {label_of(sid)}"
             ).meaning(Failure.TRY_AGAIN)
 
-    async def _watch(self, changes: AsyncIterator[object]) -> None:
-        async for _ in changes:
-            self._changed.set()
-
     async def _serve_link(self, link: Link) -> None:
         # The LRM may have restarted, so forget its previous grant and its reason for exiting.
         if self._agent.leaving is not None:
             self._guests.announce_shutdown(going=False)
         self._agent, self._grant, self._released = Agent(self._store.node), Grant(0.0), False
-        listening = asyncio.create_task(self._listen(link))
-        try:
-            while not listening.done():
-                self._changed.clear()
-                await self._step(link)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(
-                        RETRY_S
-                        if self._retry_at or self._starts.holds_back or self._is_going_down()
-                        else REPORT_S
-                    ):
-                        await self._changed.wait()
-        finally:
-            listening.cancel()
+
+        async def step() -> float | None:
+            await self._step(link)
+            return RETRY_S if self._retry_at or self._starts.holds_back or self._is_going_down() else None
+
+        sources = [self._store.on_files("ha", "nodes"), self._store.on_published(closing.CLUSTER_KEY)]
+        sources += [self._guests.changes, self._changed.watch]
+        async with reconciler.running(Reconciler("HA", step, on=sources, every_s=TICK_S, retry_s=RETRY_S)):
+            await self._listen(link)
 
     async def _listen(self, link: Link) -> None:
-        try:
-            async for message in link.messages():
-                if isinstance(message, Grant):
-                    before, self._grant = self._grant, message
-                    if _with_new_expiry(before, message) != message:
-                        self._changed.set()
-                elif isinstance(message, LogText):
-                    text = CodedText(message.text, message.cause) if message.cause else message.text
-                    self._cluster_log(text, Severity(message.severity))
-        finally:
-            self._changed.set()
+        async for message in link.messages():
+            if isinstance(message, Grant):
+                before, self._grant = self._grant, message
+                self._granted.notify()
+                if _with_new_expiry(before, message) != message:
+                    self._changed.notify()
+            elif isinstance(message, LogText):
+                text = CodedText(message.text, message.cause) if message.cause else message.text
+                self._cluster_log(text, Severity(message.severity))
 
     # One step
 
@@ -240,7 +219,7 @@ class GuestAgent(Participant):
         elif not self._released:
             self._released = decisions.may_disarm(running, final=bool(running) and self._is_final())
         link.send(Need(needed, runs, self._version, frozen, may_disarm=self._released))
-        self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > time.monotonic()}
+        self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > clock.now()}
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._has_grant() or self._agent.has_waiver:
             self._agent, jobs = decisions.plan(
@@ -271,7 +250,7 @@ class GuestAgent(Participant):
         """Returns the resources that must not fail over yet, because a job or an operation may start them."""
         damaged = (sid for sid, entry in status.resources.items() if entry.damaged)
         busy = {sid for sid in damaged if sid in self._jobs or self._guests.may_start(vmid_of(sid))}
-        self._retry_at |= dict.fromkeys(busy, time.monotonic() + RETRY_S)  # no event signals the end
+        self._retry_at |= dict.fromkeys(busy, clock.now() + RETRY_S)  # no event signals the end
         return busy
 
     def _is_going_down(self) -> bool:
@@ -281,7 +260,7 @@ class GuestAgent(Participant):
         """Returns ``jobs`` without the starts whose turn has not come yet."""
         wanted = {job.sid for job in jobs if job.action is Action.START}
         wanted |= self._starts.admitted.keys() & self._jobs.keys()  # QEMU runs before its start has ended
-        queue = advance(self._starts, self._facts.startups(wanted), time.monotonic(), START_SLOTS)
+        queue = advance(self._starts, self._facts.startups(wanted), clock.now(), START_SLOTS)
         self._starts = queue
         return [job for job in jobs if job.sid in queue.admitted or job.sid not in queue.waiting]
 
@@ -314,8 +293,8 @@ class GuestAgent(Participant):
             await self._store.transact((), [record], who="root@pam")
             self._confirmed_record = record
         except KvorumError:
-            await asyncio.sleep(RETRY_S)
-        self._changed.set()
+            await clock.sleep(RETRY_S)
+        self._changed.notify()
 
     def _has_grant(self) -> bool:
         """Returns whether pve-ha-lrm's grant allows the agent to act on guests now."""
@@ -329,7 +308,7 @@ class GuestAgent(Participant):
         if job.sid in self._jobs or job.sid in self._retry_at:
             return
         if self._start_must_wait(job):
-            self._retry_at[job.sid] = time.monotonic() + RETRY_S  # no event signals the operation's end
+            self._retry_at[job.sid] = clock.now() + RETRY_S  # no event signals the operation's end
             return
         self._jobs[job.sid] = asyncio.create_task(self._carry_out(job, resources), name=f"HA: {job.sid}")
 
@@ -353,7 +332,7 @@ class GuestAgent(Participant):
             del self._jobs[job.sid]
             self._failed.pop(job.sid, None)
             if failed is None and job.action is Action.START:
-                self._starts = started(self._starts, job.sid, time.monotonic())
+                self._starts = started(self._starts, job.sid, clock.now())
             if failed is None or not self._start_must_wait(job):
                 try_again = failed is not None and failed.failure == Failure.TRY_AGAIN
                 if resource := resources.get(job.sid):
@@ -366,9 +345,9 @@ class GuestAgent(Participant):
                 )
             if failed is not None:
                 self._failed[job.sid] = failed
-                self._retry_at[job.sid] = time.monotonic() + RETRY_S
+                self._retry_at[job.sid] = clock.now() + RETRY_S
             self._followers.end(job, failed)
-            self._changed.set()
+            self._changed.notify()
 
     async def _run_as_task(self, job: Job) -> FailedJob | None:
         """Run a job, and return its failure, if any. Raises ``KvorumError`` if its task can't begin."""
@@ -398,11 +377,10 @@ class GuestAgent(Participant):
 
         async def start(log: TaskLog) -> None:
             # The start of another guest may have changed the store, which takes a moment to confirm.
-            for _ in range(round(GRANT_S / GRANT_POLL_S)):
-                if self._has_grant():
-                    break
-                await asyncio.sleep(GRANT_POLL_S)
-            else:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(GRANT_S):
+                    await until(self._has_grant, on=[self._granted.watch])
+            if not self._has_grant():
                 error = KvorumError(f"{type.label(vmid)} can't be started yet: {self._grant.reason}")
                 raise error.meaning(Failure.TRY_AGAIN)
             await guests.start(vmid, log)
@@ -436,7 +414,7 @@ class GuestAgent(Participant):
         vmid = vmid_of(job.sid)
         if job.timeout != 0:
             cut_short = self._shutdowns[job.sid] = asyncio.Event()
-            self._changed.set()  # an order to stop at once may have arrived since the job began
+            self._changed.notify()  # an order to stop at once may have arrived since the job began
             shutdown = asyncio.create_task(self._guests.stop(vmid, job.timeout, log))
             try:
                 if shutdown in await until_first(shutdown, asyncio.create_task(cut_short.wait())):
@@ -451,50 +429,50 @@ class GuestAgent(Participant):
 
     async def _wait_until_protected(self, node: str) -> None:
         """Wait until ``node`` has a lease and an armed watchdog. Raises ``KvorumError`` after a timeout."""
-        for _ in range(round(PROTECTION_TIMEOUT_S / POLL_S)):
+
+        def is_protected() -> bool:
             report = reports.lrm_reports(self._store).get(node)
-            if report and report.state == "active" and report.mode not in (Mode.RESTART, Mode.SHUTDOWN):
-                return
-            await asyncio.sleep(POLL_S)  # poll, because the store signals no change of published values
-        raise KvorumError(
-            f"The HA agent of node '{node}' is not ready; run 'systemctl status pve-ha-lrm' there."
-        )
+            return bool(
+                report and report.state == "active" and report.mode not in (Mode.RESTART, Mode.SHUTDOWN)
+            )
+
+        try:
+            await until(
+                is_protected, on=[self._store.on_published(reports.LRM)], within_s=PROTECTION_TIMEOUT_S
+            )
+        except TimeoutError:
+            raise KvorumError(
+                f"The HA agent of node '{node}' is not ready; run 'systemctl status pve-ha-lrm' there."
+            ) from None
 
     async def _report(self, needed: bool, others: Collection[str], disks: Mapping[str, FailedDisk]) -> None:
-        """Publish the state of this LRM when it changes, and otherwise every ``REPORT_S`` seconds.
+        """Publish the state of this LRM when it changes, and otherwise at each tick.
 
         ``needed`` is whether this node needs a lease. ``others`` contains the ids of the guests that run on
         this node but are not managed by HA.
         """
-        content = (
+        report = LrmReport(
             "active" if needed and self._grant.until else "idle",
             self._agent.mode,
+            0,
             dict(self._agent.results),
-            self._grant.slow_reason,
-            self._grant.watchdog,
-            reports.truncate_failed(self._failed),
-            tuple(self._starts.queued[: reports.MAX_WAITING]),
-            reports.truncate_disks(disks),
+            slow_reason=self._grant.slow_reason,
+            watchdog=self._grant.watchdog,
+            failed=reports.truncate_failed(self._failed),
+            queued=tuple(self._starts.queued[: reports.MAX_WAITING]),
+            failed_disks=reports.truncate_disks(disks),
         )
-        now = time.monotonic()
-        if content == self._last_report[1] and now - self._last_report[0] < REPORT_S:
+        if (content := (report, clock.now() // TICK_S)) == self._last_report:
             return
-        report = LrmReport(
-            content[0],
-            content[1],
-            int(time.time()),
-            content[2],
+        report = msgspec.structs.replace(
+            report,
+            timestamp=int(time.time()),
             capacity=_capacity(),
             unmanaged_usage=self._facts.total(others),
-            slow_reason=content[3],
-            watchdog=content[4],
-            failed=content[5],
-            queued=content[6],
-            failed_disks=content[7],
         )
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.LRM, reports.encode(report), reports.TTL_S)
-            self._last_report = (now, content)
+            self._last_report = content
 
 
 def _with_new_expiry(old: Grant, new: Grant) -> Grant:

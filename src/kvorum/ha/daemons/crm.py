@@ -2,6 +2,7 @@
 
 The daemon runs on every node, but only the leader makes decisions. The leader is the online instance with the
 lowest node id. While the cluster has HA resources, the leader runs a round of decisions once a second.
+It rests while all nodes are members and nothing changes.
 
 Even two leaders at once do no harm: each round writes its decisions in one transaction. That transaction
 fails if the HA state has changed since the round began.
@@ -14,18 +15,23 @@ import contextlib
 import logging
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
+import msgspec
+
+from kvorum.core import clock as background_clock
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
+from kvorum.core.reconciler import TICK_S, Reconciler, Signal, Source
 from kvorum.guests.registry import missing_folders
 from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, records, takeover, waivers, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, connected
+from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, client
 from kvorum.ha.daemons.power_switch import PowerSwitch
 from kvorum.ha.fencing.ballots import Ballots
 from kvorum.ha.fencing.fencer import Judge
@@ -43,16 +49,17 @@ from kvorum.ha.settings.changes import COMMANDS, parse_record
 from kvorum.ha.settings.config import FENCING, RESOURCES, nodes_requiring_agent
 from kvorum.ha.status import reports
 from kvorum.ha.status.reports import CrmReport, Lost, LrmReport
+from kvorum.placement import offers
 from kvorum.replication.copies import off_nodes, primary
+from kvorum.replication.transfer import announcement
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 log = logging.getLogger(__name__)
 
-REPORT_S = 10.0
-RETRY_S = 1.0
 FENCING_INTERVAL_S = 0.25
 LOAD_INTERVAL_S = 10.0
 """Seconds between two checks of the nodes' measured load, for automatic rebalancing."""
+_INPUT_KEYS = (*announcement.KEYS, offers.KEY, closing.CLUSTER_KEY)
 
 
 class Crm:
@@ -78,9 +85,11 @@ class Crm:
         self._ballots = Ballots([read_cluster(store).ballot])
         self._judge = Judge(self._ballots, self._timing)
         self._link: Link | None = None
-        self._power = PowerSwitch(store, self._log_event, self._wake)
-        self._changed = asyncio.Event()
-        self._reported_at = 0.0
+        self._changed = Signal()
+        self._power = PowerSwitch(store, self._log_event, self._changed.notify)
+        self._rests_at: object = None
+        """The result of ``_news`` when the leader began to rest, or ``None`` if it does not rest."""
+        self._reported_tick = -1.0
         self._last_report = CrmReport(0)
         self._waiting: Mapping[str, Wait] = {}
         """The HA resources that had to wait in the latest round of decisions.
@@ -94,68 +103,77 @@ class Crm:
         self._device = DeviceVote()
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Work until cancelled. An unexpected error ends the daemon, which then begins with a fresh state."""
+        store, keys = self._store, (reports.LRM, reports.CRM, *_INPUT_KEYS)
+        sources = [store.on_files("ha", "nodes"), self._changed.watch]
+        sources += [partial(self._end_rest, each) for each in (store.watch, *map(store.on_published, keys))]
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._listen())
-            for prefix in ("ha", "nodes"):
-                group.create_task(self._watch(prefix))
+            group.create_task(client(store, self._socket, self._listen).run())
             group.create_task(self._watch_membership())
-            while True:
-                self._changed.clear()
-                await self._report()
-                leads = self._is_leader()
-                if not leads:
-                    self._power.cancel_all()
-                busy = leads and await self._round()
-                if not busy:
-                    self._waiting = {}
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(self._next_round_delay() if busy else REPORT_S):
-                        await self._changed.wait()
+            await Reconciler("HA", lambda: group.create_task(self._step()), on=sources, every_s=TICK_S).run()
 
-    def _next_round_delay(self) -> float:
-        """Returns the delay in seconds until the next round of decisions.
-
-        The delay is shorter while a node is being fenced.
-        """
+    async def _step(self) -> float | None:
+        """Returns the seconds until the next round of decisions. They are fewer while a node is fenced."""
+        self._rests_at = None
+        await self._report()
+        leads = self._is_leader()
+        if not leads:
+            self._power.cancel_all()
+        if not (leads and await self._round()):
+            self._waiting = {}
+            return None
         lost = records.versions(self._store)
         return min(FENCING_INTERVAL_S, self._timing.interval) if lost else self._timing.interval
 
-    async def _listen(self) -> None:
-        """Receive the heartbeats that this node's LRM forwards. Without them, this CRM can't fence nodes."""
-        while True:
-            with contextlib.suppress(OSError):
-                async with connected(self._socket) as link:
-                    link.send(Subscribe())
-                    self._link = link
-                    async for message in link.messages():
-                        if isinstance(message, SeenHeartbeat):
-                            self._judge.receive_beat(wire.unpacked(message.beat), self._clock())
-                        elif isinstance(message, Counting) and message.ballots:
-                            self._ballots.active = message.ballots
-            self._link = None
-            await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
+    def _rest(self, nodes: Mapping[str, Node]) -> bool:
+        """Begin to rest, unless the passing of time can lead to a decision. Returns whether the CRM rests."""
+        if not self._waiting and self._again_at is None and nodes.keys() <= self._members():
+            self._rests_at = self._news()
+        return self._rests_at is not None
 
-    async def _watch(self, prefix: str) -> None:
-        async for _ in self._store.watch(prefix):
-            self._changed.set()
+    def _news(self) -> object:
+        """Returns what a round depends on while all nodes are members. Heartbeats then decide nothing."""
+        store, reported = self._store, reports.lrm_reports(self._store)
+        lrms = {node: msgspec.structs.replace(each, timestamp=0) for node, each in reported.items()}
+        return (
+            store.version,
+            lrms,
+            {*store.published(reports.CRM)},
+            [{**store.published(key)} for key in _INPUT_KEYS],
+        )
+
+    async def _end_rest(self, source: Source) -> AsyncIterator[None]:
+        async for _ in source():
+            if self._rests_at is not None and self._rests_at != self._news():
+                yield
+
+    async def _listen(self, link: Link) -> None:
+        """Receive the heartbeats that this node's LRM forwards. Without them, this CRM can't fence nodes."""
+        link.send(Subscribe())
+        self._link = link
+        async for message in link.messages():
+            if isinstance(message, SeenHeartbeat):
+                self._judge.receive_beat(wire.unpacked(message.beat), self._clock())
+            elif isinstance(message, Counting) and message.ballots:
+                self._ballots.active = message.ballots
+        self._link = None
 
     async def _watch_membership(self) -> None:
         async for membership in self._store.watch_membership():
             self._device.update_membership(membership, read_cluster(self._store).ballot, self._clock())
-            self._changed.set()
+            self._changed.notify()
 
     async def _report(self) -> None:
         report, last = CrmReport(int(time.time()), self._lost_nodes(), self._waiting), self._last_report
-        # New information is published at once, without waiting for REPORT_S.
+        # New information is published at once, without waiting for the next tick.
         is_new = (
             _reset_time_known(report.lost) != _reset_time_known(last.lost) or report.waiting != last.waiting
         )
-        if self._reported_at and not is_new and self._clock() - self._reported_at < REPORT_S:
+        if (tick := background_clock.now() // TICK_S) == self._reported_tick and not is_new:
             return
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.CRM, reports.encode(report), reports.TTL_S)
-            self._reported_at, self._last_report = self._clock(), report
+            self._reported_tick, self._last_report = tick, report
 
     def _lost_nodes(self) -> dict[str, Lost]:
         """Returns a ``Lost`` record for each node that the store marks as lost."""
@@ -227,7 +245,7 @@ class Crm:
         inputs = store.version, nodes, disks, self._facts.fits.cluster()
         now = time.time()
         if inputs == self._last_inputs and (self._again_at is None or now < self._again_at):
-            return bool(stored.status.resources or stored.records)
+            return bool(stored.records or (stored.status.resources and not self._rest(nodes)))
         orders = [order for order in map(_order, _lines(orders_file)) if order is not None]
         constraints = changes.read(store).constraints(tuple(self._ballots.newest.votes))
         scheduler = self._facts.scheduler()
@@ -253,7 +271,7 @@ class Crm:
             if self._conflict_version == stored.version:  # an immediate round would fail in the same way
                 log.warning("can't write a decision: %s", error)
             else:
-                self._changed.set()  # something has changed in the meantime, so decide again
+                self._changed.notify()  # something has changed in the meantime, so decide again
             self._conflict_version = stored.version
             return True
         except KvorumError as error:
@@ -261,11 +279,8 @@ class Crm:
             return True
         for event in (*decisions.events, *events):
             self._log_event(event)
-        self._changed.set()
+        self._changed.notify()
         return True
-
-    def _wake(self) -> None:
-        self._changed.set()
 
     def _log_event(self, event: Event) -> None:
         """Write an event to the journal. An important event is also sent to the cluster's log."""

@@ -13,20 +13,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import TypeAlias
 
 import msgspec
 
 from kvorum.core.error_codes import Cause
+from kvorum.core.reconciler import Reconciler
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons.wire import WireBeat
 from kvorum.ha.fencing.ballots import Ballot
-from kvorum.ha.status.reports import WatchdogReport
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status.reports import LISTENING, WatchdogReport
+from kvorum.store import Store
 
 SOCKET = "ha-lrm.sock"
 MAX_LINE = 1 << 20
+RECONNECT_S = 1.0
 
 
 class Need(msgspec.Struct, frozen=True, tag="need"):
@@ -134,3 +138,21 @@ async def connected(path: Path) -> AsyncIterator[Link]:
         yield link
     finally:
         link.close()
+
+
+def client(store: Store, path: Path, serve: Callable[[Link], Awaitable[None]]) -> Reconciler:
+    """Returns a reconciler that calls ``serve`` with a new connection whenever the LRM is running."""
+
+    async def connect() -> float | None:
+        try:
+            async with connected(path) as link:
+                await serve(link)
+        except OSError as error:
+            # With resources, don't rely on the LRM's event: it needs a working store, and 0.4 sends none.
+            if isinstance(error, FileNotFoundError) and not ((file := store.read(RESOURCES)) and file.data):
+                return None
+        return RECONNECT_S
+
+    return Reconciler(
+        "link to pve-ha-lrm", connect, on=[store.on_published(LISTENING), store.on_files(RESOURCES)]
+    )

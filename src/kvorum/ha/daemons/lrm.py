@@ -21,6 +21,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import secrets
 import socket
 import time
 from collections import deque
@@ -62,7 +63,7 @@ from kvorum.ha.fencing.timing import FAST, Timing, announced_timing
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.settings.changes import parse_record
 from kvorum.ha.settings.config import RESOURCES
-from kvorum.ha.status.reports import LateReset, WatchdogReport
+from kvorum.ha.status.reports import LISTENING, LateReset, WatchdogReport
 from kvorum.store import Expect, Store
 from kvorum.store.node_versions import old_manager_message
 from kvorum.systemd.descriptors import DescriptorStore
@@ -210,6 +211,10 @@ class Lrm:
                 while not condition():
                     self._progressed.clear()
                     await self._progressed.wait()
+
+    def invite_clients(self) -> None:
+        """Tell pvedaemon and pve-ha-crm that the socket is open."""
+        self._store.keep_published(LISTENING, secrets.token_hex(8).encode())
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one client until it disconnects. The client is pvedaemon or pve-ha-crm.
@@ -575,6 +580,7 @@ async def listening(lrm: Lrm, run_dir: Path) -> AsyncIterator[None]:
     path.unlink(missing_ok=True)
     server = await asyncio.start_unix_server(lrm.serve, str(path), limit=MAX_LINE)
     path.chmod(0o600)
+    lrm.invite_clients()
     try:
         yield
     finally:

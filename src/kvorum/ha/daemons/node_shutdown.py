@@ -17,7 +17,9 @@ import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.guests.registry import Registry, owners
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
@@ -48,7 +50,6 @@ WAIT_S = 600.0
 """How long a node waits for other nodes that shut down at the same time."""
 LEAVE_SYNC_S = 30.0
 """How long a node waits until the guests that write to its replicas have left sync."""
-POLL_S = 0.25
 _TOO_LATE = "the time for its last run is up"
 
 
@@ -64,26 +65,21 @@ class NodeShutdown:
     ) -> None:
         self._store, self._closing, self._tasks, self._run_job = store, state, tasks, run_job
         self._freshness = FreshnessReader(store)
-        self._woken = asyncio.Event()
+        self.reconciler = Reconciler("the node's shutdown", self._step)
         self._published = closing.NOTHING
 
     def announce(self, *, going: bool) -> None:
-        """Note that systemd is shutting this node down, or that it no longer is. ``run`` does the rest."""
+        """Note that systemd is shutting this node down, or that it no longer is. ``_step`` does the rest."""
         self._closing.state = (self._closing.state or closing.BUSY) if going else closing.NOTHING
-        self._woken.set()
+        self.reconciler.wake()
 
-    async def run(self) -> None:
-        """Keep the published state and the shutdown record true, and cancel long tasks. Never returns."""
-        path = closing.record_path(self._store.node)
-        while True:
-            self._woken.clear()
-            with contextlib.suppress(KvorumError):
-                await self._publish()
-            await asyncio.gather(self._update_record(), self._cancel_long_tasks())
-            is_over = not (self._closing.is_under_way or self._published or self._store.read(path))
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(None if is_over else closing.REFRESH_S):
-                    await self._woken.wait()
+    async def _step(self) -> float | None:
+        """Keep the published state and the shutdown record true, and cancel long tasks."""
+        with contextlib.suppress(KvorumError):
+            await self._publish()
+        await asyncio.gather(self._update_record(), self._cancel_long_tasks())
+        record = self._store.read(closing.record_path(self._store.node))
+        return closing.REFRESH_S if self._closing.is_under_way or self._published or record else None
 
     @contextlib.asynccontextmanager
     async def around_guests(self, log: TaskLog) -> AsyncIterator[None]:
@@ -92,18 +88,18 @@ class NodeShutdown:
             yield
             return
         self.announce(going=True)
-        grace_ends = time.monotonic() + GRACE_S
+        grace_ends = clock.now() + GRACE_S
         await self.begin(log)
         yield
         await self.replicate(log)
         self._closing.state = closing.DONE
-        self._woken.set()
+        self.reconciler.wake()
         await self._wait_for_others(log, grace_ends)
         await self._wait_until_out_of_sync(log)
 
     async def begin(self, log: TaskLog) -> None:
         """Write the shutdown record, and cancel the long tasks."""
-        self._woken.set()
+        self.reconciler.wake()
         await self._update_record()
         for upid in await self._cancel_long_tasks():
             log.line(f"cancelled the task {upid}")
@@ -145,7 +141,7 @@ class NodeShutdown:
                 try:
                     await self._run_job(job.id, log.line)
                 except KvorumError:
-                    await asyncio.sleep(closing.REFRESH_S)  # a cancelled task may still be cleaning up
+                    await clock.sleep(closing.REFRESH_S)  # a cancelled task may still be cleaning up
                     await self._run_job(job.id, log.line)
         except TimeoutError:
             return _TOO_LATE
@@ -154,44 +150,49 @@ class NodeShutdown:
         return ""
 
     async def _wait_for_others(self, log: TaskLog, grace_ends: float) -> None:
-        store, deadline = self._store, time.monotonic() + WAIT_S
-        named: list[str] = []
-        while store.membership.quorate and len(store.membership.online) > 1:
-            nodes, all_jobs = owners(store.guests()), jobs(store).values()
-            if not all_jobs and not self._has_resources():
-                return
-            sources = {nodes.get(job.vmid, "") for job in all_jobs if job.target == store.node}
+        store, named = self._store, list[str]()
+
+        def is_alone() -> bool:
+            has_others = store.membership.quorate and len(store.membership.online) > 1
+            return not (has_others and (jobs(store) or self._has_resources()))
+
+        def is_needed() -> bool:
+            nodes = owners(store.guests())
+            sources = {nodes.get(job.vmid, "") for job in jobs(store).values() if job.target == store.node}
             states, ballot = store.published(closing.NODE_KEY), read_cluster(store).ballot
             waiting = closing.must_wait_for(store.node, states, store.membership.online, sources, ballot)
-            if not waiting and time.monotonic() > grace_ends:
-                return
-            if time.monotonic() > deadline:
-                log.warn(f"This node goes off, although these nodes still need it: {', '.join(waiting)}")
-                return
             if waiting and waiting != named:
                 log.line(f"waiting until these nodes have shut their guests down: {', '.join(waiting)}")
-                named = waiting
-            await asyncio.sleep(POLL_S)  # poll, because the store signals no change of published values
+                named[:] = waiting
+            return bool(waiting)
+
+        events = [store.on_published(closing.NODE_KEY), store.watch, store.watch_membership]
+        with contextlib.suppress(TimeoutError):
+            await until(is_alone, on=events, within_s=grace_ends - clock.now())
+        try:
+            await until(lambda: is_alone() or not is_needed(), on=events, within_s=WAIT_S)
+        except TimeoutError:
+            log.warn(f"This node goes off, although these nodes still need it: {', '.join(named)}")
 
     async def _wait_until_out_of_sync(self, log: TaskLog) -> None:
         """Wait until no running guest writes to a replica here. Their nodes see that this one is ``DONE``."""
-        store, deadline = self._store, time.monotonic() + LEAVE_SYNC_S
-        while store.membership.quorate:
+        store, events = self._store, self._freshness.sources()
+
+        def writers() -> list[str]:
             nodes = owners(store.guests())
             states = (
                 self._freshness.of_job(job)
                 for job in jobs(store).values()
                 if job.is_sync and job.target == store.node and nodes.get(job.vmid) in store.membership.online
             )
-            waiting = [str(e.vmid) for e in states if e and e.sync and e.sync.state is SyncState.IN_SYNC]
-            if not waiting:
-                return
-            if time.monotonic() > deadline:
-                log.warn(
-                    f"This node goes off, so these VMs will wait for a few seconds: {', '.join(waiting)}"
-                )
-                return
-            await asyncio.sleep(POLL_S)
+            return [str(e.vmid) for e in states if e and e.sync and e.sync.state is SyncState.IN_SYNC]
+
+        try:
+            await until(
+                lambda: not (store.membership.quorate and writers()), on=events, within_s=LEAVE_SYNC_S
+            )
+        except TimeoutError:
+            log.warn(f"This node goes off, so these VMs will wait for a few seconds: {', '.join(writers())}")
 
     async def _publish(self) -> None:
         state = self._closing.state
@@ -200,7 +201,7 @@ class NodeShutdown:
             self._published = state
 
     async def _update_record(self) -> None:
-        """Write or delete the shutdown record. ``run`` tries again after a failure."""
+        """Write or delete the shutdown record. ``_step`` tries again after a failure."""
         store, path = self._store, closing.record_path(self._store.node)
         exists = store.read(path) is not None
         if not store.membership.quorate or exists == self._closing.is_under_way:

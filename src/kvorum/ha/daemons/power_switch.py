@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.ha.daemons import fence_agents, records
 from kvorum.ha.fencing.power import Power
@@ -74,7 +75,7 @@ class PowerSwitch:
             device = await fence_agents.switch(self._store, node, "off")
         except KvorumError as error:
             self._on_event(Event("fence_agent_failed", {"node": node, "reason": str(error)}))
-            await asyncio.sleep(RETRY_S)
+            await clock.sleep(RETRY_S)
             return False
         self._on_event(Event("fence_agent_off", {"node": node, "device": device}))
         return True

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
@@ -12,6 +11,7 @@ from pydantic import Field
 
 from kvorum.core.error_codes import Cause, ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.reconciler import until
 from kvorum.core.sections import Section
 from kvorum.guests.registry import owners
 from kvorum.ha.methods.checks import assess, check_rules
@@ -221,10 +221,7 @@ async def _check_can_start(
     # A script disables the resource and starts it at once. The manager must see the first change.
     if old.get("state") == "disabled" and _is_in_error(store, sid):
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_DISABLE_S):
-                async for _ in store.watch("ha"):
-                    if not _is_in_error(store, sid):
-                        break
+            await until(lambda: not _is_in_error(store, sid), on=[store.on_files("ha")], within_s=_DISABLE_S)
     try:
         if _is_in_error(store, sid):
             refuse_in_error(sid, read_status(store))

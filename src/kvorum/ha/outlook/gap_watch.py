@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import re
@@ -11,8 +10,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from kvorum.cluster.votes.current import configuration_of, present_shape
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.registry import owners
 from kvorum.ha.closing import cluster_closers
 from kvorum.ha.outlook.admission import Cause
@@ -27,7 +28,7 @@ from kvorum.store import File, Store
 log = logging.getLogger(__name__)
 
 LOOK_S = 5.0
-"""The pause between two looks. The cluster's log gets a gap at its second look, so brief gaps stay out."""
+"""The shortest pause between two looks. The log gets a gap at its second look, so brief gaps stay out."""
 MANY_RESOURCES = 500
 """With more resources, a prediction takes too long to be made twice for each call."""
 MAX_WARNINGS = 20
@@ -41,7 +42,17 @@ class GapWatch:
         self._store, self._gaps, self._warn = store, Gaps(store, prospects), warn
         self._prospects = prospects
         self._vmids: Memo[File | None, frozenset[int]] = Memo(lambda file: _managed(store))
-        self._compared_at = -LOOK_S
+        self._compared_at = self._looked_at = -LOOK_S
+        self._previous: set[Gap] | None = None
+        """This node's gaps at the last look, or ``None`` before the first."""
+        self._logged = set[Gap]()
+        self.reconciler = Reconciler(  # gaps depend on published values that change at each tick
+            "HA's protection",
+            self._look,
+            on=[store.on_files(RESOURCES)],
+            every_s=TICK_S,
+            while_=self._managed,
+        )
 
     def begin(self, context: Context, vmids: Sequence[int]) -> Callable[[], Sequence[str]]:
         """Note the gaps before a call. Returns a function that words the new gaps that the user may see.
@@ -104,36 +115,34 @@ class GapWatch:
 
         return compare
 
-    async def run(self) -> None:
-        """Watch until cancelled. Sleeps while HA has no resources."""
-        while True:
-            if self._managed():
-                await self._watch()
-            async for _ in self._store.watch("ha"):
-                if self._managed():
-                    break
-
-    async def _watch(self) -> None:
-        """Log the gaps that appear, until HA has no resources."""
-        logged = previous = set(self._find(()) or ())
-        while self._managed():
-            await self._publish_device()
-            await asyncio.sleep(LOOK_S)  # no event tells about the published values on which gaps depend
-            if (gaps := self._find(())) is None:
-                continue
+    async def _look(self) -> float | None:
+        """Log the gaps that have appeared since HA has had resources."""
+        if not self._managed():
+            self._previous = None
+            return None
+        if self._previous is not None and (early_s := self._looked_at + LOOK_S - clock.now()) > 0:
+            return early_s
+        self._looked_at = clock.now()
+        if (gaps := self._find(())) is not None:
             present = {gap for gap in gaps if gap.node == self._store.node}
+            if self._previous is None:
+                self._logged = self._previous = present
             for gap in gaps:
-                if gap in present and gap in previous and gap not in logged:
+                if gap in self._previous and gap not in self._logged:
                     self._warn(gap.sentence)
-            logged, previous = present & previous, present
+            self._logged, self._previous = present & self._previous, present
+        return LOOK_S if await self._publish_device() or self._previous != self._logged else None
 
-    async def _publish_device(self) -> None:
+    async def _publish_device(self) -> bool:
+        """Publish whether this node has the QDevice's vote. Returns false if it knows of no QDevice."""
         with contextlib.suppress(KvorumError):
             configuration = configuration_of(self._store)
             if configuration is not None and configuration.device is not None:
                 shape, _ = await present_shape(self._store)
                 if shape.device is not None:
                     await self._store.publish(DEVICE_KEY, b"%d" % shape.device.present, 3 * LOOK_S)
+                    return True
+        return False
 
     def _managed(self) -> frozenset[int]:
         return self._vmids.of(self._store.read(RESOURCES))

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from kvorum.core.current_task import report_downtime
+from kvorum.core.reconciler import Signal
 from kvorum.ha.agent import Job
 from kvorum.ha.status.reports import FailedJob
 from kvorum.interface import TaskLog
@@ -20,7 +20,7 @@ class Follower:
     sid: str
     log: TaskLog
     ended: list[tuple[Job, FailedJob | None]] = field(default_factory=list)
-    changed: asyncio.Event = field(default_factory=asyncio.Event)
+    changed: Signal = field(default_factory=Signal)
 
 
 class Followers:
@@ -61,7 +61,7 @@ class Followers:
             if failed is not None:
                 follower.log.line(f"HA's task has failed: {failed.reason}")
             follower.ended.append((job, failed))
-            follower.changed.set()
+            follower.changed.notify()
 
 
 class SharedLog:

@@ -8,18 +8,17 @@ The request's task waits for HA. It shows the log of HA's own task, and ends wit
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import functools
-import time
 from collections.abc import Callable, Collection, Mapping
 
 from kvorum.cluster.fencing import Fencing
-from kvorum.core.background import cancelled_on_exit
+from kvorum.core import clock
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError
 from kvorum.core.features import DISK_STATES
 from kvorum.core.memo import Memo
+from kvorum.core.reconciler import until
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import Registry
 from kvorum.ha.agent import Action
@@ -55,13 +54,12 @@ from kvorum.ha.settings.changes import (
 )
 from kvorum.ha.settings.config import RESOURCES, HaFile
 from kvorum.ha.status.overview import shown_state
-from kvorum.ha.status.reports import TTL_S, crm_reports, daemons_run, lrm_reports
+from kvorum.ha.status.reports import CRM, LRM, TTL_S, crm_reports, daemons_run, lrm_reports
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.hooks import running as running_hooks
 from kvorum.store import File, Store
 from kvorum.store.node_versions import node_versions
 
-POLL_S = 0.25
 SHUTDOWN_S = 180
 """The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
 IDLE_S = 120.0
@@ -169,9 +167,8 @@ class ManagedGuests(Participant, Fencing):
             return status is not None and status.state is State.ERROR
 
         async def has_ended(within_s: float) -> bool:
-            deadline = time.monotonic() + within_s
-            while is_in_error() and time.monotonic() < deadline:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_S)
+            with contextlib.suppress(TimeoutError):
+                await until(lambda: not is_in_error(), on=[store.on_files("ha")], within_s=within_s)
             return not is_in_error()
 
         if not await has_ended(OWN_END_S) and node_versions(store).all_have(DISK_STATES):
@@ -208,10 +205,10 @@ class ManagedGuests(Participant, Fencing):
         resources = self._resources.of(self._store.read(RESOURCES))
         guests, sids = self._store.guests(), statuses.keys() & resources.keys()
         managed = frozenset(vmid for vmid in vmids if sid_in(guests, vmid) in sids)
-        for _ in range(round(TTL_S / POLL_S) if managed else 0):
-            if daemons_run(self._store):
-                return managed
-            await asyncio.sleep(POLL_S)  # poll, because the store has no event for new reports
+        reported = map(self._store.on_published, (CRM, LRM))
+        with contextlib.suppress(TimeoutError):
+            await until(lambda: not managed or daemons_run(self._store), on=reported, within_s=TTL_S)
+            return managed
         return frozenset()
 
     def _sid(self, vmid: int) -> str:
@@ -271,38 +268,35 @@ class ManagedGuests(Participant, Fencing):
         self, follower: Follower, action: Action, operation: Operation, order: ResourceOrder | None
     ) -> None:
         """Wait until HA has carried out a request. Raises ``KvorumError`` if HA fails or is stuck."""
-
-        async def watch() -> None:
-            async for _ in self._store.watch("ha"):
-                follower.changed.set()
-
-        before, since, label = None, time.monotonic(), label_of(follower.sid)
+        store, since, label = self._store, clock.now(), label_of(follower.sid)
         earlier_hooks, hook_deadline = running_hooks(operation.vmid), since + HOOK_S
-        async with cancelled_on_exit(asyncio.create_task(watch())):
-            while True:
-                follower.changed.clear()
-                record = read_status(self._store)
-                progress = self._progress(follower, record, order)
-                if is_done(action, operation.target, progress):
-                    break
-                if record.disarm is not None and action is Action.START and not is_arm_pending(self._store):
-                    text = f"HA is disarmed, so {label} starts only when HA is armed"
-                    follower.log.warn(
-                        CodedWarning(text, ErrorCode.HA_STARTS_WHEN_ARMED.cause(vmid=operation.vmid))
-                    )
-                    return
-                if earlier_hooks & running_hooks(operation.vmid) and time.monotonic() > hook_deadline:
-                    follower.log.warn("HA carries out the request after the guest's hookscript has ended")
-                    return
-                if progress.is_working or progress != before:
-                    before, since = progress, time.monotonic()
-                elif time.monotonic() - since > IDLE_S + (operation.timeout or 0):
-                    raise self._no_progress(follower.sid)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(1.0):  # no event signals that a guest has started
-                        await follower.changed.wait()
-        if action is Action.START and progress.status and progress.status.node != self._store.node:
-            follower.log.line(f"HA has started {label} on node '{progress.status.node}'")
+        before: Progress | None = None
+
+        def is_over() -> bool:
+            nonlocal before, since
+            record = read_status(store)
+            progress = self._progress(follower, record, order)
+            if is_done(action, operation.target, progress):
+                if action is Action.START and progress.status and progress.status.node != store.node:
+                    follower.log.line(f"HA has started {label} on node '{progress.status.node}'")
+                return True
+            if record.disarm is not None and action is Action.START and not is_arm_pending(store):
+                text = f"HA is disarmed, so {label} starts only when HA is armed"
+                follower.log.warn(
+                    CodedWarning(text, ErrorCode.HA_STARTS_WHEN_ARMED.cause(vmid=operation.vmid))
+                )
+                return True
+            if earlier_hooks & running_hooks(operation.vmid) and clock.now() > hook_deadline:
+                follower.log.warn("HA carries out the request after the guest's hookscript has ended")
+                return True
+            if progress.is_working or progress != before:
+                before, since = progress, clock.now()
+            elif clock.now() - since > IDLE_S + (operation.timeout or 0):
+                raise self._no_progress(follower.sid)
+            return False
+
+        # No event signals that a guest has started.
+        await until(is_over, on=[store.on_files("ha"), follower.changed.watch], every_s=1.0)
 
     def _progress(self, follower: Follower, record: ManagerStatus, order: ResourceOrder | None) -> Progress:
         store, sid = self._store, follower.sid

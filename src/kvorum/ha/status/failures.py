@@ -8,9 +8,7 @@ Every node that sees a loss tries to record it. ``with_entries`` keeps only the 
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import logging
 import re
 import time
 from collections.abc import Collection, Iterable, Sequence
@@ -18,8 +16,9 @@ from collections.abc import Collection, Iterable, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.core import clock
 from kvorum.core.error_codes import Cause, cause_of
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.guests.registry import owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing
@@ -38,7 +37,6 @@ LOST, CUT_OFF, BACK, HA = "lost", "cut-off", "back", "ha"
 """The kinds of entries."""
 _HA_PREFIX = "HA: "
 _HA_LOST = re.compile(r"node \S+ is lost;")
-log = logging.getLogger(__name__)
 
 
 class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -132,50 +130,43 @@ class FailureHistory:
         self._absent: dict[str, tuple[float, Entry]] = {}
         """For each node that has just gone offline: when its grace ends, and the entry to record then."""
         self._reports: list[Entry] = []
-        self._woken = asyncio.Event()
+        self._online = set[str]()
+        self.watcher = Reconciler("lost nodes", self._watch, on=[store.watch_membership])
+        self.writer = Reconciler("the history of failures", self._write, retry_s=write_s)
 
     def note_ha(self, line: str) -> None:
         """Record a line that HA's manager writes to the cluster log, with its cause if it has one."""
         text = line.removeprefix(_HA_PREFIX)
-        if text != line and not _HA_LOST.match(text):  # ``watch`` records the loss itself
+        if text != line and not _HA_LOST.match(text):  # ``watcher`` records the loss itself
             guests = tuple(int(vmid) for vmid in re.findall(r"\b(?:vm|ct):(\d+)", text))
             self._reports.append(Entry(time.time(), HA, guests=guests, text=text, cause=cause_of(line)))
-            self._woken.set()
+            self.writer.wake()
 
-    async def watch(self) -> None:
-        """Notice the nodes that go offline without an orderly shutdown, until cancelled."""
-        store, online = self._store, set[str]()
-        async for membership in store.watch_membership():
-            for node in online.intersection(membership.nodes).difference(membership.online, [store.node]):
-                if store.read(closing.record_path(node)) is None:
-                    entry = Entry(round(time.time(), 3), LOST, node, self._running_on(node), lasts=True)
-                    self._absent[node] = time.monotonic() + self._grace_s, entry
-            online = set(membership.online)
-            for node in online:
-                self._absent.pop(node, None)
-            self._woken.set()
+    async def _watch(self) -> None:
+        """Notice the nodes that have gone offline without an orderly shutdown."""
+        store, membership = self._store, self._store.membership
+        for node in self._online.intersection(membership.nodes).difference(membership.online, [store.node]):
+            if store.read(closing.record_path(node)) is None:
+                entry = Entry(round(time.time(), 3), LOST, node, self._running_on(node), lasts=True)
+                self._absent[node] = clock.now() + self._grace_s, entry
+        self._online = set(membership.online)
+        for node in self._online:
+            self._absent.pop(node, None)
+        self.writer.wake()
 
-    async def write(self) -> None:
-        """Keep the file up to date, until cancelled."""
-        while True:
-            await self._woken.wait()
-            await asyncio.sleep(self._write_s)
-            self._woken.clear()
-            self._report_absent()
-            if self._store.membership.quorate:  # otherwise ``watch`` wakes us when quorum returns
-                try:
-                    written = await edit_files(self._store, self._add_reports, who="root@pam")
-                    del self._reports[:written]
-                except KvorumError as error:
-                    log.debug("can't write the history of failures now: %s", error)
-                    self._woken.set()
-            if self._absent:
-                self._woken.set()
+    async def _write(self) -> None:
+        await clock.sleep(self._write_s)
+        self._report_absent()
+        if self._absent:
+            self.writer.wake()
+        if self._store.membership.quorate:  # otherwise ``watcher`` wakes us when quorum returns
+            written = await edit_files(self._store, self._add_reports, who="root@pam")
+            del self._reports[:written]
 
     def _report_absent(self) -> None:
         membership = self._store.membership
         for node, (due, entry) in sorted(self._absent.items()):
-            if time.monotonic() >= due:
+            if clock.now() >= due:
                 del self._absent[node]
                 if node in membership.nodes:
                     cut_off = replace(entry, kind=CUT_OFF, witness=self._store.node)

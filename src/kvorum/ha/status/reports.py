@@ -29,6 +29,8 @@ ENABLE = "systemctl enable --now pve-ha-lrm pve-ha-crm"
 """The shell command that enables HA on a node."""
 LRM, CRM = "ha-lrm", "ha-crm"
 """The keys under which the reports are published."""
+LISTENING = "ha-lrm-socket"
+"""The key under which an LRM publishes a new value when it has opened its socket."""
 TTL_S = 30.0
 MAX_WAITING = 50
 """The maximum number of entries in ``CrmReport.waiting``, which says what each HA resource is waiting for.

@@ -17,6 +17,7 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo, MemoEach
+from kvorum.core.reconciler import Source
 from kvorum.guests import disk_ids
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
@@ -57,6 +58,11 @@ class FreshnessReader:
         self._catch_ups = Memo(_decode_catch_ups)
         self._jobs = Memo(_jobs_by_guest)
         self._paths: Memo[int, Mapping[str, str]] = Memo(self._read_paths)
+
+    def sources(self) -> list[Source]:
+        """Returns the sources of the events that can change a replica's state, apart from its age."""
+        keys = (*announcement.KEYS, announcement.REFUSALS_KEY, ERRORS_KEY, CATCH_UP_KEY, reports.KEY)
+        return [self._store.watch, self._store.watch_membership, *map(self._store.on_published, keys)]
 
     def _read_paths(self, version: int) -> Mapping[str, str]:
         paths = self._store.guests()

@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
+from kvorum.core import clock
 from kvorum.corosync import (
     Address,
     CorosyncBusy,
@@ -123,12 +124,7 @@ class CorosyncGroup:
                     await self._session()
                 except CorosyncError as error:
                     handler(Left(f"no quorum: {error}"))
-                    if not isinstance(error, CorosyncBusy):
-                        log.warning("the store lost the connection to its group: %s", error)
-                    if not isinstance(error, CorosyncGone | CorosyncBusy):
-                        # ``open_with_retry`` waits before it retries after ``CorosyncGone`` or
-                        # ``CorosyncBusy``. It raises all other errors at once, so the wait must happen here.
-                        await asyncio.sleep(_RETRY_SECONDS)
+                    await _after_failure(error)
             handler(Left(self._leave_reason))
             await asyncio.get_running_loop().create_future()
         finally:
@@ -385,3 +381,10 @@ class CorosyncGroup:
         ballot = self._ballot
         self._ballot = Ballot(ballot.votes, ballot.expected, ballot.qdevice, True)
         self._on_ballot(self._ballot)
+
+
+async def _after_failure(error: CorosyncError) -> None:
+    if not isinstance(error, CorosyncBusy):
+        log.warning("the store lost the connection to its group: %s", error)
+    if not isinstance(error, CorosyncGone | CorosyncBusy):  # after these, ``open_with_retry`` waits
+        await clock.sleep(_RETRY_SECONDS)

@@ -12,6 +12,7 @@ from typing import Self
 import msgspec
 
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown, Unreachable
+from kvorum.core.reconciler import Reconciler
 from kvorum.store.api import Change, Delete, Expect, File, Membership, Operation, Store, Write, check_value
 from kvorum.store.ipc import messages
 from kvorum.store.ipc.messages import Revision
@@ -65,7 +66,7 @@ class StoreClient(Store):
 
         Raises ``Unreachable`` if pve-cluster doesn't answer in time.
         """
-        self._task = asyncio.get_running_loop().create_task(self._run())
+        self._task = asyncio.create_task(Reconciler("the store's mirror", self._mirror).run())
         try:
             async with asyncio.timeout(timeout):
                 await self._connected.wait()
@@ -297,20 +298,17 @@ class StoreClient(Store):
 
     # The mirror
 
-    async def _run(self) -> None:
+    async def _mirror(self) -> float:
+        """Follow pve-cluster until the connection ends. Returns the pause before the next attempt."""
         try:
-            while True:
-                try:
-                    await self._session()
-                except (OSError, asyncio.IncompleteReadError):
-                    log.debug("can't connect to the store on %s", self._socket)
-                except (ValueError, msgspec.MsgspecError) as error:
-                    log.error("the store sent invalid data; reconnecting: %s", error)
-                    self._mark = b""
-                await asyncio.sleep(self._retry_delay_s)
-                self._retry_delay_s = min(self._retry_delay_s * 2, _RETRY_MAX)
-        finally:
-            self._on_disconnected()
+            await self._session()
+        except (OSError, asyncio.IncompleteReadError):
+            log.debug("can't connect to the store on %s", self._socket)
+        except (ValueError, msgspec.MsgspecError) as error:
+            log.error("the store sent invalid data; reconnecting: %s", error)
+            self._mark = b""
+        pause_s, self._retry_delay_s = self._retry_delay_s, min(self._retry_delay_s * 2, _RETRY_MAX)
+        return pause_s
 
     async def _session(self) -> None:
         reader, writer = await asyncio.open_unix_connection(self._socket, limit=1 << 20)

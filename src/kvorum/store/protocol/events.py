@@ -107,6 +107,8 @@ class Clock(msgspec.Struct, frozen=True):
     now: float
     date: float = 0.0
     """The wall-clock time in Unix seconds, for display only."""
+    has_rested: bool = False
+    """Whether the driver has left out the last events on purpose. It may only do so without a cluster."""
 
 
 class Request(msgspec.Struct, frozen=True):

@@ -122,6 +122,11 @@ class Replica:
         return self._outbox.status
 
     @property
+    def is_synced(self) -> bool:
+        """Whether no write waits for the disk."""
+        return self._state.stalls.synced_all
+
+    @property
     def phase(self) -> Phase:
         """The current phase of the view change."""
         return self._view_change.phase
@@ -157,7 +162,7 @@ class Replica:
                 self._on_membership_lost(event)
             case Clock():
                 self._state.leases.clock(event.now)
-                self._withdrawal.clock(event.now, event.date)
+                self._withdrawal.clock(event.now, event.date, has_rested=event.has_rested)
             case DiskRefused(reason):
                 self._withdrawal.leave(
                     f"{reason}; this node is read-only until its disk can be written to again"

@@ -30,14 +30,14 @@ class Withdrawal:
         self.withdrawn = False
         self._permanent = False
 
-    def clock(self, now: float, date: float) -> None:
+    def clock(self, now: float, date: float, *, has_rested: bool) -> None:
         """Handle a ``Clock`` event. Leave the group if this process was frozen or the disk is slow."""
         pause = self._state.stalls.advance_clock(now)
         overdue = self._state.stalls.overdue_seconds()
         self._state.date = date
         if self.withdrawn:
             return
-        if pause > stall.PAUSE_SECONDS and self._view_change.phase is not Phase.ALONE:
+        if pause > stall.PAUSE_SECONDS and not has_rested and self._view_change.phase is not Phase.ALONE:
             self.leave_and_rejoin(f"the store was paused for {pause:.1f} s and is joining its group again")
         elif overdue:
             self.leave(
