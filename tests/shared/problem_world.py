@@ -56,7 +56,7 @@ class Cluster(MemoryStore):
         self.set_membership(Membership("lab", members, not reason, 1, reason))
 
     def runs(self, node: str, version: Advertised) -> None:
-        self.put(NODE_RECORD_KEY, node, msgspec.msgpack.encode(version))
+        self.put(NODE_RECORD_KEY, node, msgspec.msgpack.encode(version._asdict()))
 
     def reports(self, node: str, *problems: Problem) -> None:
         self.put(report.KEY, node, report.encode(node, problems))
