@@ -21,6 +21,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from kvorum.access.networks import network_of
+from kvorum.core import clock
 from kvorum.core.errors import AuthenticationError
 
 FIRST_DELAY_S = 0.5
@@ -83,7 +84,7 @@ class Throttle:
                     if self._monotonic() - counter.last_failure > FORGET_AFTER_S:
                         counter.failures = 0
                 failures = max(entry.failures, user_total.failures // USER_FAILURES_DIVISOR)
-                await asyncio.sleep(delay_s(failures) * self._scale)
+                await clock.sleep(delay_s(failures) * self._scale)
                 try:
                     yield
                 except AuthenticationError:

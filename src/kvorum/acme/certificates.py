@@ -25,7 +25,7 @@ from kvorum.acme import accounts, dns_challenge, http_challenge, request
 from kvorum.acme.authority import Authority, connected, new_key
 from kvorum.acme.renewal import Attempt, Installed
 from kvorum.cluster.keys.page_certificate import OWN
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.interface import TaskLog
@@ -165,7 +165,7 @@ async def _issue(
             if script := wanted.scripts.get(domain.plugin):
                 async with dns_challenge.record(script, domain.record, value, scratch, log):
                     log.line(f"Waiting {script.plugin.delay_s} s for the record to reach all name servers")
-                    await asyncio.sleep(script.plugin.delay_s)
+                    await clock.sleep(script.plugin.delay_s)
                     await _validate(authority, domain.name, log)
             else:
                 async with http_challenge.serving({path: value}), open_port():

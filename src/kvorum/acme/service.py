@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 
 from kvorum.acme import accounts, renewal, request
 from kvorum.acme.certificates import Certificates
-from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Problem
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.interface import ROOT, Work
 from kvorum.node import node_config
 from kvorum.store import Store
@@ -30,7 +29,6 @@ class Renewals:
         self, store: Store, certificates: Certificates, tasks: TaskRunner, on_change: Callable[[], None]
     ) -> None:
         self._store, self._certificates, self._tasks, self._on_change = store, certificates, tasks, on_change
-        self._changed = asyncio.Event()
 
     async def obstacle(self) -> str:
         """Returns why the node's settings allow no order, or "" if they do."""
@@ -73,29 +71,19 @@ class Renewals:
         """Renew the certificate while the context is open."""
         node = self._store.node
         prefixes = (self._certificates.path, node_config.path(node), f"{accounts.FOLDER}/")
-        watches = [keep_running("ACME's files", self._watcher(prefix)) for prefix in prefixes]
-        async with cancelled_on_exit(keep_running("renewal of the certificate", self._renew), *watches):
+        on = [self._store.on_files(*prefixes)]
+        async with running(Reconciler("renewal of the certificate", self._renew, on=on)):
             yield
 
-    def _watcher(self, prefix: str) -> Callable[[], Awaitable[None]]:
-        async def watch() -> None:
-            async for _ in self._store.watch(prefix):
-                self._changed.set()
-                self._on_change()
-
-        return watch
-
-    async def _renew(self) -> None:
-        while True:
-            self._changed.clear()
-            when, pause_s = self.next_try(), LONGEST_SLEEP_S
-            if when is not None and when > (now := time.time()):
-                pause_s = min(pause_s, when - now)
-            elif when is not None and not await self.obstacle():
-                with contextlib.suppress(KvorumError):  # there is no quorum, or a user's order runs
-                    self._certificates.check_ready()
-                    work = Work(RENEW_TASK, "", lambda log: self._certificates.order(log, ROOT))
-                    await self._tasks.wait(self._tasks.start(work, ROOT))
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await self._changed.wait()
+    async def _renew(self) -> float | None:
+        self._on_change()
+        if (when := self.next_try()) is None:
+            return None
+        if when > (now := time.time()):
+            return min(LONGEST_SLEEP_S, when - now)
+        if not await self.obstacle():
+            with contextlib.suppress(KvorumError):  # there is no quorum, or a user's order runs
+                self._certificates.check_ready()
+                work = Work(RENEW_TASK, "", lambda log: self._certificates.order(log, ROOT))
+                await self._tasks.wait(self._tasks.start(work, ROOT))
+        return LONGEST_SLEEP_S

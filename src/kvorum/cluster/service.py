@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import asdict
@@ -24,11 +23,13 @@ from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.watch.watcher import Watcher
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import clock
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import Finisher, Pending
-from kvorum.store import Membership, Store
+from kvorum.store import Store
 
 RENEW_EVERY_S = 43_200.0
 RETRY_S = 10.0
@@ -45,15 +46,15 @@ async def running(
     votes: BorrowedVotes,
 ) -> AsyncIterator[None]:
     """Run the background work of ``kvorum.cluster`` while the context is open."""
-    work = [
-        keep_running("apply corosync.conf", follower.follow),
-        keep_running("watch for this node's removal", lambda: watch_for_removal(cluster)),
-        keep_running("renew this node's certificate", lambda: renew(cluster.store, cluster.paths)),
-        keep_running("apply the QDevice's settings", qdevice.follow),
-        keep_running("watch links and clocks", watcher.watch),
-        keep_running("give borrowed votes back", votes.follow),
-    ]
-    async with cancelled_on_exit(*work):
+    work = (
+        follower.follow(),
+        watch_for_removal(cluster),
+        renew(cluster.store, cluster.paths),
+        qdevice.follow(),
+        watcher.watch(),
+        votes.reconciler.run(),
+    )
+    async with cancelled_on_exit(*map(asyncio.create_task, work)):
         yield
 
 
@@ -144,43 +145,31 @@ async def _send_withdrawal(withdrawal: Withdrawal) -> None:
     await JournaledPeer(withdrawal.node, asdict(withdrawal)).withdraw()
 
 
-async def renew(store: Store, paths: Paths, every_s: float = RENEW_EVERY_S) -> None:
-    """Renew this node's certificate 30 days before it expires, or at once when the node's address changes.
+async def renew(store: Store, paths: Paths) -> None:
+    """Renew this node's certificate 30 days before it expires, or at once when the node's address changes."""
 
-    The expiry is checked twice a day. If a renewal fails or lacks quorum, it is tried again after each change
-    of the membership.
-    """
-    memberships = store.watch_membership()
-    changed = asyncio.ensure_future(anext(memberships))
+    def cluster_and_address() -> tuple[str, str]:
+        return store.membership.cluster or "", store.membership.address_of(store.node)
 
-    def cluster_and_address(membership: Membership) -> tuple[str, str]:
-        return membership.cluster or "", membership.address_of(store.node)
+    previous, due = cluster_and_address(), clock.now() + RENEW_EVERY_S
 
-    previous, deadline = cluster_and_address(store.membership), time.monotonic() + every_s
-    due = False
-    try:
-        while True:
-            await asyncio.wait([changed], timeout=max(deadline - time.monotonic(), 0))
-            moved = False
-            if changed.done():
-                current = cluster_and_address(changed.result())
-                # Only a new address within the same cluster counts. A create or join makes its own
-                # certificate.
-                moved = (
-                    all(previous) and all(current) and previous[0] == current[0] and previous[1] != current[1]
-                )
-                previous = current if all(current) else previous
-                changed = asyncio.ensure_future(anext(memberships))
-            if moved or time.monotonic() >= deadline:
-                due, deadline = True, time.monotonic() + every_s
-            try:
-                if due and store.membership.quorate:
-                    await ensure_node_files(store, paths)
-                    due = False
-            except (KvorumError, OSError) as error:
-                _logger.warning("can't check or renew this node's certificate now: %s", error)
-    finally:
-        changed.cancel()
+    async def step() -> float | None:
+        nonlocal previous, due
+        if all(current := cluster_and_address()):
+            # Only a new address within the same cluster counts. A create or join makes its own certificate.
+            if all(previous) and previous[0] == current[0] and previous[1] != current[1]:
+                due = clock.now()
+            previous = current
+        if clock.now() >= due:
+            if not store.membership.quorate:
+                return None
+            await ensure_node_files(store, paths)
+            due = clock.now() + RENEW_EVERY_S
+        return due - clock.now()
+
+    await Reconciler(
+        "renewal of this node's certificate", step, on=[store.watch_membership], retry_s=RENEW_EVERY_S
+    ).run()
 
 
 async def finish_device(changer: Changer) -> None:

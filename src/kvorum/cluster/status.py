@@ -6,6 +6,7 @@ have to be fast. For the same reason, its imports use named tuples instead of da
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import socket
@@ -29,11 +30,14 @@ from kvorum.corosync import (
     CorosyncGone,
     CorosyncNotFound,
     Flag,
+    NodeState,
     Quorum,
     RingId,
+    Value,
     VoteInfo,
     Votequorum,
 )
+from kvorum.corosync.connection import connected
 
 STORE_S = 1.0
 """Seconds to wait for the store."""
@@ -136,8 +140,8 @@ def read_cluster_view() -> ClusterView:
     """Returns the cluster's state from the local Corosync. Raises ``CorosyncGone`` if Corosync is stopped."""
     memberships: list[tuple[RingId, tuple[int, ...]]] = []
     with (
-        Cmap() as cmap,
-        Votequorum() as votes,
+        connected(Cmap) as cmap,
+        connected(Votequorum) as votes,
         Cfg() as cfg,
         Quorum(on_quorum_change=lambda _q, ring, nodes: memberships.append((ring, nodes))) as quorum,
     ):
@@ -148,18 +152,13 @@ def read_cluster_view() -> ClusterView:
         ring, nodeids = memberships[-1]
         local = votes.info()
         keys = cmap.items("nodelist.node.")
-        names, weights = _names_and_votes(keys)
-        options = cmap.items("quorum.")
+        names, _ = _names_and_votes(keys)
         members = []
         for nodeid in nodeids:
             info = votes.info(nodeid)
             addresses = cfg.addresses(nodeid)
             address = addresses[0] if addresses else ""
             members.append(StatusNode(nodeid, info.votes, names.get(nodeid, address), address, info.flags))
-        voters = tuple(Voter(names[n], weights[n], n in nodeids) for n in sorted(names))
-        device = _device(options, votes, local)
-        links = _links(keys)
-        borrowed = sum(max(0, each.votes - weights.get(each.nodeid, each.votes)) for each in members)
         return ClusterView(
             cluster_name=cmap.text("totem.cluster_name"),
             config_version=cmap.text("totem.config_version", "0"),
@@ -168,17 +167,33 @@ def read_cluster_view() -> ClusterView:
             ring=ring,
             local=local,
             members=tuple(members),
-            shape=Shape(
-                voters,
-                device,
-                _rules(options),
-                _expected(local, voters, device),
-                len(links),
-                borrowed=borrowed,
-            ),
+            shape=_shape(cmap, votes, keys, local, {each.nodeid: each.votes for each in members}),
             other_nodes=tuple((n, names[n]) for n in sorted(names) if n != local.nodeid),
-            links=links,
+            links=_links(keys),
         )
+
+
+def read_shape() -> tuple[Shape, bool]:
+    """Returns the voters, and whether they have quorum. Unlike the whole view, this needs no new handle."""
+    with connected(Cmap) as cmap, connected(Votequorum) as votes:
+        keys, local, present = cmap.items("nodelist.node."), votes.info(), {}
+        for nodeid in _names_and_votes(keys)[0]:
+            with contextlib.suppress(CorosyncNotFound):  # this Corosync has never met the node
+                if (info := votes.info(nodeid)).state is NodeState.MEMBER:
+                    present[nodeid] = info.votes
+        return _shape(cmap, votes, keys, local, present), local.quorate
+
+
+def _shape(
+    cmap: Cmap, votes: Votequorum, keys: dict[str, Value], local: VoteInfo, present: Mapping[int, int]
+) -> Shape:
+    """``present`` has the votes of each member, by its id."""
+    (names, weights), options = _names_and_votes(keys), cmap.items("quorum.")
+    voters = tuple(Voter(names[n], weights[n], n in present) for n in sorted(names))
+    device = _device(options, votes, local)
+    borrowed = sum(max(0, count - weights.get(nodeid, count)) for nodeid, count in present.items())
+    expected = _expected(local, voters, device)
+    return Shape(voters, device, _rules(options), expected, len(_links(keys)), borrowed=borrowed)
 
 
 def explain_view(view: ClusterView, store: StoreAccess | None = None) -> Explanation:

@@ -1,7 +1,7 @@
 """Provides ``Handle``, the base class of all connections to Corosync.
 
 A handle retries calls while Corosync is busy, dispatches events to callbacks, and closes the connection. Use
-it in one thread only. Callbacks never run inside the C library, because events are queued until the library's
+it in one thread at a time. Callbacks never run in the C library, since events are queued until the library's
 dispatch function has returned. So a callback may send messages, close the handle or raise an exception.
 
 When Corosync exits, the first call that notices the exit raises ``CorosyncGone``. If the handle is attached
@@ -12,7 +12,7 @@ to an event loop, the loop also calls ``on_gone``, exactly once. Calling ``close
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeVar
 
 from kvorum.corosync.errors import CorosyncBusy, CorosyncError, CorosyncGone, error_of
@@ -229,25 +229,21 @@ class Handle:
             event.set()
 
 
-async def open_with_retry(
-    open_handle: Callable[[], H], *, timeout: float, wait: Callable[[float], Awaitable[None]] | None = None
-) -> H:
+async def open_with_retry(open_handle: Callable[[], H], *, timeout: float) -> H:
     """Open a handle, and retry until Corosync accepts connections.
 
     This has to poll, because no event announces that Corosync is ready. After ``timeout`` seconds, the last
-    ``CorosyncGone`` or ``CorosyncBusy`` is raised. Other errors are raised at once. Tests can pass ``wait``
-    to replace the sleep between attempts.
+    ``CorosyncGone`` or ``CorosyncBusy`` is raised. Other errors are raised at once.
     """
-    import asyncio
+    from kvorum.core.reconciler import until
 
-    loop = asyncio.get_running_loop()
-    deadline, pause = loop.time() + timeout, 0.02
-    while True:
+    def attempt() -> H | None:
         try:
             return open_handle()
         except (CorosyncGone, CorosyncBusy):
-            remaining_s = deadline - loop.time()
-            if remaining_s <= 0:
-                raise
-        await (wait or asyncio.sleep)(min(pause, remaining_s))
-        pause = min(pause * 2, 0.5)
+            return None
+
+    try:
+        return await until(attempt, every_s=0.1, within_s=timeout)
+    except TimeoutError:
+        return open_handle()

@@ -22,11 +22,12 @@ from dataclasses import replace
 import msgspec
 
 from kvorum.core import durable
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.firewall import connections, needs, nft, stored
 from kvorum.firewall.chains import Needs
 from kvorum.firewall.kernel import Kernel
@@ -47,7 +48,6 @@ KEY = "firewall-addresses"
 CONNECTIONS = "/kvorum/nodes/{node}/firewall/connections"
 LOOK_S = 2.0
 """How often a node with a firewall looks for new addresses, and for tables that somebody has removed."""
-PUBLISH_S, TTL_S = 10.0, 30.0
 KEEP_PORT_S = 60.0
 """How long an admitted card keeps its rules without having an interface."""
 HAND_OVER_S = 3.0
@@ -101,7 +101,9 @@ class Loader:
         self._surveyor = needs.Surveyor(store, paths.corosync)
         self._chooser, self._compiler = Chooser(), Compiler()
         self._is_enabled: Memo[str, bool] = Memo(stored.enables)
-        self._lock, self._wake = asyncio.Lock(), asyncio.Event()
+        self._lock = asyncio.Lock()
+        files = store.on_files("firewall", HOST_FILE.format(node=store.node), *needs.FILES)
+        self._reconciler = Reconciler("firewall", self._follow, on=[files, store.on_published(KEY)])
         self._ports: dict[str, tuple[Port, float]] = {}
         """The cards with ``firewall=1``, and when each was admitted."""
         self._good: Texts | None = None
@@ -113,7 +115,6 @@ class Loader:
         self._filters_bridges: bool | None = None
         self._saved: tuple[_Memory, Plan] | None = None
         self._settings: dict[str, int] = {}
-        self._published: tuple[tuple[str, ...], float] = ((), 0.0)
         self._addresses: tuple[str, ...] = ()
         self._challenges = 0
         self._logging: asyncio.Task[None] | None = None
@@ -137,9 +138,8 @@ class Loader:
             found = running_ports(configs, [name for _, name in socket.if_nameindex()])
             self._ports = {port.name: (port, 0.0) for port in found if port.has_firewall} | self._ports
         await asyncio.to_thread(self._recall)
-        tasks = (keep_running("firewall's files", self._watch), keep_running("firewall", self._follow))
         try:
-            async with cancelled_on_exit(*tasks):
+            async with running(self._reconciler):
                 yield
         finally:
             await self._set_logging(False)
@@ -208,7 +208,7 @@ class Loader:
             yield
         finally:
             self._challenges -= 1
-            self._wake.set()
+            self._reconciler.wake()
 
     # For the API
 
@@ -253,23 +253,12 @@ class Loader:
 
     # Following the store
 
-    async def _watch(self) -> None:
-        host_file = HOST_FILE.format(node=self._store.node)
-        async for change in self._store.watch():
-            is_needed = self.files is not None and change.path in needs.FILES
-            if is_needed or change.path.startswith("firewall") or change.path == host_file:
-                self._wake.set()
-
-    async def _follow(self) -> None:
-        while True:
-            self._wake.clear()
-            await self.sync()
-            await self._save()
-            await self._publish()
-            pauses = (None if self.state is State.OFF else LOOK_S, stored.trial_left_s(self._store))
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(filter(None, pauses), default=None)):
-                    await self._wake.wait()
+    async def _follow(self) -> float | None:
+        await self.sync()
+        await self._save()
+        self._store.keep_published(KEY, msgspec.msgpack.encode(self._addresses[:500]) if self.files else None)
+        pauses = (None if self.state is State.OFF else LOOK_S, stored.trial_left_s(self._store))
+        return min(filter(None, pauses), default=None)
 
     async def sync(self, *, anew: bool = False) -> None:
         """Bring the kernel up to date. ``state`` tells the result. ``anew`` replaces the whole tables."""
@@ -286,7 +275,7 @@ class Loader:
             await self._set_logging(self._loaded_plan.logs)
             self.version = version
             if was_off and self.files is not None:
-                self._wake.set()
+                self._reconciler.wake()
             if before != self._reported():
                 self._on_change()
 
@@ -389,7 +378,7 @@ class Loader:
 
     async def _set_logging(self, is_wanted: bool) -> None:
         if is_wanted and self._logging is None:
-            self._logging = keep_running("firewall's log", self.packets.receive)
+            self._logging = asyncio.create_task(Reconciler("firewall's log", self.packets.receive).run())
         elif not is_wanted and (task := self._logging) is not None:
             self._logging = None
             async with cancelled_on_exit(task):
@@ -403,14 +392,6 @@ class Loader:
             with contextlib.suppress(msgspec.MsgspecError):
                 found[node] = msgspec.msgpack.decode(value, type=tuple[str, ...])
         return found
-
-    async def _publish(self) -> None:
-        addresses, at = self._published
-        if self.files is not None and (addresses != self._addresses or time.monotonic() > at + PUBLISH_S):
-            with contextlib.suppress(KvorumError, TimeoutError):
-                async with asyncio.timeout(LOOK_S):
-                    await self._store.publish(KEY, msgspec.msgpack.encode(self._addresses[:500]), TTL_S)
-                self._published = (self._addresses, time.monotonic())
 
     # The node's disk
 

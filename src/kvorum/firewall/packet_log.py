@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
+from kvorum.core.reconciler import until
 from kvorum.firewall import netlink, nft
 from kvorum.firewall.model import ICMP, ICMPV6, PORT_PROTOCOLS, TCP, UDP
 from kvorum.firewall.steps import Origin
@@ -134,7 +135,8 @@ class PacketLog:
         with netlink.connect() as link:
             list(netlink.ask(link, netlink.message(_CONFIGURE, netlink.ACK, 0, settings, nft.LOG_GROUP)))
             link.setblocking(False)
-            while True:
+
+            async def write_batch() -> None:
                 datagrams = []
                 try:
                     datagrams.append(await asyncio.get_running_loop().sock_recv(link, netlink.RECEIVE_BYTES))
@@ -144,7 +146,8 @@ class PacketLog:
                     if error.errno not in (errno.EAGAIN, errno.ENOBUFS):
                         raise
                 await asyncio.to_thread(self._write, datagrams)
-                await asyncio.sleep(PAUSE_S)
+
+            await until(write_batch, every_s=PAUSE_S)  # only an error ends this
 
     def _write(self, datagrams: list[bytes]) -> None:
         now = time.localtime()

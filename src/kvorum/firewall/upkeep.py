@@ -5,14 +5,11 @@ Every node's pvedaemon does both, so neither depends on the node that took the c
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import logging
 from collections.abc import AsyncIterator, Callable
 
-from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.firewall import stored, trial
 from kvorum.firewall.changes import end_trial
 from kvorum.firewall.model import CLUSTER_FILE
@@ -20,8 +17,6 @@ from kvorum.firewall.stored import AWAITED, CONSENT_FILE, GIVEN
 from kvorum.store import Store
 from kvorum.store.edits import Edit, edit_files
 from kvorum.store.node_versions import node_versions
-
-log = logging.getLogger(__name__)
 
 CHECK = "firewall-consent"
 RETRY_S = 1.0
@@ -36,7 +31,6 @@ class Upkeep:
     ) -> None:
         self._store, self._warn, self._on_change = store, warn, on_change
         self._read = stored.reader(store)
-        self._changed = asyncio.Event()
         self._saw_it_off = saw_it_off
         """Whether this daemon has seen a cluster.fw that left the firewall off, and that was not outdated."""
 
@@ -44,11 +38,8 @@ class Upkeep:
     async def running(self) -> AsyncIterator[None]:
         """Do the work while the context is open."""
         self._note_if_off(self._read(CLUSTER_FILE))
-        async with cancelled_on_exit(
-            keep_running("firewall's consent", self._watch),
-            keep_running("firewall's quorum", self._watch_quorum),
-            keep_running("firewall's upkeep", self._work),
-        ):
+        on = [self._store.on_files(CLUSTER_FILE, CONSENT_FILE, trial.FILE), self._store.watch_membership]
+        async with running(Reconciler("firewall's upkeep", self._work, on=on, retry_s=RETRY_S)):
             yield
 
     async def problems(self) -> list[Problem]:
@@ -70,32 +61,14 @@ class Upkeep:
         remedy = f"Check the rules, then run '{stored.CONFIRM}'. To leave it off, write '--enable 0'."
         return [Problem("firewall-unconfirmed", Severity.WARNING, Object.cluster(), message, remedy)]
 
-    async def _watch(self) -> None:
-        async for change in self._store.watch("firewall/"):
-            if change.path in (CLUSTER_FILE, CONSENT_FILE, trial.FILE):
-                self._changed.set()
-                self._on_change()
-
-    async def _watch_quorum(self) -> None:
-        async for _ in self._store.watch_membership():
-            self._changed.set()
-
     def _note_if_off(self, text: str) -> None:
         self._saw_it_off |= self._store.membership.quorate and not stored.enables(text)
 
-    async def _work(self) -> None:
-        while True:
-            self._changed.clear()
-            try:
-                await self._undo_if_due()
-                await edit_files(self._store, self._settle_consent, who=_WHO)
-                wait_s = stored.trial_left_s(self._store)
-            except KvorumError as error:
-                log.debug("can't write the firewall's files now: %s", error)
-                wait_s = RETRY_S
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
-                    await self._changed.wait()
+    async def _work(self) -> float | None:
+        self._on_change()
+        await self._undo_if_due()
+        await edit_files(self._store, self._settle_consent, who=_WHO)
+        return stored.trial_left_s(self._store)
 
     async def _undo_if_due(self) -> None:
         pending = trial.decode(self._store.read(trial.FILE))

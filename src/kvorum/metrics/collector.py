@@ -16,6 +16,7 @@ from functools import partial
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.quorum import Shape, explain
 from kvorum.cluster.votes.current import configuration_of, present_shape, stored_shape
+from kvorum.core import clock
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.memo import Memo
 from kvorum.guests.registry import owners
@@ -89,7 +90,7 @@ class Collector:
             partial(self._protection, visible, shape, now),
             partial(self._problems, is_allowed),
         ):
-            await asyncio.sleep(0)  # lets the daemon's other work run
+            await clock.pass_turn()  # lets the daemon's other work run
             with self._left_out_on_error():
                 found += list(source())
         return Reading(node, store.membership.cluster or "", int(now), found)

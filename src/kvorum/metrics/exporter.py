@@ -14,11 +14,12 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from kvorum.core.background import cancelled_on_exit, keep_running, start_task
+from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.memo import Memo
 from kvorum.core.problems import Problem
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.metrics import configuration, states
 from kvorum.metrics.catalog import Reading
 from kvorum.metrics.collector import Collector
@@ -51,7 +52,7 @@ class Exporter:
         self._file = Memo(configuration.parse)
         self._targets: dict[str, _Target] = {}
         self._deliveries: set[asyncio.Task[None]] = set()
-        self._edited, self._unpublished = asyncio.Event(), asyncio.Event()
+        self._sender = Reconciler("metric servers", self._send_regularly)
 
     @property
     def states(self) -> dict[str, State]:
@@ -65,11 +66,8 @@ class Exporter:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Send the figures while the context is open."""
-        async with cancelled_on_exit(
-            keep_running("follow the metric servers", self._follow),
-            keep_running("send to metric servers", self._send_regularly),
-            keep_running("publish the state of metric servers", self._publish),
-        ):
+        on = [self._store.on_files(configuration.FILE)]
+        async with running(self._sender, Reconciler("settings of metric servers", self._follow, on=on)):
             try:
                 yield
             finally:
@@ -101,21 +99,13 @@ class Exporter:
                 started.append(target.delivery)
         return started
 
-    async def _send_regularly(self) -> None:
-        while True:
-            self._edited.clear()
-            await self.send()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(INTERVAL_S):
-                    while True:
-                        await self._edited.wait()
-                        self._edited.clear()
-                        if self._update_targets():
-                            break
+    async def _send_regularly(self) -> float | None:
+        await self.send()
+        return INTERVAL_S if self._targets else None  # the next tick could come before a delivery's end
 
     async def _follow(self) -> None:
-        async for _ in self._store.watch(configuration.FILE):
-            self._edited.set()
+        if self._update_targets():
+            self._sender.wake()
 
     def _update_targets(self) -> bool:
         """Follow status.cfg and the secrets. Returns whether a server is new or has other settings."""
@@ -137,7 +127,7 @@ class Exporter:
             for id, server in servers.items()
         }
         if len(kept) < max(len(before), len(servers)):
-            self._unpublished.set()
+            self._publish()
             self._on_change()
         return len(kept) < len(servers)
 
@@ -162,13 +152,8 @@ class Exporter:
             log.info("metric server '%s' takes figures again; %d readings were dropped", id, before.failures)
         if states.problems({id: before}) != states.problems({id: target.state}):
             self._on_change()
-        self._unpublished.set()
+        self._publish()
 
-    async def _publish(self) -> None:
-        while True:
-            await self._unpublished.wait()
-            self._unpublished.clear()
-            try:
-                await self._store.publish(states.KEY, states.encode(self.states), states.TTL_S)
-            except KvorumError as error:
-                log.info("can't publish the state of the metric servers: %s", error)
+    def _publish(self) -> None:
+        with contextlib.suppress(KvorumError):  # too many states to publish must not stop the deliveries
+            self._store.keep_published(states.KEY, states.encode(self.states))

@@ -11,7 +11,6 @@ from kvorum.core.problems import Object, Problem, Severity
 
 KEY = "metric-servers"
 """The key under which each node publishes its states in the store."""
-TTL_S = 45.0
 FAILURES_TO_REPORT = 2
 """A server is in the list of problems after this many dropped readings in a row."""
 

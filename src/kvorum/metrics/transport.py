@@ -21,7 +21,7 @@ from typing import NamedTuple
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from kvorum.core import outgoing_tls
+from kvorum.core import clock, outgoing_tls
 from kvorum.core.connection_errors import describe, excerpt, http_status
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_start
@@ -125,8 +125,8 @@ class Transport:
                 await loop.sock_sendall(connection, packet)
                 if (burst := burst + len(packet)) >= _BURST_BYTES:
                     burst = 0
-                    await asyncio.sleep(_PAUSE_S)
-            await asyncio.sleep(REFUSAL_WAIT_S)
+                    await clock.sleep(_PAUSE_S)
+            await clock.sleep(REFUSAL_WAIT_S)
             if number := connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(number, os.strerror(number))
 

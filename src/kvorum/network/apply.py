@@ -14,7 +14,7 @@ import asyncio
 import json
 import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from pydantic import TypeAdapter
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.host_files import HostFiles
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.interface import TaskLog
 from kvorum.network import steps as network_steps
@@ -203,22 +204,29 @@ class NetworkChange:
         """
         self._confirmed = confirmed = asyncio.Event()
         started_at, logged_reason = time.monotonic(), ""
+
+        async def confirmation() -> AsyncIterator[bool]:
+            yield await confirmed.wait()
+
+        async def is_decided() -> bool:
+            nonlocal trial, logged_reason
+            reachability = await self._probe()
+            if confirmed.is_set():
+                trial = trial.record_confirmation()
+            after_s = time.monotonic() - started_at
+            trial = trial.observe(reachability, after_s)
+            if trial.verdict is not Verdict.WAIT:
+                return True
+            reason = trial.reason or "checking whether the node stays reachable"
+            log.progress(min(after_s / trial.confirm_s, 1.0), reason)
+            if trial.reason not in ("", logged_reason):
+                logged_reason = trial.reason
+                log.line(f"{logged_reason}; {outlook} {trial.confirm_s:g} s")
+            return False
+
         try:
-            while trial.verdict is Verdict.WAIT:
-                reachability = await self._probe()
-                if confirmed.is_set():
-                    trial = trial.record_confirmation()
-                after_s = time.monotonic() - started_at
-                trial = trial.observe(reachability, after_s)
-                if trial.verdict is Verdict.WAIT:
-                    log.progress(
-                        min(after_s / trial.confirm_s, 1.0),
-                        trial.reason or "checking whether the node stays reachable",
-                    )
-                    if trial.reason not in ("", logged_reason):
-                        logged_reason = trial.reason
-                        log.line(f"{logged_reason}; {outlook} {trial.confirm_s:g} s")
-                    await _pause(confirmed)
+            if trial.verdict is Verdict.WAIT:
+                await until(is_decided, on=[confirmation], every_s=POLL_INTERVAL_S)
         finally:
             self._confirmed = None
         if trial.verdict is Verdict.ROLL_BACK:
@@ -314,19 +322,3 @@ class NetworkChange:
         """Remove ``interfaces.new`` if it has the same content as ``interfaces``."""
         if self._files.read(PENDING) == self._files.read(CURRENT):
             self._files.remove(PENDING)
-
-
-async def _pause(confirmed: asyncio.Event) -> None:
-    """Wait ``POLL_INTERVAL_S`` seconds between two checks of whether this node is still reachable.
-
-    ``confirmed`` is set when an API client confirms a network change. If that happens during the wait, the
-    wait ends early.
-    """
-    if confirmed.is_set():
-        await asyncio.sleep(POLL_INTERVAL_S)
-        return
-    try:
-        async with asyncio.timeout(POLL_INTERVAL_S):
-            await confirmed.wait()
-    except TimeoutError:
-        return

@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.interface import TaskLog
 from kvorum.network import kernel as network
@@ -139,7 +139,7 @@ class NetworkHost:
             status, lines = await self._command(step.argv, log, own_scope=True)
             if status != _LOCKED_STATUS or not is_ifupdown2:
                 break
-            await asyncio.sleep(LOCKED_PAUSE_S)
+            await clock.sleep(LOCKED_PAUSE_S)
         else:
             raise KvorumError("another run of ifupdown2 has not ended; check it on the node, then try again")
         if status == 0:
@@ -252,7 +252,7 @@ async def _solicit_routers(iface: str) -> None:
                 sock.sendto(bytes([133]) + bytes(7), ("ff02::2", 0, 0, socket.if_nametoindex(iface)))
             return
         except OSError:  # a new link-local address can be used only after a second or two
-            await asyncio.sleep(1)
+            await clock.sleep(1)
 
 
 async def _end_process(pid: int) -> None:

@@ -11,10 +11,11 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from enum import StrEnum
 
-from kvorum.core.background import cancelled_on_exit
+from kvorum.core import clock
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import named
+from kvorum.core.reconciler import until
 from kvorum.guests.config.values import Startup
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import config_file, containers, owners
@@ -63,11 +64,13 @@ class ClusterShutdown:
             return
         try:
             await store.publish(closing.CLUSTER_KEY, closing.BUSY, closing.TTL_S)
-            await asyncio.sleep(TIE_S)
+            await clock.sleep(TIE_S)
             if min([store.node, *closing.cluster_closers(store)]) == store.node:
-                async with cancelled_on_exit(asyncio.create_task(self._keep_published())):
-                    await self._stop_guests(log)
-                    await self._switch_off(log)
+                store.keep_published(closing.CLUSTER_KEY, closing.BUSY, closing.TTL_S)
+                await self._stop_guests(log)
+                await self._switch_off(log)
+                with contextlib.suppress(KvorumError):  # from now on, the value expires
+                    await store.publish(closing.CLUSTER_KEY, closing.BUSY, closing.TTL_S)
                 return
         except BaseException:
             log.line("The shutdown ends here. HA starts its guests again; other guests stay off.")
@@ -80,20 +83,18 @@ class ClusterShutdown:
         with contextlib.suppress(KvorumError):
             await self._store.publish(closing.CLUSTER_KEY, closing.NOTHING, closing.TTL_S)
 
-    async def _keep_published(self) -> None:
-        while True:
-            await asyncio.sleep(closing.REFRESH_S)
-            with contextlib.suppress(KvorumError):
-                await self._store.publish(closing.CLUSTER_KEY, closing.BUSY, closing.TTL_S)
-
     async def _follow(self, log: TaskLog) -> None:
         """Wait until another task shuts this node down."""
         store = self._store
         log.line("Another task is already shutting the cluster down; waiting for it.")
-        while not store.published(closing.NODE_KEY).get(store.node):
-            if not closing.cluster_closers(store):
-                raise KvorumError("The other task has ended without shutting this node down; try again.")
-            await asyncio.sleep(TIE_S)  # poll, because the store signals no change of published values
+
+        def goes_off() -> bool:
+            return bool(store.published(closing.NODE_KEY).get(store.node))
+
+        on = [store.on_published(closing.NODE_KEY), store.on_published(closing.CLUSTER_KEY)]
+        await until(lambda: goes_off() or not closing.cluster_closers(store), on=on)
+        if not goes_off():
+            raise KvorumError("The other task has ended without shutting this node down; try again.")
 
     async def _stop_guests(self, log: TaskLog) -> None:
         store = self._store

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Collection, Iterator, Mapping
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
@@ -43,7 +44,7 @@ async def find(
                 guests[vmid] = {*config.bridges.values()}
                 if config.type is GuestType.CONTAINER:
                     containers.add(vmid)
-        await asyncio.sleep(0)  # a node may have a thousand guests
+        await clock.pass_turn()  # a node may have a thousand guests
     return list(problems_of(registry.store.node, file, tools, running, guests, containers))
 
 

@@ -8,8 +8,9 @@ from kvorum.core import features
 
 KEY = features.NODE_RECORD_KEY
 """The key under which each node publishes its record in the store."""
-TTL_S = 20.0
-INTERVAL_S = 4.0
+TTL_S = 25.0
+LIVELY_S = 4.0
+"""The period while somebody has the page open. Otherwise the record is published at each tick."""
 
 
 class NodeRecord(msgspec.Struct, frozen=True):

@@ -50,9 +50,7 @@ def _candidates(paths: Paths, vmids: Container[int]) -> Iterator[tuple[Path, flo
         yield from ((path, UNUSED_S) for path in list(folder.glob(pattern)))
 
 
-async def keep_removing(paths: Paths, manager: GuestManager) -> None:
-    """Remove the stale files now, and then every ``INTERVAL_S``. Runs until it is cancelled."""
-    while True:
-        vmids = {*manager.registry.vmids(), *(guest.vmid for guest in manager.all_running())}
-        await asyncio.to_thread(remove, paths, vmids, time.time())
-        await asyncio.sleep(INTERVAL_S)
+async def remove_now(paths: Paths, manager: GuestManager) -> None:
+    """Remove the stale files in a thread."""
+    vmids = {*manager.registry.vmids(), *(guest.vmid for guest in manager.all_running())}
+    await asyncio.to_thread(remove, paths, vmids, time.time())

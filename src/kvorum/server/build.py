@@ -505,7 +505,7 @@ def _node(
         realm_sync.scheduler(store, router, job_caller),
     )
     checks = base.services.get(FileChecks)
-    tidy = partial(stale_files.keep_removing, paths, manager)
+    tidy = partial(stale_files.remove_now, paths, manager)
     part = node_service.running(store, checks, sampler, recorder, control, realm_jobs, base.warn, tidy)
     _disk_health(base)
     return _Package([change.finisher], part)

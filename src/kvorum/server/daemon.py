@@ -19,6 +19,7 @@ from kvorum.core import malloc_trim
 from kvorum.core.errors import KvorumError
 from kvorum.core.journal import log_to_stderr
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import Reconciler
 from kvorum.store import Store, StoreClient
 from kvorum.systemd.notify import feed_systemd_watchdog, notify
 
@@ -61,12 +62,15 @@ def plain_errors() -> Iterator[None]:
 async def trim_memory_periodically() -> None:
     """Give unused memory back to the kernel whenever this process has grown. Runs until cancelled."""
     baseline = malloc_trim.resident_bytes()
-    while True:
-        await asyncio.sleep(TRIM_EVERY_S)  # poll, because no event reports a growing heap
+
+    async def trim() -> None:
+        nonlocal baseline
         if malloc_trim.resident_bytes() > baseline + GROWN_BYTES:
             gc.collect()
             await asyncio.to_thread(malloc_trim.release_free_memory)
             baseline = malloc_trim.resident_bytes()
+
+    await Reconciler("unused memory", trim, every_s=TRIM_EVERY_S).run()  # no event reports a growing heap
 
 
 async def wait_for_stop_signal() -> None:

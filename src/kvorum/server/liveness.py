@@ -12,7 +12,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError, Unreachable
+from kvorum.core.reconciler import until
 
 PROBE_INTERVAL_S = 1.0
 """Seconds before each test connection."""
@@ -71,18 +73,16 @@ class LivenessProbe:
             raise
 
     async def _watch(self, node: str, watched: _Watched) -> None:
-        while True:
-            await asyncio.sleep(PROBE_INTERVAL_S)
-            if not await self._is_alive(node):
-                break
+        await clock.sleep(PROBE_INTERVAL_S)
+        await until(lambda: self._is_dead(node), every_s=PROBE_INTERVAL_S)
         watched.probing = None
         now = asyncio.get_running_loop().time()
         for wait in watched.waiting:
             wait.reschedule(now)
         watched.waiting.clear()
 
-    async def _is_alive(self, node: str) -> bool:
-        """Returns whether the node is alive.
+    async def _is_dead(self, node: str) -> bool:
+        """Returns whether the node is dead.
 
         A refused connection counts as alive, because it means that the node is up and its pveproxy is
         restarting.
@@ -91,8 +91,8 @@ class LivenessProbe:
             async with asyncio.timeout(PROBE_TIMEOUT_S):
                 await self._probe(node)
         except ConnectionError:
-            return True
+            return False
         except (OSError, KvorumError):
             # TimeoutError is an OSError. KvorumError means that the node was removed from the cluster.
-            return False
-        return True
+            return True
+        return False

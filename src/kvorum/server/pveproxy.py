@@ -5,7 +5,6 @@ It is started as ``python -m kvorum.server.pveproxy``. Other programs can embed 
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import ssl
 from collections.abc import AsyncIterator, Sequence
@@ -17,6 +16,7 @@ from kvorum.access import AccessAuthority, Authentication, Keys, PamRealm, PveRe
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import until
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.interface import Caller, NoAudit, NoTasks, Router, Services
 from kvorum.metrics.collector import Collector
@@ -95,20 +95,18 @@ async def listening_context(store: Store, certificates: Certificates) -> ssl.SSL
 
     Raises ``KvorumError`` if there is none after ``CERTIFICATE_TIMEOUT_S``.
     """
-    changes = aiter(store.watch(f"nodes/{store.node}/"))
+
+    def context() -> ssl.SSLContext | None:
+        try:
+            return certificates.listener()
+        except KvorumError as error:
+            log.info("waiting: %s", error)
+            return None
+
     try:
-        async with asyncio.timeout(CERTIFICATE_TIMEOUT_S):
-            while True:
-                change = asyncio.ensure_future(anext(changes))  # watch first, so no change is missed
-                await asyncio.sleep(0)
-                try:
-                    return certificates.listener()
-                except KvorumError as error:
-                    log.info("waiting: %s", error)
-                    await change
-                finally:
-                    change.cancel()
-                    await asyncio.gather(change, return_exceptions=True)
+        return await until(
+            context, on=[store.on_files(f"nodes/{store.node}/")], within_s=CERTIFICATE_TIMEOUT_S
+        )
     except TimeoutError:
         return certificates.listener()
 

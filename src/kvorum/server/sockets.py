@@ -18,6 +18,7 @@ import aiohttp
 from aiohttp import WSMsgType, hdrs, web
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import until
 from kvorum.core.waiting import until_first
 from kvorum.interface import WebSocket, WebSocketHandler
 
@@ -118,9 +119,7 @@ async def serve_websocket(
 
 
 async def _recheck_access(check_access: Callable[[], None]) -> None:
-    while True:
-        await asyncio.sleep(RECHECK_INTERVAL_S)
-        check_access()
+    await until(check_access, every_s=RECHECK_INTERVAL_S)  # only its error ends this
 
 
 async def exchange(client: web.WebSocketResponse, server: aiohttp.ClientWebSocketResponse) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import socket
+
+from kvorum.core.reconciler import Reconciler
 
 
 def notify(state: str) -> None:
@@ -29,6 +30,8 @@ async def feed_systemd_watchdog() -> None:
     timeout_us = os.environ.get("WATCHDOG_USEC", "")
     if os.environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid()) or not timeout_us.isdigit():
         return
-    while True:
+
+    async def feed() -> None:
         notify("WATCHDOG=1")
-        await asyncio.sleep(int(timeout_us) / 1e6 / 4)
+
+    await Reconciler("systemd's watchdog", feed, every_s=int(timeout_us) / 1e6 / 4).run()

@@ -12,11 +12,16 @@ import corosync_ring as rings
 import pytest
 from built import Nobody
 
+from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import cluster_on
-from kvorum.cluster.status import explain_view, nodes_block, read_cluster_view, status_block
+from kvorum.cluster.status import explain_view, nodes_block, read_cluster_view, read_shape, status_block
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration
+from kvorum.core.reconciler import Signal
+from kvorum.corosync import Cmap, Configuration
+from kvorum.corosync.connection import connected
+from kvorum.corosync.events import CorosyncEvents
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store.memory import MemoryStore
 
@@ -84,3 +89,35 @@ async def test_new_votes_in_the_store_reach_every_corosync(ring: object, tmp_pat
     assert view.local.quorum == 3
     with ring.inside(1):
         assert "Any 1 more" not in explain_view(read_cluster_view()).summary
+
+
+async def test_the_kept_connection_tells_of_reloads_and_survives_a_restart(ring: rings.Ring) -> None:
+    def checked_handle() -> Cmap:
+        view = read_cluster_view()
+        assert read_shape() == (view.shape, view.local.quorate)
+        with connected(Cmap) as cmap:
+            return cmap
+
+    events, started = CorosyncEvents(), Signal()
+    changes = events.changed.watch()
+    await anext(changes)
+    with ring.inside(1):  # new threads inherit the namespace
+        listening = asyncio.create_task(events.run([started.watch], lambda: True))
+        async with asyncio.timeout(120), cancelled_on_exit(listening):
+            await anext(changes)
+            first = checked_handle()
+            LocalCorosync().reload()
+            await anext(changes)
+            ring.stop(3)
+            ring.wait_members(1, [1, 2])
+            assert checked_handle() is first
+            ring.kill(1)
+            while not first.closed:
+                await anext(changes)
+            assert LocalCorosync().version() is None
+            ring.start(1)
+            ring.wait_members(1, [1, 2])
+            started.notify()
+            await anext(changes)
+            second = checked_handle()
+    assert second is not first and second.closed

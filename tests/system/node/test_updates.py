@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 from built import daemon_in
+from driven_clock import hurry
 from dummy_packages import RUNNING_KERNEL, Package, PrivateSystem, kernel, source_line
 
 from kvorum.cli.arguments import Presentation
@@ -446,7 +447,7 @@ async def test_each_update_is_announced_once(node: Node, monkeypatch: pytest.Mon
     await node.task(LISTS, notify="1")
     assert len(sent) == 1
     await node.store.write("datacenter.cfg", "notify: package-updates=auto\n")
-    monkeypatch.setattr("kvorum.node.updates.service.CHECK_EVERY_S", 0.01)
+    hurry(10_000)
     monkeypatch.setattr("kvorum.node.updates.service.REFRESH_AFTER_S", 0.0)
     async with node.daemon.parts["updates"]:
         await until(lambda: len(sent) == 2)

@@ -25,7 +25,7 @@ async def test_failures_slow_down_their_own_address_and_user_only(monkeypatch: p
     async def sleep(seconds: float) -> None:
         slept.append(seconds)
 
-    monkeypatch.setattr("kvorum.access.throttle.asyncio.sleep", sleep)
+    monkeypatch.setattr("kvorum.access.throttle.clock.sleep", sleep)
     now = 1000.0
     throttle = Throttle(lambda: now)
     for _ in range(3):
@@ -79,7 +79,7 @@ async def test_guessing_from_many_addresses_is_throttled_too(monkeypatch: pytest
     async def sleep(seconds: float) -> None:
         slept.append(seconds)
 
-    monkeypatch.setattr("kvorum.access.throttle.asyncio.sleep", sleep)
+    monkeypatch.setattr("kvorum.access.throttle.clock.sleep", sleep)
     throttle = Throttle(lambda: 1000.0)
     for number in range(4 * USER_FAILURES_DIVISOR):
         await fail(throttle, address=f"192.0.2.{number}")

@@ -15,7 +15,6 @@ from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.methods import admitting, information, withdrawing
 from kvorum.cluster.methods.models import AddNode, JoinInfoOf, NoCluster, OneNode
-from kvorum.core import background
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, Running
@@ -215,10 +214,7 @@ async def test_corosync_reloads_only_when_the_change_is_acknowledged(
     store, reloaded, loop = ctx.store, asyncio.Event(), asyncio.get_running_loop()
     checked, requested, on_every_disk = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
-    async def acknowledge(*_: object, **__: object) -> None:
-        checked.set()
-
-    monkeypatch.setattr(store, "publish", acknowledge)
+    monkeypatch.setattr(store, "keep_published", lambda *_: checked.set())
     corosync = Corosync(ctx, 1, lambda: loop.call_soon_threadsafe(reloaded.set))
     follower = CorosyncConfiguration.of(ctx.service(Cluster), Nobody(), print, corosync)
     follow_task = asyncio.create_task(follower.follow())
@@ -261,41 +257,3 @@ async def test_the_service_follows_the_store(
         await ctx.store.write("corosync.conf", newer.text)
         await asyncio.wait_for(reloaded.wait(), 10)
     assert services.get(Cluster).host.configuration.read_text() == newer.text
-
-
-LOOPS = (
-    "CorosyncConfiguration.follow",
-    "watch_for_removal",
-    "renew",
-    "DeviceFollower.follow",
-    "Watcher.watch",
-)
-
-
-@pytest.mark.parametrize("failing", LOOPS)
-async def test_a_failed_loop_starts_again_and_ends_no_other(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str
-) -> None:
-    started, ended, next_round = list[str](), list[str](), asyncio.Event()
-
-    def played(name: str) -> object:
-        async def loop(*_: object) -> None:
-            started.append(name)
-            if name == failing:
-                if started.count(name) == 1:
-                    raise KvorumError("unexpected")
-                next_round.set()
-            try:
-                await asyncio.Event().wait()
-            finally:
-                ended.append(name)
-
-        return loop
-
-    for name in LOOPS:
-        monkeypatch.setattr(f"kvorum.cluster.service.{name}", played(name))
-    monkeypatch.setattr(background, "RESTART_S", 0.0)
-    async with daemon_in(tmp_path, MemoryStore("n1")).parts["cluster"]:
-        await asyncio.wait_for(next_round.wait(), 5)
-        assert not ended
-    assert sorted(ended) == sorted(LOOPS)

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from built import Nobody
+from driven_clock import elapse
 from stand_ins import Everything, Lines
 
 from kvorum.cluster.config import catch_up as config_catch_up
@@ -29,8 +30,10 @@ from kvorum.cluster.methods import votes
 from kvorum.cluster.methods.votes import NewVotes, Votes
 from kvorum.cluster.qdevice.device import Device, with_device
 from kvorum.cluster.saga import State
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, Unreachable
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import until
 from kvorum.corosync import Configuration, ConfiguredNode, CorosyncBusy, CorosyncGone, Running, new_cluster
 from kvorum.interface import Context, Identity, Peers, Services
 from kvorum.server.cluster_files import CLUSTER_FILES
@@ -135,17 +138,14 @@ async def test_a_change_is_reloaded_when_every_present_node_has_it_on_disk(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store._published[VERSION_KEY]["n2"] = (b"5", 1e12)
-    waited = []
-
-    async def wait(seconds: float) -> None:
-        waited.append(corosync.reloads)
-        if len(waited) == 3:
-            store._published.setdefault(STAGED_KEY, {})["n2"] = (b"6", 1e12)
-
-    monkeypatch.setattr(config_sync.asyncio, "sleep", wait)
     await store.write("corosync.conf", NEW.text)
-    await CorosyncConfiguration.of(cluster, Nobody(), print).apply_and_publish()
-    assert waited == [0, 0, 0] and corosync.reloads == 1
+    applying = asyncio.create_task(CorosyncConfiguration.of(cluster, Nobody(), print).apply_and_publish())
+    await until(lambda: store.published(STAGED_KEY), on=[store.on_published(STAGED_KEY)])
+    await asyncio.sleep(0.05)
+    assert corosync.reloads == 0
+    store.publish_for("n2", STAGED_KEY, b"6")
+    await asyncio.wait_for(applying, config_sync.STAGE_S / 2)
+    assert corosync.reloads == 1
     assert store.published(VERSION_KEY)["n1"] == b"6"
 
 
@@ -158,19 +158,16 @@ async def test_a_version_stays_on_trial_after_the_reload_however_long_the_other_
     other_node_takes_s: int,
 ) -> None:
     store._published[VERSION_KEY]["n2"] = (b"5", 1e12)
-    now = began = config_sync.time.monotonic()
-
-    async def wait(seconds: float) -> None:
-        nonlocal now
-        now += 1
-        if now - began >= other_node_takes_s:
-            store._published.setdefault(STAGED_KEY, {})["n2"] = (b"6", 1e12)
-
+    now = config_sync.time.monotonic()
     monkeypatch.setattr(config_sync.time, "monotonic", lambda: now)
-    monkeypatch.setattr(config_sync.asyncio, "sleep", wait)
     follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     await store.write("corosync.conf", NEW.text)
-    await follower.apply_and_publish()
+    applying = asyncio.create_task(follower.apply_and_publish())
+    await until(lambda: store.published(STAGED_KEY), on=[store.on_published(STAGED_KEY)])
+    now += other_node_takes_s
+    await elapse(other_node_takes_s)
+    store.publish_for("n2", STAGED_KEY, b"6")
+    await applying
     now += SETTLE_S - 0.5
     await follower.check_trial()
     assert (cluster.paths.state / "corosync-trial.json").exists()
@@ -704,4 +701,16 @@ async def test_the_follower_continues_after_a_failed_step(
     )
     monkeypatch.setattr(follower.catching_up, "catch_up", last_step)
     with pytest.raises(NotImplementedError):
-        await follower.follow()
+        await follower._step()
+
+
+async def test_a_refusal_by_the_store_is_logged_at_once(
+    store: MemoryStore, cluster: Cluster, corosync: Corosync
+) -> None:
+    notes = asyncio.Queue[str]()
+    follower = CorosyncConfiguration.of(cluster, Nobody(), notes.put_nowait)
+    async with cancelled_on_exit(asyncio.create_task(follower.follow())):
+        await until(lambda: store.published(RUNS_KEY), every_s=0.1)
+        assert follower._poll_interval_s() is None
+        await store.publish(REFUSED, b"no such node")
+        assert await asyncio.wait_for(notes.get(), 1) == "no such node"

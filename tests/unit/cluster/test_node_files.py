@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
+from driven_clock import elapse
 from msgspec.structs import replace
 from stand_ins import Everything
 
@@ -163,7 +164,8 @@ async def test_a_running_node_renews_its_certificate(
     if reason.startswith("it runs out"):
         soon = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=certificates.NODE_DAYS - 30)
         monkeypatch.setattr(node_files, "_now", lambda: soon)
-        renewing = asyncio.create_task(renew(store, paths, every_s=0.01))
+        renewing = asyncio.create_task(renew(store, paths))
+        await elapse(12 * 3600)
     else:
         at_first_address = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
         store.set_membership(Membership("home", (at_first_address,), quorate=True, version=8))

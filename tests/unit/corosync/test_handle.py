@@ -39,7 +39,6 @@ def test_a_closed_handle_raises_an_error() -> None:
 
 async def test_opening_waits_until_corosync_is_there() -> None:
     answers: list[Exception | Handle] = [error_of("x", 2), error_of("x", 6), Handle()]
-    waits: list[float] = []
 
     def attempt() -> Handle:
         answer = answers.pop(0)
@@ -47,11 +46,8 @@ async def test_opening_waits_until_corosync_is_there() -> None:
             raise answer
         return answer
 
-    async def wait(seconds: float) -> None:
-        waits.append(seconds)
-
-    assert isinstance(await open_with_retry(attempt, timeout=5, wait=wait), Handle)
-    assert len(waits) == 2
+    assert isinstance(await open_with_retry(attempt, timeout=5), Handle)
+    assert not answers
 
 
 async def test_opening_gives_up_at_its_deadline() -> None:

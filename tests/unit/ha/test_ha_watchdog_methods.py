@@ -75,7 +75,7 @@ class Node:
 
 @pytest.fixture(autouse=True)
 def no_corosync(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(current, "read_cluster_view", Mock(side_effect=TimeoutError))
+    monkeypatch.setattr(current, "read_shape", Mock(side_effect=TimeoutError))
 
 
 @pytest.fixture

@@ -84,7 +84,7 @@ async def test_pveproxy_answers_without_pvedaemon_and_without_asking_corosync(
     match = world.daemon.router.match("GET", "/kvorum/metrics")
     assert not match.target.method.protected
     in_daemon = await scrape(world)
-    monkeypatch.setattr(current, "read_cluster_view", lambda: pytest.fail("Corosync admits only root"))
+    monkeypatch.setattr(current, "read_shape", lambda: pytest.fail("Corosync admits only root"))
     services = proxy_services(store, Authentication(Keys(store), authority), [])
     caller = Caller(store, services, authority, NoTasks(), NoAudit())
     assert samples(await caller.call(match, Identity("root@pam"), [])) == in_daemon
@@ -117,7 +117,7 @@ async def test_a_hanging_corosync_takes_one_thread(world: World, monkeypatch: py
     async def is_asked() -> bool:
         return (await scrape(world))["kvorum_quorate",] == 1 and bool(asked)
 
-    monkeypatch.setattr(current, "read_cluster_view", hang)
+    monkeypatch.setattr(current, "read_shape", hang)
     monkeypatch.setattr(current, "_COROSYNC_TIMEOUT_S", 0.02)
     try:
         await eventually(is_asked)

@@ -135,7 +135,7 @@ async def test_the_migration_ports_are_tested_at_the_other_nodes_test_port(
     (test,) = port_listener.endpoints(n1, "n2")
     assert test.first_port <= test.port <= test.last_port
     assert await ports.check(n1, api.getsockname()[1]) == []
-    await listener.close()
+    listener.close()
     assert port_listener.endpoints(n2, "n2") == []
     assert codes(await ports.check(n1, api.getsockname()[1])) == ["migration-ports-closed"]
 

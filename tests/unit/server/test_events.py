@@ -11,7 +11,7 @@ from api_schema import event_faults
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog, Work
-from kvorum.server.events import endpoint, sources
+from kvorum.server.events import endpoint
 from kvorum.server.events.ring import MAX_EVENTS
 from kvorum.store import viewers
 from kvorum.tasks import TaskRunner
@@ -108,10 +108,7 @@ async def test_a_membership_change_is_sent(cluster: "Cluster") -> None:
         assert (event["quorate"], event["reason"]) == (0, "alone")
 
 
-async def test_tasks_are_sent_when_they_begin_and_end(
-    cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(sources, "SAMPLE_S", 0.05)
+async def test_tasks_are_sent_when_they_begin_and_end(cluster: "Cluster") -> None:
     headers = await cluster.login()
     async with listening(cluster, headers=headers) as stream:
         await stream.until("hello")

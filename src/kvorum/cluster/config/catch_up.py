@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable
 
@@ -56,7 +57,7 @@ class CatchingUp:
         self._is_changing, self._local = is_changing, local
         self._starts = (0, 0)
         """A version of corosync.conf, and how often ``catch_up`` has retried starting Corosync with it."""
-        self._quorate_at = time.monotonic()
+        self._quorum_lost_at = math.inf
 
     def is_readdressing(self) -> bool:
         """Returns whether this node is temporarily removed from corosync.conf for an address change."""
@@ -91,9 +92,9 @@ class CatchingUp:
 
         After such a long time, the node may have missed a new version of corosync.conf.
         """
-        if self._store.membership.quorate:
-            self._quorate_at = time.monotonic()
-        return time.monotonic() - self._quorate_at >= CUT_OFF_S
+        now = time.monotonic()
+        self._quorum_lost_at = math.inf if self._store.membership.quorate else min(self._quorum_lost_at, now)
+        return now - self._quorum_lost_at >= CUT_OFF_S
 
     async def catch_up(self) -> None:
         """Fetch a newer corosync.conf from a peer, and restart Corosync with it.

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 from kvorum.cluster.config.local_corosync import running_version
+from kvorum.core.reconciler import until
 from kvorum.store import Store
 from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_version
 
@@ -14,20 +16,19 @@ async def wait_until_applied(store: Store, version: int, *, timeout: float = 15.
 
     Returns the nodes that still run an older version after ``timeout`` seconds.
     """
+    lagging: list[str] = []
 
-    async def lagging_nodes() -> list[str]:
+    async def is_applied() -> bool:
         versions = store.published(RUNNING_VERSION_KEY)
-        lagging = [
+        lagging[:] = [
             m.name
             for m in store.membership.members
             if m.online and parse_config_version(versions.get(m.name)) < version
         ]
         if store.node in lagging and (await asyncio.to_thread(running_version) or 0) >= version:
             lagging.remove(store.node)  # without quorum, this node can't publish its version
-        return lagging
+        return not lagging
 
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + timeout
-    while (lagging := await lagging_nodes()) and loop.time() < deadline:  # noqa: ASYNC110
-        await asyncio.sleep(0.1)  # the store has no event for published values
+    with contextlib.suppress(TimeoutError):
+        await until(is_applied, on=[store.on_published(RUNNING_VERSION_KEY)], every_s=0.1, within_s=timeout)
     return lagging

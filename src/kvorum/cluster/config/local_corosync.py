@@ -8,6 +8,7 @@ from kvorum.cluster.config.rollback import CorosyncState
 from kvorum.cluster.status import read_cluster_view
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Cfg, Cmap, CorosyncBusy, CorosyncError, CorosyncGone, Running
+from kvorum.corosync.connection import connected
 
 RELOAD_S = 10.0
 """Seconds for which a reload is retried while Corosync is busy."""
@@ -28,7 +29,7 @@ class LocalCorosync:
     def running(self) -> Running | None:
         """Returns the version and node list that Corosync uses, or ``None`` if Corosync is not running."""
         try:
-            with Cmap() as cmap:
+            with connected(Cmap) as cmap:
                 version = int(cmap.text("totem.config_version", "0"))
                 return Running.read(version, cmap.items("nodelist.node."))
         except (CorosyncError, ValueError):
@@ -68,7 +69,7 @@ class LocalCorosync:
 def running_version() -> int | None:
     """Returns the config_version that this node's Corosync runs, or ``None`` if Corosync is not running."""
     try:
-        with Cmap() as cmap:
+        with connected(Cmap) as cmap:
             return int(cmap.text("totem.config_version", "0"))
     except (CorosyncError, ValueError):
         return None

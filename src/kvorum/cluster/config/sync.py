@@ -15,6 +15,7 @@ Other modules do parts of this work:
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from collections.abc import Awaitable, Callable
@@ -30,16 +31,22 @@ from kvorum.cluster.config.own_versions import OwnVersions, readable
 from kvorum.cluster.config.rollback import JOIN_S, ROLLBACK_AFTER_S, Trial, Verdict, decide, prepare_rollback
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import CONFIGURATION, Cluster
+from kvorum.cluster.links.pending_change import FILE as LINK_CHANGE
+from kvorum.core import clock
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import Configuration, judge
+from kvorum.core.reconciler import TICK_S, Reconciler, until
+from kvorum.corosync import Configuration, Running, judge
+from kvorum.corosync.events import CorosyncEvents
 from kvorum.corosync.fixed import changed_addresses
 from kvorum.interface import Peers
-from kvorum.store import Store
-from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_version
+from kvorum.store import File, Store
+from kvorum.store.fuse.corosync_conf import REFUSED, RUNNING_VERSION_KEY, parse_config_version
 
 VERSION_KEY = RUNNING_VERSION_KEY
 STAGED_KEY = "corosync-config-staged"
-PUBLISH_EVERY_S = 10.0
+SETTLED_EVERY_S = 6 * TICK_S
+"""The period while Corosync runs the store's version. An edit of the file on disk has no event."""
 TRIAL_EVERY_S = 1.0
 STAGE_S = 5.0
 """Seconds to wait for the other nodes to write a new corosync.conf to disk, before Corosync is reloaded."""
@@ -89,6 +96,8 @@ class CorosyncConfiguration:
         self._local = LocalConfiguration(store, host, self._corosync, journal)
         self.catching_up = CatchingUp(store, host, self._corosync, peers, is_changing, self._local)
         self.manual_edits = ManualEdits(store, host, self._corosync, self._local, self._auto_versions, log)
+        self._acknowledged = store.read(CONFIGURATION)
+        self._running: Running | None = None
         self._refused_text = b""
         """The last text of corosync.conf that Corosync refused. This node does not apply that text again."""
 
@@ -109,38 +118,39 @@ class CorosyncConfiguration:
         return cls(cluster.store, cluster.host, journal, peers, log, is_changing, corosync)
 
     async def follow(self) -> None:
-        """Apply the store's corosync.conf now and after each change, until cancelled.
+        """Apply the store's corosync.conf, and keep the daemon's connection to Corosync, until cancelled."""
+        store, events = self._store, CorosyncEvents()
+        in_store = [store.on_files(CONFIGURATION, LINK_CHANGE), store.watch_membership]
+        on = [*in_store, events.changed.watch, store.on_published(RUNS_KEY), store.on_published(REFUSED)]
+        async with cancelled_on_exit(asyncio.create_task(events.run(in_store, self._has_cluster))):
+            await Reconciler(
+                CONFIGURATION, self._step, on=on, every_s=SETTLED_EVERY_S, while_=self._has_cluster
+            ).run()
 
-        Also publish Corosync's config_version regularly. The published value expires, so the other nodes can
-        use it as a sign of life.
-        """
-        changes = self._store.watch(CONFIGURATION)
-        pending = asyncio.ensure_future(anext(changes))
-        await asyncio.sleep(0)  # the watch has to start before the store is first read
-        try:
-            while True:
-                await self.apply_and_publish()
-                await self.check_trial()
-                await _logging_errors(self.manual_edits.adopt_running, self._auto_versions.note_refusals)
-                await _logging_errors(self.catching_up.pause_for_readdress, self.catching_up.catch_up)
-                done, _ = await asyncio.wait([pending], timeout=self._poll_interval_s())
-                if done:
-                    changed = pending.result()
-                    pending = asyncio.ensure_future(anext(changes))
-                    if changed.path == CONFIGURATION:
-                        await self._await_acknowledgement()
-        finally:
-            pending.cancel()
+    def _has_cluster(self) -> bool:
+        return self._store.read(CONFIGURATION) is not None or self._host.configuration.exists()
 
-    def _poll_interval_s(self) -> float:
+    async def _step(self) -> float | None:
+        if not (self._has_cluster() or self._running or self._local.trial):
+            return None
+        await self.apply_and_publish()
+        await self.check_trial()
+        await _logging_errors(self.manual_edits.adopt_running, self._auto_versions.note_refusals)
+        await self._await_acknowledgement()
+        await _logging_errors(self.catching_up.pause_for_readdress, self.catching_up.catch_up)
+        if self._local.trial is not None and self._running is None:
+            await clock.sleep(TRIAL_EVERY_S)  # the events of a failing start must not use up the attempts
+        return self._poll_interval_s()
+
+    def _poll_interval_s(self) -> float | None:
         if self.catching_up.is_readdressing():
             return TRIAL_EVERY_S
-        if self._local.trial is None:
-            return PUBLISH_EVERY_S
-        is_recent = (
-            time.monotonic() - self._local.trial_started_at < self._local.trial.patience_s + PUBLISH_EVERY_S
-        )
-        return TRIAL_EVERY_S if is_recent else PUBLISH_EVERY_S
+        if (trial := self._local.trial) is not None:
+            is_recent = time.monotonic() - self._local.trial_started_at < trial.patience_s + TICK_S
+            return TRIAL_EVERY_S if is_recent else TICK_S
+        stored = readable(self._acknowledged.text) if self._acknowledged else None
+        is_settled = stored and self._store.membership.quorate and self._running == Running.of(stored)
+        return None if is_settled else TICK_S
 
     async def _await_acknowledgement(self) -> None:
         """Wait until all nodes have saved the store's latest change to corosync.conf.
@@ -148,10 +158,12 @@ class CorosyncConfiguration:
         The change is visible earlier, but Corosync must not reload yet. A reload that adds a node can end
         quorum. The client that made the change would then get no answer from the store.
         """
-        try:
-            await self._store.transact((), who="corosync.conf follows")
-        except KvorumError as error:
-            _logger.info("corosync.conf changed, but the change can't be confirmed: %s", error)
+        while (file := self._store.read(CONFIGURATION)) != self._acknowledged:
+            self._acknowledged = file
+            try:
+                await self._store.transact((), who="corosync.conf follows")
+            except KvorumError as error:
+                _logger.info("corosync.conf changed, but the change can't be confirmed: %s", error)
 
     async def apply_and_publish(self) -> None:
         """Apply the store's corosync.conf if it is newer than this node's copy.
@@ -161,8 +173,9 @@ class CorosyncConfiguration:
         await _logging_errors(self._apply, self._publish_running)
 
     async def _apply(self) -> None:
+        await self._await_acknowledgement()
         try:
-            staged = await asyncio.to_thread(self.stage)
+            staged = await asyncio.to_thread(self.stage, self._acknowledged)
         except AddressMoved as error:
             await self._replace_refused(error.version)
             return
@@ -172,10 +185,9 @@ class CorosyncConfiguration:
         await self._reload()
 
     async def _publish_running(self) -> None:
-        running = await asyncio.to_thread(self._corosync.running)
-        if running is not None:
-            await self._store.publish(VERSION_KEY, str(running.version).encode(), ttl=3 * PUBLISH_EVERY_S)
-            await self._store.publish(RUNS_KEY, running.digest().encode(), ttl=3 * PUBLISH_EVERY_S)
+        running = self._running = await asyncio.to_thread(self._corosync.running)
+        self._store.keep_published(VERSION_KEY, str(running.version).encode() if running else None)
+        self._store.keep_published(RUNS_KEY, running.digest().encode() if running else None)
 
     def apply(self) -> bool:
         """Write a newer configuration from the store to disk, and reload Corosync.
@@ -183,10 +195,10 @@ class CorosyncConfiguration:
         Returns whether there was a newer configuration. Raises ``KvorumError`` if the new configuration is
         refused; Corosync then keeps the old one.
         """
-        staged = self.stage()
+        staged = self.stage(self._store.read(CONFIGURATION))
         return self._local.reload_if_behind() or staged is not None
 
-    def stage(self) -> int | None:
+    def stage(self, file: File | None) -> int | None:
         """Write the store's corosync.conf to disk if it is newer than this node's.
 
         The new version is marked as "on trial", which means that it is rolled back if the cluster loses
@@ -196,7 +208,6 @@ class CorosyncConfiguration:
         in a cluster yet, because creating or joining a cluster writes the first configuration. Raises
         ``KvorumError`` if the new configuration fails this node's checks. Corosync then keeps the old one.
         """
-        file = self._store.read(CONFIGURATION)
         if file is None or not self._host.configuration.exists() or file.data == self._refused_text:
             return None
         old, new = self._local.effective_config(), Configuration.read(file.text)
@@ -226,10 +237,11 @@ class CorosyncConfiguration:
 
         A single reload can then apply the version on all nodes.
         """
-        await self._store.publish(STAGED_KEY, str(version).encode(), ttl=3 * PUBLISH_EVERY_S)
-        deadline = time.monotonic() + STAGE_S
-        while self._unstaged_nodes(version) and time.monotonic() < deadline:  # noqa: ASYNC110
-            await asyncio.sleep(0.02)  # the store has no event for published values
+        store = self._store
+        await store.publish(STAGED_KEY, str(version).encode())
+        on = [store.on_published(STAGED_KEY), store.on_published(VERSION_KEY), store.watch_membership]
+        with contextlib.suppress(TimeoutError):
+            await until(lambda: not self._unstaged_nodes(version), on=on, within_s=STAGE_S)
 
     def _unstaged_nodes(self, version: int) -> list[str]:
         """Returns the other online nodes that don't have this version of corosync.conf on disk yet."""

@@ -13,11 +13,12 @@ An older pve-ha-lrm does not notice a changed key, and never confirms. The old k
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 import hashlib
 import secrets
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import until
 from kvorum.corosync import Configuration
 from kvorum.store import Delete, Expect, File, Store, Write
 
@@ -71,11 +72,10 @@ def _node_names(store: Store, configuration: File | None) -> list[str]:
 
 async def _wait_for_confirmations(store: Store, nodes: list[str], key: bytes) -> list[str]:
     """Wait until all ``nodes`` have confirmed ``key``. Returns the nodes that did not confirm in time."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + CONFIRM_S
-    while True:
-        digests = store.published(CONFIRMATION)
-        missing = [node for node in nodes if digests.get(node) != key_digest(key)]
-        if not missing or loop.time() >= deadline:
-            return missing
-        await asyncio.sleep(0.1)  # the store has no event for published values
+
+    def missing() -> list[str]:
+        return [node for node in nodes if store.published(CONFIRMATION).get(node) != key_digest(key)]
+
+    with contextlib.suppress(TimeoutError):
+        await until(lambda: not missing(), on=[store.on_published(CONFIRMATION)], within_s=CONFIRM_S)
+    return missing()

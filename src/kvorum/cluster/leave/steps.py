@@ -8,6 +8,7 @@ later step is retried until it succeeds.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from dataclasses import dataclass, replace
 
 from kvorum.cluster.join.create_join import Cluster, Log, changing
@@ -16,6 +17,7 @@ from kvorum.cluster.leave.ask import ask_if_removed
 from kvorum.cluster.leave.removal import remove
 from kvorum.cluster.saga import Plan, Step, carry_out, committed, interrupted
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, OutcomeUnknown
+from kvorum.core.reconciler import until
 
 OUTCOME_WAIT_S = 40.0
 _POLL_S = 1.0
@@ -117,20 +119,23 @@ async def _wait_until_removed(cluster: Cluster) -> None:
     unknown. A timeout is harmless: a removed node finds out as soon as it reaches another node.
     """
     store = cluster.store
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + OUTCOME_WAIT_S
-    while loop.time() < deadline:
+
+    async def is_removed() -> bool:
         if await ask_if_removed(store) is not None:
-            return
-        if store.membership.quorate:
-            try:
-                await store.transact((), who="pvecm leave")  # the local copy is up to date after this
-            except KvorumError:
-                continue
-            if store.read("corosync.conf") is None:
-                return  # this node was the last one in the cluster
-            raise Conflict("the cluster changed at the same time, and this node is still in it; try again")
-        await asyncio.sleep(_POLL_S)
+            return True
+        if not store.membership.quorate:
+            return False
+        try:
+            await store.transact((), who="pvecm leave")  # the local copy is up to date after this
+        except KvorumError:
+            return False
+        if store.read("corosync.conf") is None:
+            return True  # this node was the last one in the cluster
+        raise Conflict("the cluster changed at the same time, and this node is still in it; try again")
+
+    with contextlib.suppress(TimeoutError):
+        await until(is_removed, on=[store.watch_membership], every_s=_POLL_S, within_s=OUTCOME_WAIT_S)
+        return
     raise DeadlineExceeded(
         f"no node of the cluster confirmed within {OUTCOME_WAIT_S:g} s that this node was removed; if it "
         "was, this node learns it as soon as it reaches another node"

@@ -20,7 +20,9 @@ from kvorum.cluster.links.reach import probe_addresses
 from kvorum.cluster.links.readdress import Readdress
 from kvorum.cluster.votes.expected_votes import expect_votes
 from kvorum.cluster.votes.quorum_wait import wait_quorate
+from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import Finisher, Pending
 from kvorum.corosync import Configuration, judge
 from kvorum.interface import Peers
@@ -328,10 +330,10 @@ class Relinker:
         """Wait until all online nodes are connected over the link. Raises ``KvorumError`` on timeout."""
         if not change.after:
             return
-        loop = asyncio.get_running_loop()
         timeout_s = self._connect_s * (READDRESS_TIMEOUT_FACTOR if change.removed_node else 1)
-        deadline = loop.time() + timeout_s
-        while True:
+        deadline = clock.now() + timeout_s
+
+        async def is_connected() -> bool:
             _, config = self._read_config()
             if not change.is_applied(config):
                 raise KvorumError(
@@ -346,8 +348,8 @@ class Relinker:
                 if node < other and change.link not in connected.get(other, set())
             ]
             if not unconnected and not node_missing and self._store.membership.quorate:
-                return
-            if loop.time() > deadline:
+                return True
+            if clock.now() > deadline:
                 problem = (
                     f"node '{change.removed_node}' did not return to the cluster"
                     if node_missing
@@ -357,7 +359,9 @@ class Relinker:
                     f"{problem} within {timeout_s:g} s "
                     f"(UDP port {5405 + change.link} between its addresses must be open)"
                 )
-            await asyncio.sleep(_POLL_S)  # Corosync sends no event when a link connects
+            return False
+
+        await until(is_connected, every_s=_POLL_S)  # Corosync sends no event when a link connects
 
     async def _connections(self, online: set[str]) -> Mapping[str, Mapping[str, set[int]]]:
         """Returns the connected links as ``{node: {peer: link numbers}}``, from each node's own Corosync."""

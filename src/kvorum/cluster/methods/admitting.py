@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import time
 from dataclasses import replace
 
@@ -21,8 +22,10 @@ from kvorum.cluster.leave.removal import own_fingerprint
 from kvorum.cluster.methods.models import Added, AddNode, configured
 from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.cluster.qdevice.device import mismatch_warning
+from kvorum.core import clock
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.reconciler import until
 from kvorum.guests import firewall
 from kvorum.interface import Context, RootOnly, method
 from kvorum.storage import identities
@@ -35,7 +38,6 @@ This must exceed 60 s, because an earlier join may spend that long waiting for q
 """
 WITHDRAW_MINUTES = 60
 _ATTEMPTS = 20
-_POLL_S = 0.1
 
 
 def request_of(p: AddNode, source_address: str) -> Admission:
@@ -67,7 +69,7 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
     """
     store, cluster = ctx.store, ctx.service(Cluster)
     outcome_unknown, withdrawal = False, secret
-    deadline = asyncio.get_running_loop().time() + JOIN_QUEUE_TIMEOUT_S
+    deadline = clock.now() + JOIN_QUEUE_TIMEOUT_S
     for _ in range(_ATTEMPTS):
         if not outcome_unknown and _is_left_over(store, request):
             # An earlier join of this node was interrupted, so remove the node's old entry first.
@@ -195,10 +197,11 @@ def _joining_nodes(store: Store, excluded: str) -> list[str]:
 
 
 async def _wait_for_other_joins(store: Store, node: str, deadline: float) -> None:
-    """Wait until no other node is joining, or until the event loop's clock reaches ``deadline``."""
-    loop = asyncio.get_running_loop()
-    while _joining_nodes(store, node) and loop.time() < deadline:  # noqa: ASYNC110
-        await asyncio.sleep(_POLL_S)  # no single event covers both the node list and the certificate
+    """Wait until no other node is joining, or until the clock reaches ``deadline``."""
+    on = [store.on_files("corosync.conf", "nodes/")]
+    with contextlib.suppress(TimeoutError):
+        while _joining_nodes(store, node):  # another request may go first while the wait ends
+            await until(lambda: not _joining_nodes(store, node), on=on, within_s=deadline - clock.now())
 
 
 def _no_quorum_reason(store: Store, node: str) -> str:

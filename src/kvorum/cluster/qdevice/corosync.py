@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from kvorum.cluster.qdevice import status
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import CorosyncError, Flag, Votequorum
+from kvorum.corosync.connection import connected
 
 APPLY_TIMEOUT_S = 15.0
 
@@ -44,7 +45,7 @@ class CorosyncVote:
 
 def _has_device_vote() -> bool:
     try:
-        with Votequorum() as votes:
+        with connected(Votequorum) as votes:
             return Flag.QDEVICE_CAST_VOTE in votes.info().flags
     except CorosyncError:
         return False

@@ -12,18 +12,16 @@ its former certificate database and restarts corosync-qdevice.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import logging
 from collections.abc import Callable
 from typing import TypedDict
 
 from kvorum.cluster.qdevice.certificate import AUTHORITY_FILE, BUNDLE_FILE, Bundle
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.store import Store
 
-TRY_EVERY_S = 10.0
 CHECK_EVERY_S = 30.0
 """Seconds between two checks of this node's QDevice setup while the store is unchanged.
 
@@ -31,7 +29,6 @@ A check restores the certificate database if files are missing from it.
 """
 FOLLOW_S = 15.0
 _CONFIGURATION = "corosync.conf"
-_logger = logging.getLogger(__name__)
 
 
 class DeviceState(TypedDict):
@@ -52,33 +49,14 @@ class DeviceFollower:
         self._started_settings = ""
 
     async def follow(self) -> None:
-        """Keep this node's QDevice setup in line with the settings in the store. Runs until cancelled.
+        """Keep this node's QDevice setup in line with the settings in the store. Runs until cancelled."""
+        store = self._store
 
-        After an error, log it once and keep retrying.
-        """
-        last_problem = ""
-        async with contextlib.AsyncExitStack() as stack:
-            changed = asyncio.Event()
-            watcher = asyncio.create_task(self._watch_store(changed))
-            stack.callback(watcher.cancel)
-            while True:
-                problem = ""
-                try:
-                    await self.apply_now()
-                except (KvorumError, OSError) as error:
-                    problem = f"QDevice: {error}"
-                if problem and problem != last_problem:
-                    _logger.warning("%s", problem)
-                last_problem = problem
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(TRY_EVERY_S if problem else CHECK_EVERY_S):
-                        await changed.wait()
-                changed.clear()
+        async def step() -> None:
+            await self.apply_now()
 
-    async def _watch_store(self, changed: asyncio.Event) -> None:
-        async for change in self._store.watch():
-            if change.path == _CONFIGURATION or change.path.startswith("priv/qdevice/"):
-                changed.set()
+        on = [store.on_files(_CONFIGURATION, "priv/qdevice/")]
+        await Reconciler("QDevice", step, on=on, every_s=CHECK_EVERY_S, while_=lambda: bundle_in(store)).run()
 
     async def apply_now(self) -> DeviceState:
         """Apply the QDevice settings from the store to this node now. Raises ``KvorumError`` on failure."""
@@ -126,15 +104,20 @@ class DeviceFollower:
         self._started_settings = settings
 
     async def _await_corosync(self, version: int) -> None:
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + FOLLOW_S
-        while (running := await asyncio.to_thread(self._running_version)) is None or running < version:
-            if loop.time() > deadline:
-                raise KvorumError(
-                    f"corosync on this node does not run version {version} of corosync.conf yet "
-                    f"({'it is stopped' if running is None else f'it runs version {running}'})"
-                )
-            await asyncio.sleep(0.1)  # Corosync has no event for a reload
+        running = None
+
+        async def has_reloaded() -> bool:
+            nonlocal running
+            running = await asyncio.to_thread(self._running_version)
+            return running is not None and running >= version
+
+        try:
+            await until(has_reloaded, every_s=0.1, within_s=FOLLOW_S)
+        except TimeoutError:
+            raise KvorumError(
+                f"corosync on this node does not run version {version} of corosync.conf yet "
+                f"({'it is stopped' if running is None else f'it runs version {running}'})"
+            ) from None
 
     def _config_with_device(self) -> Configuration | None:
         """Returns corosync.conf if it lists this node and a QDevice of model ``net``, else ``None``."""

@@ -15,6 +15,7 @@ from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Cmap, CorosyncError
+from kvorum.corosync.connection import connected
 from kvorum.systemd import Systemd
 
 UNIT = "corosync-qdevice.service"
@@ -180,7 +181,7 @@ class LocalDevice:
     def running_device(self) -> str:
         """Returns the QDevice settings that this node's Corosync runs with, or "" if there are none."""
         try:
-            with Cmap() as cmap:
+            with connected(Cmap) as cmap:
                 items = cmap.items("quorum.device.")
         except CorosyncError:
             return ""

@@ -26,6 +26,7 @@ from kvorum.cluster.qdevice.store_changes import (
 )
 from kvorum.cluster.saga import Plan, Step, carry_out
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
+from kvorum.core.reconciler import until
 from kvorum.corosync import Configuration
 from kvorum.store import Operation, Write
 
@@ -190,13 +191,11 @@ class SetupSteps:
         await _await_corosync(self.changer, int(self.notes["version"]))
 
     async def await_vote(self) -> None:
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + VOTE_S
-        while not await self.changer.vote.has_device_vote():
-            if loop.time() > deadline:
-                state = await self.changer.vote.state()
-                raise DeadlineExceeded(f"the QDevice did not vote within {VOTE_S:g} s: {state}")
-            await asyncio.sleep(0.1)  # ends at the vote or at the deadline
+        try:
+            await until(self.changer.vote.has_device_vote, every_s=0.1, within_s=VOTE_S)
+        except TimeoutError:
+            state = await self.changer.vote.state()
+            raise DeadlineExceeded(f"the QDevice did not vote within {VOTE_S:g} s: {state}") from None
 
     async def save_host_key(self) -> None:
         if self.device is None or not self.known_host:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from kvorum.core import clock
 from kvorum.core.background import start_task
 from kvorum.systemd import Systemd
 
@@ -23,11 +24,11 @@ def restart_daemon(after_s: float, change_lock: asyncio.Lock) -> None:
     """
 
     async def restart() -> None:
-        await asyncio.sleep(after_s)
+        await clock.sleep(after_s)
         async with change_lock:
             async with Systemd() as systemd:
                 await systemd.enqueue_restart(UNIT)
-            await asyncio.sleep(END_S)
+            await clock.sleep(END_S)
 
     task = start_task(restart(), keep_in=_restart_tasks)
     task.add_done_callback(_on_restart_done)

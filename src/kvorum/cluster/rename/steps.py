@@ -24,6 +24,7 @@ from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.transaction import rename
 from kvorum.cluster.saga import Plan, Step, carry_out, committed, interrupted
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, OutcomeUnknown
+from kvorum.core.reconciler import until
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.interface import Peers
 from kvorum.store import Delete, Operation, Store
@@ -152,23 +153,25 @@ async def _took_effect(renaming: Renaming, notes: dict[str, str]) -> bool:
     node's store is up to date and lacks the new name.
     """
     store = renaming.cluster.store
-    while True:
+
+    async def own_name() -> str | None:
         if store.membership.quorate:
             try:
                 await store.transact((), who="pvecm rename")  # the local copy is up to date after this
             except KvorumError:
-                await asyncio.sleep(_POLL_S)
-                continue
+                return None
             file = store.read(CONFIGURATION)
             if file is None:
-                return notes["new"] in store.names("nodes")
-            return bool(_newest_config((file.text,), notes))
+                return "new" if notes["new"] in store.names("nodes") else "old"
+            return "new" if _newest_config((file.text,), notes) else "old"
         file = store.read(CONFIGURATION)
         for node in _other_nodes(file.text if file is not None else "", notes):
             if text := _newest_config((await _fetch_config(renaming, node),), notes):
                 notes["configuration"] = text
-                return True
-        await asyncio.sleep(_POLL_S)
+                return "new"
+        return None
+
+    return await until(own_name, every_s=_POLL_S) == "new"
 
 
 async def _fetch_config(renaming: Renaming, node: str) -> str:

@@ -19,12 +19,14 @@ from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.quorum.shape import Shape, has_quorum, votes
-from kvorum.cluster.status import read_cluster_view
+from kvorum.cluster.status import read_shape
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import Reconciler
 from kvorum.corosync import Votequorum
+from kvorum.corosync.connection import connected
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)
@@ -78,7 +80,7 @@ class BorrowedVotes:
         self._node, self._device = node, device
         self._record = device.borrowed_votes
         self._configuration = paths.corosync / "corosync.conf"
-        self._begun = asyncio.Event()
+        self.reconciler = Reconciler("borrowed votes", self._look, pause_s=LOOK_S, retry_s=LOOK_S)
 
     async def begin(self, shape: Shape) -> None:
         """Give quorum to the present nodes. Raises ``KvorumError`` if Corosync refuses."""
@@ -89,27 +91,13 @@ class BorrowedVotes:
             await durable.in_thread(durable.remove, self._record)
             raise
         finally:
-            self._begun.set()
+            self.reconciler.wake()
 
-    async def follow(self) -> None:
-        """Watch the votes while some are borrowed, also after a restart of the daemon. Never returns."""
-        last_error = ""
-        while True:
-            self._begun.clear()
-            try:
-                if not await self._look():
-                    await self._begun.wait()
-            except KvorumError as error:
-                if str(error) != last_error:
-                    log.warning("can't adjust the borrowed votes now: %s", error)
-                last_error = str(error)
-            await asyncio.sleep(LOOK_S)
-
-    async def _look(self) -> bool:
-        """Take the next action, and return whether to look again."""
+    async def _look(self) -> float | None:
+        """Take the next action while votes are borrowed, also after a restart of the daemon."""
         if not (survivors := await asyncio.to_thread(self._survivors)):
-            return False
-        shape = (await asyncio.to_thread(read_cluster_view)).shape
+            return None
+        shape, _ = await asyncio.to_thread(read_shape)
         action = decide(shape, survivors)
         if action is Action.BORROW:
             await asyncio.to_thread(self._borrow, shape)
@@ -120,7 +108,7 @@ class BorrowedVotes:
             await durable.in_thread(durable.remove, self._record)
             if shape.device is not None:
                 await self._device.start(restart=False)
-        return True
+        return LOOK_S
 
     def _survivors(self) -> set[str]:
         if not self._configuration.exists():  # the node has left its cluster
@@ -129,5 +117,5 @@ class BorrowedVotes:
 
     def _borrow(self, shape: Shape) -> None:
         own = votes(shape, {self._node}, device=False)
-        with Votequorum() as corosync:
+        with connected(Votequorum) as corosync:
             corosync.set_votes(corosync.info().nodeid, own + lacking(shape))

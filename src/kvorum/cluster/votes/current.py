@@ -7,7 +7,7 @@ import threading
 import time
 
 from kvorum.cluster.quorum import Shape, Voter
-from kvorum.cluster.status import ClusterView, read_cluster_view
+from kvorum.cluster.status import read_shape
 from kvorum.corosync import Configuration, CorosyncError
 from kvorum.store import Store
 
@@ -32,8 +32,7 @@ async def present_shape(store: Store) -> tuple[Shape, bool]:
     if store.membership.cluster is not None and not hangs:
         try:
             async with asyncio.timeout(_COROSYNC_TIMEOUT_S):
-                view = await asyncio.to_thread(_ask_corosync)
-                return view.shape, view.local.quorate
+                return await asyncio.to_thread(_ask_corosync)
         except (CorosyncError, TimeoutError):
             pass  # Corosync does not answer, so the store's state is used
     return stored_shape(store)
@@ -46,9 +45,9 @@ def stored_shape(store: Store) -> tuple[Shape, bool]:
     return Shape(voters), membership.quorate
 
 
-def _ask_corosync() -> ClusterView:
+def _ask_corosync() -> tuple[Shape, bool]:
     _asking[threading.get_ident()] = time.monotonic()
     try:
-        return read_cluster_view()
+        return read_shape()
     finally:
         del _asking[threading.get_ident()]

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from kvorum.corosync import Votequorum
+from kvorum.corosync.connection import connected
 
 
 def expect_votes(count: int) -> None:
     """Set Corosync's expected votes. Call this in a thread, because it blocks while Corosync is frozen."""
-    with Votequorum() as votes:
+    with connected(Votequorum) as votes:
         votes.set_expected(count)

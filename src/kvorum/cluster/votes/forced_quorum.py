@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Collection
 
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import until
 from kvorum.replication.jobs import doubts
 from kvorum.store import Store
 
@@ -44,19 +45,18 @@ async def without_absent_nodes(store: Store, who: str) -> AsyncIterator[list[str
 
 
 async def _forget(store: Store, absent: Collection[str], who: str, notes: list[str]) -> None:
-    while True:
-        async for membership in store.watch_membership():
-            if membership.quorate:
-                break
+    async def attempt() -> bool:
+        await until(lambda: store.membership.quorate, on=[store.watch_membership])
         try:
             vmids = await doubts.forget(store, absent, who)
         except KvorumError as error:
             log.warning("the replicas of the absent nodes' VMs still count as complete: %s", error)
-            await asyncio.sleep(_RETRY_S)
-            continue
-        notes += [
+            return False
+        notes.extend(
             f"VM {vmid} may have run on without its replicas, so they no longer count as complete or in "
             f"sync; see 'pvesr copies {vmid}'"
             for vmid in vmids
-        ]
-        return
+        )
+        return True
+
+    await until(attempt, every_s=_RETRY_S)

@@ -6,6 +6,11 @@ from collections.abc import Sequence
 
 from kvorum.cluster.watch.links import Key, LinkStats
 from kvorum.corosync import Cmap, CorosyncNotFound, Map
+from kvorum.corosync.connection import connected
+
+
+def _statistics() -> Cmap:
+    return Cmap(Map.STATISTICS)
 
 
 def read_link_stats(keys: Sequence[Key]) -> dict[Key, LinkStats]:
@@ -14,7 +19,7 @@ def read_link_stats(keys: Sequence[Key]) -> dict[Key, LinkStats]:
     Links that Corosync does not use are left out. Raises ``CorosyncError`` if Corosync is not running.
     """
     stats = {}
-    with Cmap(Map.STATISTICS) as cmap:
+    with connected(_statistics) as cmap:
         for nodeid, link in keys:
             stem = f"stats.knet.node{nodeid}.link{link}"
 

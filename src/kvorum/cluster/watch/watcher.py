@@ -17,7 +17,7 @@ import asyncio
 import logging
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 import aiohttp
 
@@ -26,13 +26,13 @@ from kvorum.cluster.keys.node_files import trusting_nodes
 from kvorum.cluster.watch import clocks, links
 from kvorum.cluster.watch.counted import read_link_stats
 from kvorum.cluster.watch.report import KEY, ClockRow, LinkRow, Report, Warning, encode
+from kvorum.core import clock
 from kvorum.core.connection_errors import describe
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.corosync import Configuration, CorosyncError, DocumentError
 from kvorum.store import Member, Store
 from kvorum.store.group.membership import WARNINGS_KEY
 
-EVERY_S = 10.0
 CLOCKS_EVERY_S = 60.0
 CLOCK = "/api2/json/kvorum/cluster/clock"
 PORT = 8006
@@ -61,25 +61,37 @@ class Watcher:
         self._read_stats = read_stats or read_link_stats
         self._samples: tuple[links.Sample, ...] = ()
         self._offsets: dict[str, tuple[clocks.Offset, int]] = {}
-        self._clocks_checked_at = float("-inf")
+        self._clocks_checked_at = -CLOCKS_EVERY_S
         self._link_faults: frozenset[links.Trouble] = frozenset()
         self._wrong_clocks: frozenset[str] = frozenset()
         self._logged_faults: frozenset[tuple[str, tuple[str, ...], int | None]] = frozenset()
 
     async def watch(self) -> None:
-        """Check the links and clocks, and publish the result, every ``EVERY_S`` seconds until cancelled."""
-        while True:
-            try:
-                await self.check_once()
-            except (KvorumError, OSError) as error:
-                _logger.info("can't check links and clocks now: %s", error)
-            await asyncio.sleep(EVERY_S)
+        """Check the links and clocks at each tick while this node is in a cluster, until cancelled."""
+        store = self._store
+
+        async def joins() -> AsyncIterator[None]:
+            # A new member must not cause a check: its further links connect a moment later.
+            cluster = None
+            async for membership in store.watch_membership():
+                if membership.cluster != cluster:
+                    cluster = membership.cluster
+                    yield
+
+        async def step() -> None:
+            await self.check_once()
+
+        await Reconciler(
+            "links and clocks", step, on=[joins], every_s=TICK_S, while_=lambda: store.membership.cluster
+        ).run()
 
     async def check_once(self, now: float | None = None) -> Report:
         """Check the links once, and publish the result. Also check the clocks if their check is due."""
-        now = time.monotonic() if now is None else now
+        now = clock.now() if now is None else now
         membership = self._store.membership
         if membership.cluster is None:
+            self._store.keep_published(KEY, None)
+            self._store.keep_published(WARNINGS_KEY, None)
             return Report()
         others = [member for member in membership.members if member.name != self._store.node]
         link_numbers = links_of(self._store)
@@ -91,17 +103,17 @@ class Watcher:
         except (CorosyncError, TimeoutError):
             sample = links.Sample(now, {})  # Corosync has ended or is frozen
         self._samples = links.with_sample(self._samples, sample)
-        if now - self._clocks_checked_at >= CLOCKS_EVERY_S or self._wrong_clocks:
+        online = [member for member in others if member.online]
+        if online and (round(now - self._clocks_checked_at) >= CLOCKS_EVERY_S or self._wrong_clocks):
             self._clocks_checked_at = now
-            await self._ask_clocks([member for member in others if member.online])
+            await self._ask_clocks(online)
         report = self._report(others, len(link_numbers))
         self._log_changes(report)
-        await self._store.publish(KEY, encode(report), ttl=4 * EVERY_S)
+        self._store.keep_published(KEY, encode(report))
         own_warnings = [
             warning.message for warning in report.warnings if warning.nodes[0] == self._store.node
         ]
-        if own_warnings or self._store.published(WARNINGS_KEY).get(self._store.node):
-            await self._store.publish(WARNINGS_KEY, "\n".join(own_warnings).encode(), ttl=4 * EVERY_S)
+        self._store.keep_published(WARNINGS_KEY, "\n".join(own_warnings).encode() or None)
         return report
 
     def _report(self, others: list[Member], link_count: int) -> Report:
@@ -157,7 +169,7 @@ class Watcher:
 
     async def _ask_clocks(self, others: list[Member]) -> None:
         context = trusting_nodes(self._store)
-        if context is None or not others:
+        if context is None:
             return
         async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
             results = await asyncio.gather(*(self._ask(session, context, offset) for offset in others))

@@ -15,7 +15,9 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from kvorum.core import clock
 from kvorum.core.errors import DeadlineExceeded, KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.status.statistics import read_records as read_guests
 from kvorum.node.facts import Sampler
 from kvorum.node.history.databases import Databases
@@ -28,7 +30,6 @@ from kvorum.store import Store
 T = TypeVar("T")
 log = logging.getLogger(__name__)
 
-INTERVAL_S = 10.0
 MAX_CPU_FRACTION = 0.01
 """The maximum fraction of one core that sampling may use.
 
@@ -54,17 +55,18 @@ class Recorder:
         self._cost_s = 0.0
         self._identities: dict[str, str] = {}
         """The identity of the guest that each database is of, by the database's name."""
+        self._saved_at: float | None = None
+        self.reconciler = Reconciler(
+            "history", self._step, every_s=TICK_S, while_=lambda: pause_s(self._cost_s) == TICK_S
+        )
 
-    async def run(self) -> None:
-        """Record samples until cancelled. A recurring error is logged only once, and recording continues."""
-        await self._in_thread(self._run_logging_errors, self._databases.load)
-        saved_at = time.monotonic()
-        while True:
-            await self.record()
-            if time.monotonic() - saved_at >= SAVE_S:
-                saved_at = time.monotonic()
-                await self._in_thread(self._run_logging_errors, self._databases.save)
-            await asyncio.sleep(pause_s(self._cost_s))
+    async def _step(self) -> float:
+        if self._saved_at is None or clock.now() - self._saved_at >= SAVE_S:
+            copy = self._databases.load if self._saved_at is None else self._databases.save
+            await self._in_thread(self._run_logging_errors, copy)
+            self._saved_at = clock.now()
+        await self.record()
+        return pause_s(self._cost_s)
 
     async def close(self) -> None:
         """Save everything and stop the thread."""
@@ -175,4 +177,4 @@ class Recorder:
 
 def pause_s(cost_s: float) -> float:
     """Returns the seconds to wait before the next sample. ``cost_s`` is the last sample's CPU time."""
-    return min(float(STEP_S), max(INTERVAL_S, cost_s / MAX_CPU_FRACTION))
+    return min(float(STEP_S), max(TICK_S, cost_s / MAX_CPU_FRACTION))

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, NoQuorum
+from kvorum.core.reconciler import until
 from kvorum.guests.gate import Origin
 from kvorum.ha import closing
-from kvorum.ha.daemons.node_shutdown import POLL_S, NodeShutdown
+from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.interface import (
     Command,
     Context,
@@ -103,8 +102,8 @@ async def switch_off(ctx: Context, p: NodePath) -> None:
 
 async def _wait_for_pause(store: Store) -> None:
     """Wait until HA on this node is paused, so that it restarts no guest. Raises ``KvorumError``."""
-    for _ in range(round(PAUSE_S / POLL_S)):
-        if closing.cluster_closers(store):
-            return
-        await asyncio.sleep(POLL_S)  # poll, because the store signals no change of published values
-    raise KvorumError("No task is shutting the cluster down.")
+    on = [store.on_published(closing.CLUSTER_KEY)]
+    try:
+        await until(lambda: closing.cluster_closers(store), on=on, within_s=PAUSE_S)
+    except TimeoutError:
+        raise KvorumError("No task is shutting the cluster down.") from None

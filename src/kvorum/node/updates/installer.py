@@ -18,6 +18,7 @@ from pathlib import Path
 
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.reconciler import until
 from kvorum.interface import Detached, TaskLog, Work
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.files import DPKG, Files, Installation, Job, load, save
@@ -115,8 +116,7 @@ class Installer:
         return Work(TASK, "", run, detached=Detached(started, self._stop))
 
     async def _stop(self, user: str) -> None:
-        while self._upid and not self._prepared:  # noqa: ASYNC110
-            await asyncio.sleep(POLL_S)
+        await until(lambda: self._prepared or not self._upid, every_s=POLL_S)
         await asyncio.to_thread(self._files.pass_gate, user)
         if await asyncio.to_thread(self._files.at_gate) == DPKG:
             raise Conflict("dpkg is installing packages, and stopping it could break the node; let it finish")
@@ -176,20 +176,21 @@ class Installer:
         """Copy the worker's log, line for line, except the first ``skip`` lines. Then report its result."""
         self._prepared = True
         offset, rest = 0, b""
-        while True:
+
+        async def copy() -> Installation | None:
+            nonlocal offset, rest, skip
             state = await asyncio.to_thread(self._settled)
             if state is None or state.upid != upid:
                 raise KvorumError("the installation did not start; install the updates again")
-            data = await asyncio.to_thread(self._read, offset)
-            offset += len(data)
-            *lines, rest = (rest + data).split(b"\n")
-            for line in lines[skip:]:
-                log.line(_shown(line))
-            skip = max(0, skip - len(lines))
-            if not data:
-                if state.status != "running":
-                    break
-                await asyncio.sleep(POLL_S)
+            while data := await asyncio.to_thread(self._read, offset):
+                offset += len(data)
+                *lines, rest = (rest + data).split(b"\n")
+                for line in lines[skip:]:
+                    log.line(_shown(line))
+                skip = max(0, skip - len(lines))
+            return None if state.status == "running" else state
+
+        state = await until(copy, every_s=POLL_S)
         if rest:
             log.line(_shown(rest))
         await self._after(log)

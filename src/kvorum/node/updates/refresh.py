@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog
 from kvorum.node.updates.apt import Apt
@@ -86,7 +86,7 @@ class Refresher:
                 break
             if attempt == 0:
                 log.line("Waiting for another program that refreshes the lists.")
-            await asyncio.sleep(LOCK_RETRY_S)
+            await clock.sleep(LOCK_RETRY_S)
         if error:
             raise KvorumError(error)
         if not (await self._apt.ask(["apt-get", "indextargets", "--format", "$(SITE)"])).strip():

@@ -8,10 +8,10 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
-from kvorum.core import property_string
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import clock, property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import listed
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.node.updates import refresh, restarts, space
@@ -103,18 +103,19 @@ class Updates:
     @contextlib.asynccontextmanager
     async def running(self, tasks: TaskRunner) -> AsyncIterator[None]:
         """Refresh the lists daily while the context is open."""
-        async with cancelled_on_exit(
-            keep_running("refresh package lists", lambda: self._refresh_daily(tasks))
-        ):
-            yield
+        first_at = clock.now() + CHECK_EVERY_S  # the first hour after a start stays free
 
-    async def _refresh_daily(self, tasks: TaskRunner) -> None:
-        """Start a refresh whenever the last one is a day old. The first hour after a start stays free."""
-        while self.manages_packages:
-            await asyncio.sleep(CHECK_EVERY_S)
-            if abs(time.time() - (await self.refresher.last()).attempted) >= REFRESH_AFTER_S:
+        async def refresh_if_old() -> float | None:
+            if not self.manages_packages:
+                return None
+            age_s = abs(time.time() - (await self.refresher.last()).attempted)
+            if clock.now() >= first_at and age_s >= REFRESH_AFTER_S:
                 with contextlib.suppress(KvorumError):  # an installation is running; try in an hour
                     await tasks.wait(tasks.start(self.refresh_work(notify=True, quiet=True), "root@pam"))
+            return CHECK_EVERY_S
+
+        async with running(Reconciler("refresh of the package lists", refresh_if_old)):
+            yield
 
     async def _after_installation(self, log: TaskLog) -> None:
         await self.package_files.clean_up(may_expire=False)

@@ -13,6 +13,7 @@ from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.votes.current import configuration_of
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, Problem, Severity
@@ -47,7 +48,7 @@ async def _of_guests(guests: GuestManager, node: str, *, has_tpm_tools: bool) ->
     has_spice = guests.starter.facts.has_spice
     problems, has_tpm = [], False
     for vmid in () if has_spice and has_tpm_tools else guests.registry.vmids_of(GuestType.VM):
-        await asyncio.sleep(0)  # there may be thousands of guests
+        await clock.pass_turn()  # there may be thousands of guests
         try:
             config = guests.registry.vm_config(vmid)
             if not has_spice and spice.wanted(config):

@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.operations.migration import network
 from kvorum.operations.migration.transport import cluster_transport
 from kvorum.store import Store
@@ -24,7 +25,6 @@ from kvorum.store import Store
 log = logging.getLogger(__name__)
 
 KEY = "test-ports"
-INTERVAL_S, TTL_S = 10.0, 25.0
 
 
 class Endpoint(msgspec.Struct, frozen=True):
@@ -67,16 +67,22 @@ class PortListener:
 
     async def run(self) -> None:
         """Keep the ports open and published, until cancelled."""
+        store = self._store
+
+        def depends_on_addresses() -> object:
+            return len(store.membership.members) > 1 and (not self._servers or transfer_networks(store))
+
+        on = [store.watch_membership, store.on_files("datacenter.cfg")]
         try:
-            while True:
-                await self.update()
-                await asyncio.sleep(INTERVAL_S)
+            await Reconciler(
+                "test ports", self.update, on=on, every_s=TICK_S, while_=depends_on_addresses
+            ).run()
         finally:
-            await self.close()
+            self.close()
 
     async def update(self) -> None:
         """Open and close ports to match the node's addresses, and publish the open ones."""
-        wanted, had_ports = await self._addresses(), bool(self._servers)
+        wanted = await self._addresses()
         for address in self._servers.keys() - wanted:
             self._servers.pop(address).close()
         for address in wanted - self._servers.keys():
@@ -84,20 +90,15 @@ class PortListener:
                 self._servers[address] = await asyncio.get_running_loop().create_server(_Close, address, 0)
             except OSError as error:
                 log.info("can't open a test port at %s: %s", address, error)
-        if self._servers or had_ports:
-            await self._publish()
+        names = [server.sockets[0].getsockname() for _, server in sorted(self._servers.items())]
+        opened = [Endpoint(name[0], name[1], *_port_range()) for name in names]
+        self._store.keep_published(KEY, msgspec.msgpack.encode(opened) if opened else None)
 
-    async def close(self) -> None:
+    def close(self) -> None:
         """Close the ports, and tell the other nodes, which would otherwise report them as blocked."""
-        servers, self._servers = self._servers, {}
-        try:
-            if servers:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(1.0):
-                        await self._publish()
-        finally:
-            for server in servers.values():
-                server.close()
+        self._store.keep_published(KEY, None)
+        while self._servers:
+            self._servers.popitem()[1].close()
 
     async def _addresses(self) -> set[str]:
         membership = self._store.membership
@@ -107,15 +108,6 @@ class PortListener:
         addresses = set() if "migration" in networks else {membership.address_of(self._store.node)}
         own = await asyncio.to_thread(network.own_addresses) if networks else []
         return (addresses | {a for cidr in networks.values() for a in network.within(cidr, own)[:1]}) - {""}
-
-    async def _publish(self) -> None:
-        first, last = await asyncio.to_thread(_port_range)
-        names = [server.sockets[0].getsockname() for _, server in sorted(self._servers.items())]
-        data = msgspec.msgpack.encode([Endpoint(name[0], name[1], first, last) for name in names])
-        try:
-            await self._store.publish(KEY, data, TTL_S)
-        except KvorumError as error:
-            log.info("can't publish the test ports: %s", error)
 
 
 def _port_range() -> tuple[int, int]:

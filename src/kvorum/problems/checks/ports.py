@@ -10,8 +10,9 @@ import asyncio
 import contextlib
 
 from kvorum.cluster.join.reachability import PORT, PROBE_S
-from kvorum.core.errors import KvorumError
+from kvorum.core import clock
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.core.reconciler import until
 from kvorum.ha import closing
 from kvorum.operations.migration import network
 from kvorum.problems import report
@@ -36,20 +37,16 @@ async def check(store: Store, api_port: int = PORT) -> list[Problem]:
 
 async def announce_start(store: Store, api_port: int = PORT) -> None:
     """Tell the other nodes not to test this one until pveproxy, which starts after pvedaemon, listens."""
+
+    async def listens() -> bool:
+        if await _accepts(store.membership.address_of(store.node) or "127.0.0.1", api_port):
+            return True
+        store.keep_published(STARTING_KEY, b"1", STARTING_TTL_S)
+        return False
+
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(START_S):
-            while True:
-                own = [
-                    one.address for one in store.membership.members if one.name == store.node and one.address
-                ]
-                if await _accepts(own[0] if own else "127.0.0.1", api_port):
-                    break
-                with contextlib.suppress(KvorumError):
-                    await store.publish(STARTING_KEY, b"1", STARTING_TTL_S)
-                await asyncio.sleep(AGAIN_S)
-    if store.published(STARTING_KEY).get(store.node):
-        with contextlib.suppress(KvorumError):
-            await store.publish(STARTING_KEY, b"", STARTING_TTL_S)
+        await until(listens, every_s=AGAIN_S, within_s=START_S)
+    store.keep_published(STARTING_KEY, None)
 
 
 def _is_in_transition(store: Store, node: str) -> bool:
@@ -67,7 +64,7 @@ def _is_starting(store: Store, node: str) -> bool:
 async def _check_twice(store: Store, member: Member, api_port: int) -> list[Problem]:
     if not (first := await _check_node(store, member, api_port)):
         return []
-    await asyncio.sleep(AGAIN_S)
+    await clock.sleep(AGAIN_S)
     return [problem for problem in await _check_node(store, member, api_port) if problem in first]
 
 

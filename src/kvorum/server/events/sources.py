@@ -5,28 +5,27 @@
     resource  a new or changed row of /cluster/resources; {id, gone: 1} for a removed one
     task      a new or changed row of /cluster/tasks
 
-The resource and task rows are polled, because the store does not report a newly published status. A poll runs
-every ``SAMPLE_S`` seconds, and after each ``store`` or ``cluster`` event. Polling pauses while no client is
-connected. The next client gets the rows that changed during the pause.
+While a client is connected, the rows are compared after each change of a file, the membership or a task.
+The nodes' figures change all the time, and are gathered every ``SAMPLE_S`` seconds. After a pause without
+clients, the next one gets the rows that have changed since.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 from collections.abc import Callable, Mapping
 
-from kvorum.core.errors import KvorumError
+from kvorum.core import clock
 from kvorum.core.ids import Upid
+from kvorum.core.reconciler import Reconciler
 from kvorum.interface import plain, to_json
 from kvorum.node.event_data import FileChange, MembershipChange, Removal
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Right, Ring
 from kvorum.store import Store
+from kvorum.tasks import cluster_tasks
 from kvorum.tasks.cluster_tasks import cluster_rows
-
-log = logging.getLogger(__name__)
 
 SAMPLE_S = 1.0
 SETTLE_S = 0.05
@@ -60,14 +59,15 @@ class Sources:
         self._ring = ring
         self._on_event = on_event
         self._has_listeners = has_listeners
-        self._compare_requested = asyncio.Event()
+        on = [store.on_published(cluster_tasks.KEY)]
+        self._sampler = Reconciler("events", self._sample, on=on, every_s=SAMPLE_S, while_=has_listeners)
         self._resources: Mapping[str, bytes] = {}
         self._basic_node_rows: Mapping[str, bytes] = {}
         self._tasks: Mapping[str, bytes] = {}
 
     def request_compare(self) -> None:
         """Trigger a check for changed resources and tasks, for example because a client has connected."""
-        self._compare_requested.set()
+        self._sampler.wake()
 
     async def run(self) -> None:
         """Watch all sources until cancelled."""
@@ -76,7 +76,7 @@ class Sources:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_store())
             group.create_task(self._watch_membership())
-            group.create_task(self._sample())
+            group.create_task(self._sampler.run())
 
     async def _watch_store(self) -> None:
         async for change in self._store.watch():
@@ -89,7 +89,7 @@ class Sources:
             right = Right(f"/vms/{guest[1]}", "VM.Audit") if guest else _AUDIT
             self._ring.add("store", to_json(data), right)
             self._on_event()
-            self._compare_requested.set()
+            self._sampler.wake()
 
     async def _watch_membership(self) -> None:
         before = self._store.membership
@@ -106,24 +106,12 @@ class Sources:
             }
             self._ring.add("cluster", to_json(plain(data)), _AUDIT)
             self._on_event()
-            self._compare_requested.set()
+            self._sampler.wake()
 
     async def _sample(self) -> None:
-        while True:
-            try:
-                async with asyncio.timeout(SAMPLE_S):
-                    await self._compare_requested.wait()
-                await asyncio.sleep(SETTLE_S)
-            except TimeoutError:
-                pass
-            self._compare_requested.clear()
-            if not self._has_listeners():
-                await self._compare_requested.wait()
-                continue
-            try:
-                self._compare()
-            except KvorumError as error:
-                log.info("can't compare resources now: %s", error)
+        if self._has_listeners():
+            await clock.sleep(SETTLE_S)
+            self._compare()
 
     def _compare(self) -> None:
         before = self._ring.end

@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from driven_clock import elapse
 
 from kvorum.access import read_users
 from kvorum.cluster.host import Host
@@ -296,12 +297,13 @@ async def test_the_watch_for_a_removal_outlasts_an_unreadable_journal(
     cluster.paths.state.mkdir(parents=True, exist_ok=True)
     (cluster.paths.state / "cluster-change.json").write_text("garbage")
     store.set_membership(Membership("home", MEMBERS, False, 3, "no quorum"))
-    watching = asyncio.create_task(returned.watch_for_removal(cluster, interval_s=0))
+    watching = asyncio.create_task(returned.watch_for_removal(cluster))
     try:
         for _turn in range(20):
             await asyncio.sleep(0)
         assert not watching.done() and not requested.is_set()
         cluster.journal.clear()
+        await elapse(returned.RETRY_S)
         await asyncio.wait_for(requested.wait(), 5)
     finally:
         watching.cancel()
