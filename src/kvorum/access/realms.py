@@ -8,14 +8,15 @@ import hmac
 import re
 import secrets
 from abc import ABC, abstractmethod
-from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from kvorum.access.changes import Draft, change
 from kvorum.access.files.secrets_cfg import SHADOW, Shadow
+from kvorum.core import programs
 from kvorum.core.errors import AuthenticationError, DeadlineExceeded, KvorumError
+from kvorum.core.programs import DEVNULL
 from kvorum.store import Store
 
 FAILURE = "authentication failure"
@@ -109,27 +110,15 @@ class PamRealm(Realm):
         """
         if not user or any(ord(c) < 32 or c == ":" for c in user) or any(ord(c) < 32 for c in password):
             raise KvorumError("user name and password must not contain control characters")
+        line, environment = f"{user}:{password}\n".encode(), {"PATH": "/usr/sbin:/sbin:/usr/bin"}
         try:
-            async with asyncio.timeout(PAM_TIMEOUT_S):
-                process = await asyncio.create_subprocess_exec(
-                    "chpasswd",
-                    stdin=PIPE,
-                    stdout=DEVNULL,
-                    stderr=PIPE,
-                    env={"PATH": "/usr/sbin:/sbin:/usr/bin"},
-                )
-                try:
-                    _, stderr = await process.communicate(f"{user}:{password}\n".encode())
-                finally:
-                    if process.returncode is None:
-                        process.kill()
-                        await process.wait()
-        except TimeoutError:
-            raise DeadlineExceeded(f"chpasswd did not end within {PAM_TIMEOUT_S:.0f} s") from None
+            result = await programs.run(["chpasswd"], PAM_TIMEOUT_S, line, stdout=DEVNULL, env=environment)
+        except TimeoutError as error:
+            raise DeadlineExceeded(str(error)) from None
         except OSError as error:
             raise KvorumError(f"can't set the system password: chpasswd: {error.strerror}") from None
-        if process.returncode:
-            cause = stderr.decode("utf-8", "replace").replace(password, "…").strip().splitlines()
+        if result.status:
+            cause = result.stderr.decode(errors="replace").replace(password, "…").strip().splitlines()
             raise KvorumError(
                 f"the password of '{user}' was not set: {cause[-1] if cause else 'chpasswd failed'}"
             )

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import sys
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -20,8 +19,10 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from kvorum.acme.accounts import Account
+from kvorum.core import programs
 from kvorum.core.connection_errors import without_secrets
 from kvorum.core.errors import KvorumError
+from kvorum.core.programs import PIPE, Process
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
 
@@ -35,14 +36,13 @@ _MAX_ANSWER_BYTES = 1 << 18
 class Authority:
     """A connection to a CA."""
 
-    def __init__(self, directory: str, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, directory: str, process: Process) -> None:
         self._directory, self._process = without_secrets(directory), process
         self.meta: dict[str, Any] = {}
         """What the CA's directory says about it, such as ``termsOfService``."""
 
     async def call(self, purpose: str, *call: object, deadline_s: float = CALL_S) -> Any:
         """Returns a call's result. Raises ``KvorumError``, whose text begins with "can't ``purpose``"."""
-        assert self._process.stdin and self._process.stdout
         try:
             async with asyncio.timeout(deadline_s):
                 self._process.stdin.write(json.dumps(call).encode() + b"\n")
@@ -64,20 +64,12 @@ class Authority:
 @contextlib.asynccontextmanager
 async def connected(store: Store, directory: str) -> AsyncIterator[Authority]:
     """Read a CA's directory, through the cluster's ``http_proxy`` if it has one. Raises ``KvorumError``."""
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-I", "-m", "kvorum.acme.worker", stdin=pipe, stdout=pipe, limit=_MAX_ANSWER_BYTES
-    )
-    try:
+    async with Process(programs.worker("kvorum.acme.worker"), _MAX_ANSWER_BYTES, stdin=PIPE) as process:
         authority, proxy = Authority(directory, process), cluster_option(store, "http_proxy")
         authority.meta = await authority.call(
             "reach the CA", "connect", directory, proxy, deadline_s=DIRECTORY_S
         )
         yield authority
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
-        await process.communicate(b"")
 
 
 def new_key() -> tuple[ec.EllipticCurvePrivateKey, str]:

@@ -13,7 +13,6 @@ import contextlib
 import itertools
 import os
 import shutil
-import signal
 import tempfile
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
@@ -21,9 +20,10 @@ from pathlib import Path
 
 from kvorum.acme import providers
 from kvorum.acme.plugins import Plugin
-from kvorum.core import limited, sandbox_launcher
+from kvorum.core import programs, sandbox_launcher
 from kvorum.core.connection_errors import describe, excerpt, login_secrets, url_secrets
 from kvorum.core.errors import KvorumError
+from kvorum.core.programs import DEVNULL
 from kvorum.core.sandbox import Sandbox
 from kvorum.interface import TaskLog
 
@@ -105,7 +105,10 @@ async def _run(script: Script, folder: Path, call: tuple[str, str, str], deadlin
         words = ["dash", "-c", driver, "acme.sh", str(providers.FOLDER), str(folder), plugin.api, *call]
         async with asyncio.timeout(deadline_s):
             lines = "".join(f"{name}\n{value}\n" for name, value in settings.items())
-            status, output = await _communicate(box.command(words), lines.encode())
+            result = await programs.run(
+                box.command(words), None, lines.encode(), tail_bytes=_MAX_OUTPUT_BYTES, stdout=DEVNULL
+            )
+        status, output = result.status, result.errors
         # The secrets go first, because cutting the text could leave a part of one.
         reason = excerpt(output, script.secrets, _MAX_OUTPUT_BYTES)[-500:] or f"it ended with status {status}"
     except OSError as error:
@@ -113,22 +116,3 @@ async def _run(script: Script, folder: Path, call: tuple[str, str, str], deadlin
     if status:
         verb = "add" if call[0] == "add" else "remove"
         raise KvorumError(f"the plugin '{plugin.id}' could not {verb} the TXT record {call[1]}: {reason}")
-
-
-async def _communicate(command: list[str], data: bytes) -> tuple[int, str]:
-    """Returns a program's exit status and its errors. A cancellation also ends the program's children."""
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        *command, stdin=pipe, stdout=asyncio.subprocess.DEVNULL, stderr=pipe, start_new_session=True
-    )
-    assert process.stdin and process.stderr
-    try:
-        process.stdin.write(data)
-        process.stdin.close()
-        output = await limited.read_end(process.stderr, _MAX_OUTPUT_BYTES)
-        return await process.wait(), output.decode(errors="replace")
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.communicate()

@@ -5,7 +5,6 @@ Each call of ``serving`` starts a separate qemu-storage-daemon, in a sandbox.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
 import shutil
@@ -13,12 +12,15 @@ import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from signal import SIGTERM
 from types import MappingProxyType
 from typing import Any
 
 import msgspec
 
+from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import Ending, Process
 from kvorum.core.sandbox import Sandbox
 from kvorum.storage import Source, has_file, protocol_options
 from kvorum.storage.images import qemu_img
@@ -33,19 +35,14 @@ MEMORY_BYTES = 16 << 30
 """The limit for the address space of data. It counts the stacks of all threads and coroutines in full."""
 INSTALLATION: tuple[Path, ...] = ()
 """The folders of a QEMU that is not installed below /usr."""
-END_S = 30.0
+_ENDING = Ending(SIGTERM, 30.0, patience_s=None)
+"""qemu-storage-daemon closes its images at SIGTERM. Nobody else may open them before its end."""
 SNAPSHOT_S = 110.0
 """The deadline for a command of ``take_snapshot`` or ``delete_snapshot``."""
 Command = tuple[str, Mapping[str, object]]
 Nodes = Mapping[str, Mapping[str, Any]]
 _KEYS = re.compile(r"^tls-creds-psk,.*\bdir=([^,]+)")
-_ENVIRONMENT = {
-    "LC_ALL": "C",
-    # These variables make glibc reuse a request's memory for the next one (mallopt(3)). Otherwise the kernel
-    # would zero new pages for each request.
-    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
-    "MALLOC_TRIM_THRESHOLD_": str(64 << 20),
-}
+_ENVIRONMENT = {"LC_ALL": "C", **programs.reusing_memory(32, 64)}
 
 
 async def command(nodes: Nodes, objects: Iterable[str], prefix: Sequence[str] = ()) -> list[str]:
@@ -199,12 +196,11 @@ async def serving(
     inherited = [server] if control is None else [server, control]
     start = await command(nodes, objects, _DIE_WITH_PARENT)
     with tempfile.TemporaryFile() as output:
+        descriptors = [passed_socket.fileno() for passed_socket in inherited]
         try:
-            process = await asyncio.create_subprocess_exec(
-                *start, *line, stdin=asyncio.subprocess.DEVNULL,
-                pass_fds=[passed_socket.fileno() for passed_socket in inherited],
-                stdout=output, stderr=output,
-            )  # fmt: skip
+            process = Process(
+                [*start, *line], pass_fds=descriptors, stdout=output, stderr=output, ending=_ENDING
+            )
         except OSError as error:
             raise GuestError(f"'{PROGRAM}' can't be run: {error.strerror}") from error
         for passed_socket in inherited:
@@ -212,25 +208,10 @@ async def serving(
         try:
             yield
         except GuestError as error:
-            if process.returncode:
+            if process.poll():
                 output.seek(0)
                 reason = output.read(4096).decode(errors="replace").strip().removeprefix(f"{PROGRAM}: ")
                 raise GuestError(f"{error}: {reason}") from error
             raise
         finally:
-            await asyncio.shield(_end(process))
-
-
-async def _end(process: asyncio.subprocess.Process) -> None:
-    """Terminate qemu-storage-daemon, so that it closes its images.
-
-    Kills it if it has not exited after ``END_S``.
-    """
-    with contextlib.suppress(ProcessLookupError):
-        process.terminate()
-    try:
-        async with asyncio.timeout(END_S):
-            await process.wait()
-    except TimeoutError:
-        process.kill()
-        await process.wait()
+            await process.end()

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import signal
 import stat
-import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -22,6 +21,7 @@ from kvorum.cli.failures import CallRefused, CommandFailure, DaemonSilent
 from kvorum.cli.follow import INTERRUPTED, OK, follow
 from kvorum.cli.main import local_node
 from kvorum.cli.setup_questions import Interview, findings
+from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import node_paths
 from kvorum.node.setup import answers as answer_file
@@ -177,10 +177,9 @@ def _take(client: Client, step: Step) -> bool:
 def _set_password(step: Step) -> None:
     ((form, value),) = step.parameters.items()
     command = ["/usr/sbin/chpasswd", *(["--encrypted"] if form == "hash" else [])]
-    line = f"root:{value}\n".encode()
-    result = subprocess.run(command, input=line, capture_output=True, start_new_session=True, check=False)
-    if result.returncode:
-        reason = " ".join(result.stderr.decode(errors="replace").split())
+    result = programs.run_blocking(command, None, f"root:{value}\n".encode())
+    if result.status:
+        reason = " ".join(result.errors.split())
         raise CommandFailure(f"root's password was not set ({reason}); try 'passwd root'")
 
 

@@ -23,7 +23,7 @@ import os
 import re
 import socket
 import ssl
-import subprocess
+import subprocess  # noqa: TID251  # only for the errors of libraries
 from collections.abc import Iterable
 from http import HTTPStatus
 from urllib.parse import unquote, urlsplit

@@ -1,11 +1,10 @@
 """Runs a program that reads a guest's data or an imported file, without privileges and with limits.
 
     box = Sandbox(memory_bytes=256 << 20, reads=[image])
-    process = await asyncio.create_subprocess_exec(*box.command(["qemu-img", "info", str(image)]), ...)
+    result = await programs.run(box.command(["qemu-img", "info", str(image)]), 60, ending=ENDING)
 
 The program sees the system's programs and the files that are named here, at their usual paths. By default, it
 runs as ``nobody``, and can't signal other processes. Killing the process that was started ends the program.
-After SIGTERM, that process ends only when the program has closed its files.
 
 ``sandbox_launcher`` does the work. A caller that may not mount gets only the limits. That is a user other
 than root, or root in a container without ``CAP_SYS_ADMIN``. A node's daemons need that capability anyway.
@@ -16,13 +15,16 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from signal import SIGTERM
 
-from kvorum.core import sandbox_launcher
+from kvorum.core import programs, sandbox_launcher
+from kvorum.core.programs import Ending
 
+ENDING = Ending(SIGTERM, 10.0)
+"""After SIGTERM, the started process kills the program, and ends only when that has closed its files."""
 _NAME_SERVICE = ("/etc/hosts", "/etc/resolv.conf", "/etc/nsswitch.conf")
 
 
@@ -61,7 +63,7 @@ class Sandbox:
             self.is_server,
         )
         return [
-            sys.executable, "-I", "-S", sandbox_launcher.__file__, *(str(int(each)) for each in numbers),
+            *programs.script(sandbox_launcher.__file__), *(str(int(each)) for each in numbers),
             self.tmp, *(f"r{path}" for path in reads), *(f"w{path}" for path in self.writes),
             "--", program, *arguments[1:],
         ]  # fmt: skip

@@ -133,7 +133,7 @@ def continue_in_child(drop_privileges: Callable[[], None]) -> None:
     call("unshare", _NEW_PIDS)
     parent_is_alive, kept_open = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # until the parent knows its child
-    if child := os.fork():
+    if child := os.fork():  # noqa: TID251
         signal.signal(signal.SIGTERM, lambda *_: os.kill(child, signal.SIGKILL))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
     if child:

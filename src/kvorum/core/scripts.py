@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import re
 import signal
 from collections.abc import AsyncIterator, Callable, Mapping
 from types import MappingProxyType
+
+from kvorum.core.programs import Process
 
 OUTPUT_GRACE_S = 1.0
 """How long output is still read after the script has exited, in seconds.
@@ -25,40 +26,27 @@ class ScriptFailed(Exception):
     """A script can't be run, or has failed. The message gives the reason."""
 
 
-class _Script(asyncio.SubprocessProtocol):
-    """The subprocess protocol that collects a script's output and notices when the script exits.
+class _Output(asyncio.Protocol):
+    """Collects a script's output until ``end``, and then discards it.
 
-    A script may leave background processes behind that keep its output pipe open.
-    ``asyncio.subprocess.Process`` would wait for those processes too, so it is not used. After the script has
-    ended, this class keeps reading the pipe and discards the data. That way, the background processes neither
-    block nor get a SIGPIPE.
+    A script may leave background processes behind that keep the pipe open. They must neither block nor get
+    a SIGPIPE.
     """
 
     def __init__(self) -> None:
-        self.output = asyncio.StreamReader()
-        self.exited = asyncio.Event()
+        self.stream = asyncio.StreamReader()
         self._listening = True
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = transport
-
-    def pipe_data_received(self, fd: int, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:
         if self._listening:
-            self.output.feed_data(data)
-
-    def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
-        self._end_output()
-
-    def process_exited(self) -> None:
-        self.exited.set()
-        asyncio.get_running_loop().call_later(OUTPUT_GRACE_S, self._end_output)
+            self.stream.feed_data(data)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._transport.close()
+        self.end()
 
-    def _end_output(self) -> None:
+    def end(self) -> None:
         self._listening = False
-        self.output.feed_eof()
+        self.stream.feed_eof()
 
 
 async def run(
@@ -74,32 +62,28 @@ async def run(
     cancellation, the script and its child processes are killed. If the script exits by itself, its children
     keep running. Raises ``ScriptFailed``.
     """
+    loop, (source, into) = asyncio.get_running_loop(), os.pipe()
     try:
-        process, script = await asyncio.get_running_loop().subprocess_exec(
-            _Script, path, *arguments,
-            stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT, start_new_session=True,
-            env={**os.environ, **environment},
-        )  # fmt: skip
+        with os.fdopen(into, "wb"):
+            pipe, output = await loop.connect_read_pipe(_Output, os.fdopen(source, "rb"))
+            process = Process([path, *arguments], stdout=into, stderr=into, env={**os.environ, **environment})
     except OSError as error:
         remedy = "make it executable with chmod +x"
         if not isinstance(error, PermissionError):
             remedy = "check that it exists on this node, and that its first line is like '#!/bin/sh'"
         raise ScriptFailed(f"'{path}' can't be run: {error.strerror}; {remedy}") from error
+    process.ended.add_done_callback(lambda _: loop.call_later(OUTPUT_GRACE_S, output.end))
     try:
-        async with asyncio.timeout(deadline_s):
-            async for raw in _lines(script.output):
+        async with process, asyncio.timeout(deadline_s):
+            async for raw in _lines(output.stream):
                 on_output(raw.decode(errors="replace").rstrip())
-            await script.exited.wait()
+            code = await process.wait()
     except TimeoutError:
         raise ScriptFailed(f"the script did not end within {deadline_s:g} s and was killed") from None
     finally:
-        if process.get_returncode() is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.get_pid(), signal.SIGKILL)
-            await script.exited.wait()
-            process.close()
-    if code := process.get_returncode():
+        if process.poll() in (None, -signal.SIGKILL):
+            pipe.close()
+    if code:
         raise ScriptFailed(f"the script failed with exit code {code}")
 
 

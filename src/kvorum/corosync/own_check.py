@@ -6,9 +6,11 @@ timeout. If an invalid file were distributed, Corosync would fail at its next st
 
 from __future__ import annotations
 
-import asyncio
 import re
 import tempfile
+
+from kvorum.core import programs
+from kvorum.core.programs import STDOUT
 
 PROGRAM = "corosync"
 LIMIT_S = 3.0
@@ -31,26 +33,11 @@ async def check_with_corosync(text: str, program: str = PROGRAM) -> str:
         file.write(text.encode(errors="surrogateescape"))
         file.flush()
         try:
-            process = await asyncio.create_subprocess_exec(
-                program,
-                "-t",
-                "-c",
-                file.name,
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=asyncio.subprocess.PIPE,
-                stderr=asyncio.subprocess.STDOUT,
-            )
+            result = await programs.run([program, "-t", "-c", file.name], LIMIT_S, stderr=STDOUT)
         except OSError:
             return ""
-        try:
-            async with asyncio.timeout(LIMIT_S):
-                output, _ = await process.communicate()
-        except TimeoutError:
-            process.kill()
-            await process.wait()
-            return ""
-    match = _PARSE_ERROR.search(output.decode(errors="replace"))
-    if process.returncode == 0 or match is None or any(phrase in match[1] for phrase in _IGNORED_PHRASES):
+    match = _PARSE_ERROR.search(result.output)
+    if result.status == 0 or match is None or any(phrase in match[1] for phrase in _IGNORED_PHRASES):
         return ""
     message = _FILE_AND_LINE.sub(r"line \1: ", match[1])
     return f"corosync.conf: corosync can't read it: {message}"

@@ -8,12 +8,11 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
-import subprocess
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from kvorum.core import durable
+from kvorum.core import durable, programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.firewall import netlink, nft
@@ -122,16 +121,14 @@ def _errors() -> Iterator[None]:
 
 
 def _nft(*words: str, script: str = "") -> str:
-    try:
-        with _errors():
-            result = subprocess.run(
-                [NFT, *words], input=script, capture_output=True, text=True, timeout=DEADLINE_S, check=False
-            )
-    except subprocess.TimeoutExpired:
-        raise KvorumError(f"nft did not end within {DEADLINE_S:g} s") from None
-    if result.returncode:
-        cause, rule = [*result.stderr.strip().splitlines(), "", ""][:2]
+    with _errors():
+        try:
+            result = programs.run_blocking([NFT, *words], DEADLINE_S, script.encode())
+        except TimeoutError:
+            raise KvorumError(f"nft did not end within {DEADLINE_S:g} s") from None
+    if result.status:
+        cause, rule = [*result.errors.splitlines(), "", ""][:2]
         raise KvorumError(
             f"nft: {cause.partition('Error: ')[2] or cause}{f' ({rule[:200]})' if rule else ''}"
         )
-    return result.stdout
+    return result.output

@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from kvorum.core import clock, durable
+from kvorum.core import clock, durable, programs
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.interface import TaskLog
 from kvorum.network import kernel as network
@@ -171,33 +171,22 @@ class NetworkHost:
             "--",
         ]
         in_scope = own_scope and await asyncio.to_thread((self._root / "run/systemd/system").is_dir)
+        command = [*(scope if in_scope else ()), *argv]
+        env = {"PATH": ":".join(str(self._root / folder) for folder in _FOLDERS), "LC_ALL": "C.UTF-8"}
         # A file, because a DHCP client would keep a pipe open.
         with os.fdopen(os.memfd_create("output"), "w+b") as output:
-            process = await asyncio.create_subprocess_exec(
-                *(scope if in_scope else ()),
-                *argv,
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                env={"PATH": ":".join(str(self._root / folder) for folder in _FOLDERS), "LC_ALL": "C.UTF-8"},
-                umask=0o022,
-                start_new_session=True,
-            )
             try:
-                async with asyncio.timeout(DEADLINE_S):
-                    status = await process.wait()
+                result = await programs.run(
+                    command, DEADLINE_S, stdout=output, stderr=output, env=env, umask=0o022
+                )
             except TimeoutError:
                 raise KvorumError(f"{argv[0]} did not end within {DEADLINE_S:g} s") from None
             finally:
-                if process.returncode is None:
-                    with contextlib.suppress(ProcessLookupError):
-                        os.killpg(process.pid, signal.SIGKILL)
-                    await process.wait()
                 output.seek(0)
                 lines = output.read().decode(errors="replace").splitlines()
                 for line in filter(None, lines):
                     log.line(line)
-        return status, lines
+        return result.status, lines
 
     def _lock_folder(self) -> Path:
         """Returns /run/network. Without this folder, ifupdown2 wrongly reports another running instance."""

@@ -7,15 +7,13 @@ deadline. After such a timeout, each expression is assumed to let the notificati
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import datetime
 import logging
 import sys
-from asyncio.subprocess import PIPE
 
 import msgspec
 
+from kvorum.core import programs
 from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.matching import targets_of
 from kvorum.notifications.model import Notification
@@ -44,21 +42,16 @@ async def choose(question: Question, deadline_s: float = DEADLINE_S) -> tuple[st
     """Returns the names of the targets that get a notification, each once."""
     if _REGEX_PREFIX not in question.text:
         return answer(question)
-    process = await asyncio.create_subprocess_exec(sys.executable, "-m", __name__, stdin=PIPE, stdout=PIPE)
     try:
-        async with asyncio.timeout(deadline_s):
-            stdout, _ = await process.communicate(msgspec.json.encode(question))
-        return msgspec.json.decode(stdout, type=tuple[str, ...])
+        result = await programs.run(
+            programs.worker(__name__), deadline_s, msgspec.json.encode(question), stderr=None
+        )
+        return msgspec.json.decode(result.stdout, type=tuple[str, ...])
     except (TimeoutError, msgspec.MsgspecError):
         log.warning(
             "a regular expression in notifications.cfg takes too long, so its rule is treated as a match"
         )
         return answer(Question(question.text.replace(_REGEX_PREFIX, _INVALID_PREFIX), question.notification))
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
 
 
 if __name__ == "__main__":

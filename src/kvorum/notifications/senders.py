@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Mapping, Sequence
 from email.message import EmailMessage
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.access import read_users
-from kvorum.core import outgoing_tls
+from kvorum.core import outgoing_tls, programs
 from kvorum.core.connection_errors import describe, excerpt, login_secrets, url_secrets
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_start
+from kvorum.core.programs import DEVNULL
 from kvorum.interface import ROOT
 from kvorum.notifications import mail, webhook
 from kvorum.notifications.configuration import Entry
@@ -114,23 +114,15 @@ class Senders:
         return address if address.endswith(">") else mail.with_ascii_domain(address)
 
     async def _by_sendmail(self, message: EmailMessage, sender: str, to: Sequence[str]) -> None:
+        command = [str(self._sendmail), "-B", "8BITMIME", "-i", "-f", sender, "--", *to]
+        text = message.as_bytes().replace(b"\r\n", b"\n")
         try:
-            process = await asyncio.create_subprocess_exec(
-                self._sendmail, "-B", "8BITMIME", "-i", "-f", sender, "--", *to,
-                stdin=PIPE, stdout=DEVNULL, stderr=PIPE,
-            )  # fmt: skip
+            result = await programs.run(command, None, text, tail_bytes=_ANSWER_BYTES, stdout=DEVNULL)
         except OSError:
             raise DeliveryError(no_sendmail(self._sendmail)).because(ErrorCode.NO_SENDMAIL) from None
-        try:
-            _, stderr = await process.communicate(message.as_bytes().replace(b"\r\n", b"\n"))
-        finally:
-            if process.returncode is None:
-                with contextlib.suppress(ProcessLookupError):
-                    process.kill()
-                await process.wait()
-        if process.returncode:
-            reason = excerpt(stderr.decode(errors="replace")) or f"exit code {process.returncode}"
-            raise (Rejected if process.returncode in _USELESS_TO_REPEAT else Refused)(
+        if result.status:
+            reason = excerpt(result.errors) or f"exit code {result.status}"
+            raise (Rejected if result.status in _USELESS_TO_REPEAT else Refused)(
                 f"'{self._sendmail}' failed: {reason}"
             )
 

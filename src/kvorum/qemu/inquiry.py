@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from kvorum.core import programs
 from kvorum.core.guest_errors import StartFailed
 
 _DEADLINE_S = 20.0
@@ -34,29 +34,17 @@ async def ask(binary: str, commands: Mapping[str, Mapping[str, object]], machine
         json.dumps({"execute": name, "id": name, "arguments": arguments}) + "\n"
         for name, arguments in {"qmp_capabilities": {}, **commands, "quit": {}}.items()
     )
+    command = [binary, "-machine", machine, "-nodefaults", "-no-user-config", "-display", "none", "-S"]
     try:
-        process = await asyncio.create_subprocess_exec(
-            *(binary, "-machine", machine, "-nodefaults", "-no-user-config", "-display", "none", "-S"),
-            *("-qmp", "stdio"),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-        )
-    except OSError as error:
-        raise StartFailed(f"'{binary}' can't be run: {error.strerror}; install qemu-system-x86") from error
-    try:
-        async with asyncio.timeout(_DEADLINE_S):
-            output, errors = await process.communicate(script.encode())
+        done = await programs.run([*command, "-qmp", "stdio"], _DEADLINE_S, script.encode())
     except TimeoutError:
         raise StartFailed(f"'{binary}' did not answer within {_DEADLINE_S:g} s") from None
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
+    except OSError as error:
+        raise StartFailed(f"'{binary}' can't be run: {error.strerror}; install qemu-system-x86") from error
     version, results = "", {}
-    for message in map(json.loads, output.splitlines()):
+    for message in map(json.loads, done.stdout.splitlines()):
         if "QMP" in message:
             version = "{major}.{minor}.{micro}".format_map(message["QMP"]["version"]["qemu"])
         elif "return" in message:
             results[message["id"]] = message["return"]
-    return Answers(version, results, errors.decode(errors="replace").strip())
+    return Answers(version, results, done.errors)

@@ -13,6 +13,9 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core import programs
+from kvorum.core.programs import DEVNULL
+
 DEVICE = Path("/dev/kvm")
 _CPUINFO = Path("/proc/cpuinfo")
 _MODULES = Path("/sys/module")
@@ -148,19 +151,9 @@ def _vendor_module() -> str:
 async def _run(*argv: str) -> str:
     """Run a program. Returns the last line of its errors, or "" if it succeeded."""
     try:
-        process = await asyncio.create_subprocess_exec(
-            *argv, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.PIPE,
-        )  # fmt: skip
-    except OSError as error:
-        return f"'{argv[0]}' can't be run: {error.strerror}"
-    try:
-        async with asyncio.timeout(_DEADLINE_S):
-            _, errors = await process.communicate()
+        result = await programs.run(argv, _DEADLINE_S, stdout=DEVNULL)
     except TimeoutError:
         return f"'{argv[0]}' did not finish within {_DEADLINE_S:g} s"
-    finally:
-        if process.returncode is None:
-            process.kill()
-    lines = errors.decode(errors="replace").strip().splitlines() or [f"status {process.returncode}"]
-    return lines[-1] if process.returncode else ""
+    except OSError as error:
+        return f"'{argv[0]}' can't be run: {error.strerror}"
+    return (result.last_line or f"status {result.status}") if result.status else ""

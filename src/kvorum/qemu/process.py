@@ -16,7 +16,6 @@ import re
 import select
 import shutil
 import signal
-import subprocess
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -25,6 +24,7 @@ from pathlib import Path
 import psutil
 
 from kvorum.core.guest_errors import GuestError, StartFailed
+from kvorum.core.programs import BlockingProcess
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 """The value of QEMU's ``-sandbox``."""
@@ -295,17 +295,10 @@ def _spawn(arguments: Sequence[str], descriptors: Sequence[int], log: Path, iden
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
         log.write_bytes(b"")
         with log.open("ab") as output:  # append mode, so that the file can be truncated meanwhile
-            child = subprocess.Popen(
-                [*as_user(identity), *arguments],
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                pass_fds=tuple(descriptors),
-                start_new_session=True,
-                cwd="/",
-                umask=0o077,
+            command = [*as_user(identity), *arguments]
+            child = BlockingProcess(
+                command, stdout=output, stderr=output, pass_fds=descriptors, cwd="/", umask=0o077
             )
     except OSError as error:
         raise StartFailed(f"'{arguments[0]}' can't be run: {error.strerror or error}") from error
-    child.returncode = 0  # the pidfd's handler reaps the process, so Popen must not
-    return child.pid
+    return child.release()  # the pidfd's handler reaps the process

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import errno
 import fcntl
 import os
@@ -12,6 +11,7 @@ import termios
 from collections.abc import Callable, Sequence
 
 from kvorum.core import clock
+from kvorum.core.programs import Ending, Process
 
 CHUNK_BYTES = 16 << 10
 END_TIMEOUT_S = 5.0
@@ -22,7 +22,7 @@ _POLL_INTERVAL_S = 0.02
 class Pty:
     """A program that runs on a pseudo terminal. ``close`` hangs up, so the program receives SIGHUP."""
 
-    def __init__(self, master: int, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, master: int, process: Process) -> None:
         self._master = master
         self._process = process
         self._closed_at: float | None = None
@@ -37,9 +37,10 @@ class Pty:
         master, slave = os.openpty()
         try:
             os.set_blocking(master, False)
-            process = await asyncio.create_subprocess_exec(
-                "setsid", "--ctty", "--", *command,
-                stdin=slave, stdout=slave, stderr=slave, env=environment, cwd="/",
+            process = Process(
+                ["setsid", "--ctty", "--", *command], stdin=slave, stdout=slave, stderr=slave,
+                env=environment, cwd="/", ending=Ending(None, END_TIMEOUT_S),
+                shares_group=True,  # as a group's leader, setsid would fork
             )  # fmt: skip
         except BaseException:
             os.close(master)
@@ -82,13 +83,7 @@ class Pty:
     async def close(self) -> None:
         """Close the terminal, and kill the program if it does not end."""
         os.close(self._master)
-        try:
-            async with asyncio.timeout(END_TIMEOUT_S):
-                await self._process.wait()
-        except TimeoutError:
-            with contextlib.suppress(ProcessLookupError):
-                self._process.kill()
-            await self._process.wait()
+        await self._process.end()
 
     async def _wait_until_ready(self, watch: Callable[..., None], unwatch: Callable[[], None]) -> None:
         ready = asyncio.Event()
@@ -108,7 +103,7 @@ class Pty:
         if self._closed_at is None:
             self._closed_at = now
         await clock.sleep(_POLL_INTERVAL_S)
-        return self._process.returncode is None and now - self._closed_at < REOPEN_WITHIN_S
+        return self._process.poll() is None and now - self._closed_at < REOPEN_WITHIN_S
 
     def _remove_reader(self) -> None:
         asyncio.get_running_loop().remove_reader(self._master)

@@ -21,7 +21,7 @@ SCRIPT = """
 import asyncio, os, signal, sys
 from pathlib import Path
 from kvorum.operations.point_in_time import NbdClient
-from kvorum.guests import storage_daemon
+from kvorum.blocks import storage_daemon
 from kvorum.storage import Source
 
 async def main(folder: Path) -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ from driven_clock import hurry
 from fake_hardware import Hardware
 from msgspec.structs import replace
 
+from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.paths import Paths
 from kvorum.guests.obstacles import Mapped
@@ -448,9 +451,10 @@ async def test_a_controller_with_its_own_pci_domain_goes_only_as_a_whole(node: N
 async def test_a_write_that_hangs_in_a_driver_is_not_repeated_until_it_has_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    started: list[asyncio.subprocess.Process] = []
+    started: set[programs.BlockingProcess] = set()
     monkeypatch.setattr(sysfs, "DEADLINE_S", 0.05)
-    monkeypatch.setattr(asyncio.subprocess.Process, "kill", lambda process: started.append(process))
+    monkeypatch.setattr(programs, "Ending", partial(programs.Ending, None, patience_s=0.0))
+    monkeypatch.setattr(programs.BlockingProcess, "kill", lambda process: started.add(process))
     kernel, file = sysfs.Sysfs(tmp_path), tmp_path / "unbind"
     os.mkfifo(file)  # nobody reads it, so its writer waits
     try:
@@ -460,8 +464,8 @@ async def test_a_write_that_hangs_in_a_driver_is_not_repeated_until_it_has_ended
         assert len(started) == 1
     finally:
         for process in started:
-            process.terminate()
-            await process.wait()
+            process.send_signal(signal.SIGKILL)
+            process.wait()
     file.unlink()
     monkeypatch.setattr(sysfs, "DEADLINE_S", 60)
     await kernel.write(file, GPU)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import gzip
 import shutil
-import subprocess
 import threading
 import zlib
 from collections.abc import Callable, Iterator
@@ -19,6 +18,7 @@ from kvorum.backup.archive import zstd
 from kvorum.backup.archive.reader import Stream
 from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.core import sandbox_launcher
+from kvorum.core.programs import PIPE, BlockingProcess
 from kvorum.core.sandbox import Sandbox
 
 _GZIP = b"\x1f\x8b"
@@ -73,32 +73,28 @@ def _lzop(file: BinaryIO) -> Iterator[Stream]:
 
     If lzop has failed, reading raises ``DamagedArchive`` at the end of the stream.
     """
-    process = _start_lzop("-dc", subprocess.PIPE, subprocess.PIPE)
-    assert process.stdin is not None and process.stdout is not None and process.stderr is not None
-    packed, output, errors = process.stdin, process.stdout, process.stderr
+    process = _start_lzop("-dc", PIPE)
 
     def feed() -> None:
-        with contextlib.suppress(OSError), packed:
-            shutil.copyfileobj(file, packed, _CHUNK_BYTES)
+        with contextlib.suppress(OSError), process.stdin:
+            shutil.copyfileobj(file, process.stdin, _CHUNK_BYTES)
 
     feeder = threading.Thread(target=feed, name="lzop", daemon=True)
     feeder.start()
 
     def read(size: int) -> bytes:
-        data = output.read(size)
+        data = process.stdout.read(size)
         if not data and process.wait():
-            error = BackupError if process.returncode == sandbox_launcher.FAILED else DamagedArchive
+            error = BackupError if process.wait() == sandbox_launcher.FAILED else DamagedArchive
             raise error(f"can't be decompressed: {_lzop_reason(process)}")
         return data
 
-    try:
-        yield _CheckedStream(read)
-    finally:
-        process.kill()
-        process.wait()
-        feeder.join()
-        output.close()
-        errors.close()
+    with process:
+        try:
+            yield _CheckedStream(read)
+        finally:
+            process.kill()
+            feeder.join()
 
 
 class PartWriter(Protocol):
@@ -134,31 +130,22 @@ def writer_of(compress: str, file: BinaryIO, threads: int = 1) -> Iterator[PartW
 @contextlib.contextmanager
 def _lzop_writer(file: BinaryIO) -> Iterator[PartWriter]:
     file.flush()
-    process = _start_lzop("-c", subprocess.PIPE, file)
-    assert process.stdin is not None and process.stderr is not None
-    try:
+    with _start_lzop("-c", file) as process:
         yield process.stdin
         process.stdin.close()
         if process.wait():
             raise BackupError(f"lzop could not compress the backup: {_lzop_reason(process)}")
-    finally:
-        process.kill()
-        process.wait()
-        process.stderr.close()
-        with contextlib.suppress(BrokenPipeError):
-            process.stdin.close()
 
 
-def _lzop_reason(process: subprocess.Popen[bytes]) -> str:
+def _lzop_reason(process: BlockingProcess) -> str:
     """Returns why an lzop has failed, after its end."""
-    assert process.stderr is not None
     lines = process.stderr.read().decode(errors="replace").strip().splitlines()
-    return lines[-1] if lines else f"lzop ended with status {process.returncode}"
+    return lines[-1] if lines else f"lzop ended with status {process.wait()}"
 
 
-def _start_lzop(flag: str, source: int, target: int | BinaryIO) -> subprocess.Popen[bytes]:
+def _start_lzop(flag: str, target: int | BinaryIO) -> BlockingProcess:
     try:
         command = Sandbox(memory_bytes=_LZOP_MEMORY_BYTES).command(["lzop", flag])
-        return subprocess.Popen(command, stdin=source, stdout=target, stderr=subprocess.PIPE)
+        return BlockingProcess(command, stdin=PIPE, stdout=target, stderr=PIPE, shares_group=True)
     except FileNotFoundError:
         raise BackupError("the program lzop is not installed; install the package lzop") from None

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import signal
-import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
@@ -21,8 +19,9 @@ from kvorum.backup.restic.manifest import EMPTY, Manifest, Piece
 from kvorum.backup.worker.archives import SendReport
 from kvorum.backup.worker.jobs import Content, Notice
 from kvorum.backup.worker.pieced import PiecedBackup
+from kvorum.core.programs import BlockingProcess
 from kvorum.storage.kinds.restic.repository import (
-    EXIT_TIMEOUT_S,
+    ENDING,
     LOCK_RETRY_S,
     LOCK_WAIT_S,
     Repository,
@@ -151,19 +150,10 @@ class LockWait:
 @contextlib.contextmanager
 def _mounted(repository: Repository, mount_dir: Path, *options: str) -> Iterator[None]:
     with tempfile.TemporaryFile() as errors:
-        restic = subprocess.Popen(
-            ["restic", "mount", *options, mount_dir], env=repository.environment(),
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors,
-        )  # fmt: skip
-        assert restic.stdout is not None
-        try:
+        command, env = ["restic", "mount", *options, str(mount_dir)], repository.environment()
+        with BlockingProcess(command, env=env, stderr=errors, ending=ENDING, shares_group=True) as restic:
             if not any(line.startswith(b"Now serving") for line in restic.stdout):
                 restic.wait()
                 errors.seek(max(0, errors.seek(0, os.SEEK_END) - (64 << 10)))
                 raise repository.error(errors.read().decode(errors="replace"))
             yield
-        finally:
-            restic.send_signal(signal.SIGINT)  # restic then removes its lock
-            # If restic does not exit in time, it is killed later together with the worker.
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                restic.communicate(timeout=EXIT_TIMEOUT_S)

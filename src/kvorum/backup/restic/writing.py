@@ -13,7 +13,6 @@ import array
 import asyncio
 import contextlib
 import itertools
-import signal
 import time
 import zlib
 from collections import deque
@@ -34,8 +33,9 @@ from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.blocks.nbd import NbdClient
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_end
+from kvorum.core.programs import PIPE, Process
 from kvorum.storage.kinds.restic.repository import (
-    EXIT_TIMEOUT_S,
+    ENDING,
     Repository,
     RepositoryLocked,
     Snapshot,
@@ -163,37 +163,31 @@ async def _run_restic(job: Save, files: BackupFiles, mount_dir: Path, parent: st
     # A full backup needs --force. Otherwise restic would choose a parent snapshot itself. That snapshot's
     # modification times are unrelated to these disks, so restic could skip files that have changed.
     parent_options = ("--parent", parent) if parent else ("--force",)
-    restic = await asyncio.create_subprocess_exec(
+    command = (
         # ``env`` changes into the FUSE mount. With ``cwd=``, Python would block until the child's chdir is
         # done, and so could not answer the FUSE requests of that chdir.
         "env", f"--chdir={mount_dir}",
         "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *parent_options,
         "--tag", ",".join(job.tags), ".",
-        env={**job.repository.environment(), "GOMAXPROCS": str(max(job.threads, 2))},
-        stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
-    outputs = asyncio.create_task(_outputs(restic, job.repository, files))
-    await asyncio.wait((outputs, files.failure), return_when=asyncio.FIRST_COMPLETED)
-    if files.failure.done():
-        with contextlib.suppress(ProcessLookupError):
-            restic.send_signal(signal.SIGINT)
-        await asyncio.wait((outputs,), timeout=EXIT_TIMEOUT_S)
-        raise files.failure.result()
+    env = {**job.repository.environment(), "GOMAXPROCS": str(max(job.threads, 2))}
+    async with Process(command, env=env, stderr=PIPE, ending=ENDING, shares_group=True) as restic:
+        outputs = asyncio.create_task(_outputs(restic, job.repository, files))
+        await asyncio.wait((outputs, files.failure), return_when=asyncio.FIRST_COMPLETED)
+        if files.failure.done():
+            raise files.failure.result()
     output, errors = outputs.result()
-    if restic.returncode not in (0, _EXIT_WARNINGS):
+    if restic.poll() not in (0, _EXIT_WARNINGS):
         raise job.repository.error(errors)
     try:
         summary = msgspec.json.decode(output.strip().rpartition(b"\n")[2], type=_Summary)
     except msgspec.MsgspecError as error:
         raise BackupError(f"restic did not report the snapshot of '{job.volume}': {error}") from None
-    return msgspec.structs.replace(summary, warned=restic.returncode == _EXIT_WARNINGS)
+    return msgspec.structs.replace(summary, warned=restic.poll() == _EXIT_WARNINGS)
 
 
-async def _outputs(
-    restic: asyncio.subprocess.Process, repository: Repository, files: BackupFiles
-) -> tuple[bytes, str]:
+async def _outputs(restic: Process, repository: Repository, files: BackupFiles) -> tuple[bytes, str]:
     """Waits until restic exits, and returns the ends of its stdout and its stderr."""
-    assert restic.stdout is not None and restic.stderr is not None
     output, errors = asyncio.create_task(read_end(restic.stdout, _MAX_SUMMARY_BYTES)), deque[str](maxlen=20)
     async for line in restic.stderr:
         errors.append(line.decode(errors="replace"))

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import signal
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar, cast
 
@@ -32,18 +30,12 @@ from kvorum.backup.worker.jobs import (
     Writing,
 )
 from kvorum.blocks.nbd import NbdError
+from kvorum.core import programs
 from kvorum.core.errors import KvorumError
+from kvorum.core.programs import PIPE, Process
 from kvorum.storage.kinds.restic.repository import Snapshot
 
 INSPECT_DEADLINE_S = 30.0
-EXIT_TIMEOUT_S = 5.0
-_ENVIRONMENT = {
-    "LC_ALL": "C",
-    # Make glibc keep freed memory, and reuse it for the next extent of an archive. By default, glibc returns
-    # the memory to the kernel, which must then zero new pages for every extent. See mallopt(3).
-    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
-    "MALLOC_TRIM_THRESHOLD_": str(128 << 20),
-}
 _MAX_LINE_BYTES = 64 << 20
 """The size limit for a line from the worker. One line may hold all configuration files of an archive."""
 OnReport = Callable[[Progress | Notice], None]
@@ -82,7 +74,6 @@ async def served(job: Serve) -> AsyncIterator[None]:
     """Have a worker export an archive's disks over NBD while the context is open. Raises ``BackupError``."""
     async with _worker(job) as process:
         await _send_job(process, job, Serving, lambda progress: None)
-        assert process.stdout is not None
         failed_read = asyncio.create_task(process.stdout.readline())
         try:
             yield
@@ -102,14 +93,11 @@ async def _run(job: Job, result_type: type[R], on_report: OnReport) -> R:
         return await _send_job(process, job, result_type, on_report)
 
 
-async def _send_job(
-    process: asyncio.subprocess.Process, job: Job, result_type: type[R], on_report: OnReport
-) -> R:
+async def _send_job(process: Process, job: Job, result_type: type[R], on_report: OnReport) -> R:
     """Send a job to a worker, and wait for a report of type ``result_type``.
 
     Raises ``NbdError`` if the worker reports a disk failure, and ``BackupError`` for any other failure.
     """
-    assert process.stdin is not None and process.stdout is not None
     process.stdin.write(msgspec.json.encode(job) + b"\n")
     while line := await process.stdout.readline():
         report = cast(Report, msgspec.json.decode(line, type=Report))
@@ -126,30 +114,19 @@ async def _send_job(
 
 
 @contextlib.asynccontextmanager
-async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
+async def _worker(job: Job) -> AsyncIterator[Process]:
     """Start a worker. When the context ends, kill the worker and its children."""
-    process = await asyncio.create_subprocess_exec(
+    # If the daemon dies while the worker is paused, resume the worker so that it notices and exits.
+    command = [
         *_namespace_prefix(job),
-        # If the daemon dies while the worker is paused, resume the worker so that it notices and exits.
-        *("setpriv", "--pdeathsig=CONT"),
-        sys.executable,
-        "-m",
-        "kvorum.backup.worker",
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        start_new_session=True,
-        limit=_MAX_LINE_BYTES,
-        env={**os.environ, **_ENVIRONMENT},
-    )
-    try:
+        "setpriv",
+        "--pdeathsig=CONT",
+        *programs.worker("kvorum.backup.worker"),
+    ]
+    environment = programs.in_english(**programs.reusing_memory(32, 128))
+    async with Process(command, _MAX_LINE_BYTES, stdin=PIPE, env=environment) as process:
         yield process
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        with contextlib.suppress(TimeoutError):
-            # Limit the wait: a process that hangs on a storage can't exit until the storage answers again.
-            async with asyncio.timeout(EXIT_TIMEOUT_S):
-                await process.wait()
+        process.kill()  # a worker that has ended by itself may have left children
 
 
 def _namespace_prefix(job: Job) -> tuple[str, ...]:

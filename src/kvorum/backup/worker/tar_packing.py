@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import subprocess
 import tempfile
 import zlib
 from collections.abc import Generator
@@ -19,6 +18,8 @@ from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.backup.worker.writeback import Writeback
 from kvorum.container.inside import backups
 from kvorum.container.inside.tar_messages import Messages
+from kvorum.core import sandbox
+from kvorum.core.programs import BlockingProcess
 
 _PART_BYTES = 4 << 20
 
@@ -64,19 +65,19 @@ def _parts(job: PackFiles, report: SendReport) -> Generator[bytes]:
     """Yields the tar stream: the configuration files, then the container's files."""
     yield backups.first_members(backups.Saved.of(job.configs))
     with tempfile.TemporaryFile() as errors:
-        with subprocess.Popen(
-            job.command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors, env={}
+        with BlockingProcess(
+            job.command, stderr=errors, env={}, ending=sandbox.ENDING, shares_group=True
         ) as tar:
-            assert tar.stdout is not None
             while part := tar.stdout.read(_PART_BYTES):
                 yield part
+            status = tar.wait()
         errors.seek(0)
         messages = Messages()
         for line in errors:
             messages.add(line.decode(errors="replace"))
     for text in messages.shown:
         report(Notice(text=f"tar: {text}"))
-    if failure := messages.failure(tar.returncode):
+    if failure := messages.failure(status):
         raise BackupError(f"the container's files can't be read: {failure}")
 
 

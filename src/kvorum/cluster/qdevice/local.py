@@ -10,10 +10,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.cluster.qdevice.certificate import Bundle
-from kvorum.core import durable
+from kvorum.core import durable, programs
 from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
+from kvorum.core.programs import STDOUT
 from kvorum.corosync import Cmap, CorosyncError
 from kvorum.corosync.connection import connected
 from kvorum.systemd import Systemd
@@ -207,26 +208,13 @@ async def _run(argv: Sequence[str], timeout: float) -> None:
         "DEBIAN_FRONTEND": "noninteractive",
     }
     try:
-        process = await asyncio.create_subprocess_exec(
-            *argv,
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-            env=environment,
-            umask=0o022,  # with the daemon's own umask, a package's files would be unreadable
+        # With the daemon's own umask, a package's files would be unreadable. A timeout kills no dpkg.
+        result = await programs.run(
+            argv, timeout, stderr=STDOUT, env=environment, umask=0o022, shares_group=True
         )
+    except TimeoutError as error:
+        raise KvorumError(str(error)) from None
     except OSError as error:
         raise KvorumError(f"{argv[0]} can't be run: {error.strerror}") from None
-    try:
-        async with asyncio.timeout(timeout):
-            output, _ = await process.communicate()
-    except BaseException as error:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-        if isinstance(error, TimeoutError):
-            raise KvorumError(f"{argv[0]} did not end within {timeout:g} s") from None
-        raise
-    if process.returncode:
-        lines = output.decode(errors="replace").strip().splitlines()
-        raise KvorumError(f"{' '.join(argv[:3])} failed: {lines[-1] if lines else process.returncode}")
+    if result.status:
+        raise KvorumError(f"{' '.join(argv[:3])} failed: {result.last_line or result.status}")

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from io import BufferedReader
 from pathlib import Path
-from subprocess import DEVNULL, PIPE
+from signal import SIGTERM
 from typing import NamedTuple
 
 from kvorum.container.inside import jail
@@ -25,6 +25,7 @@ from kvorum.container.inside.tar_messages import Messages
 from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.limited import read_start
+from kvorum.core.programs import DEVNULL, PIPE, Process
 from kvorum.core.recovery import Log
 from kvorum.core.sandbox import Sandbox
 
@@ -176,7 +177,6 @@ async def used_bytes(tree: Tree) -> int:
     """Returns the space that a tree's files take on their disk. Raises ``GuestError``."""
     command = jail.command(tree, ["/usr/bin/du", "--summarize", "--block-size=1", "."], read_only=True)
     async with jail.started(command, DEVNULL, PIPE) as process:
-        assert process.stdout
         status = await _listen(process, messages := Messages())
         if failure := messages.failure(status):
             raise GuestError(f"the files in '{tree.root.path}' can't be read: {failure}")
@@ -190,7 +190,6 @@ async def start_of(archive: Path, size_bytes: int) -> bytes:
         async with asyncio.timeout(START_DEADLINE_S), _opened(archive, what) as file:
             command = _sandboxed(file.decompressor or ("coreutils", "cat"), int(START_DEADLINE_S), what)
             async with jail.started(command, file.descriptor, PIPE) as process:
-                assert process.stdout
                 return await read_start(process.stdout, size_bytes)
     except TimeoutError:
         raise GuestError(f"{what} within {START_DEADLINE_S:.0f} s; check its storage") from None
@@ -329,9 +328,8 @@ async def _run(
     return said[-1], failures[0] if said[0].count and failures[0] else failures[-1] or failures[0]
 
 
-async def _listen(process: asyncio.subprocess.Process, messages: Messages) -> int:
+async def _listen(process: Process, messages: Messages) -> int:
     """Collect a program's messages, and return its exit status. A full volume ends the program."""
-    assert process.stderr
     while True:
         try:
             line = await process.stderr.readline()
@@ -341,8 +339,7 @@ async def _listen(process: asyncio.subprocess.Process, messages: Messages) -> in
             return await process.wait()
         messages.add(line.decode(errors="replace"))
         if messages.is_full:
-            with contextlib.suppress(ProcessLookupError):
-                process.terminate()
+            process.send_signal(SIGTERM)
 
 
 def _conclude(messages: Messages, failure: str, what: str, log: Log, ignore_errors: bool) -> None:

@@ -11,21 +11,19 @@ working directory, and also sees the host's programs, read-only.
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import json
-import sys
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from subprocess import PIPE
 from typing import Protocol
 
+from kvorum.core import programs
+from kvorum.core.programs import PIPE, Process
+from kvorum.core.sandbox import ENDING
 from kvorum.guests.container_config import DEFAULT_ID_MAP, ContainerConfig, IdMap
 
 _MAIN = Path(__file__).with_name("jail_main.py")
 _MEMORY_BYTES = 2 << 30
-_END_S = 10.0
 MAX_LINE_BYTES = 8 << 20
 """The limit for an answer from the jail, and so for all files that it has read."""
 
@@ -119,25 +117,11 @@ def command(
         "processor_s": processor_s,
         "extension": str(extension or ""),
     }
-    return [sys.executable, "-I", str(_MAIN), json.dumps(order)]
+    return programs.script(_MAIN, json.dumps(order), has_packages=True)
 
 
-@contextlib.asynccontextmanager
-async def started(
-    arguments: Sequence[str], stdin: int, stdout: int, shared: Sequence[int] = ()
-) -> AsyncIterator[asyncio.subprocess.Process]:
+def started(words: Sequence[str], stdin: int, stdout: int, shared: Sequence[int] = ()) -> Process:
     """Start a jail or a sandbox. After the block, the process has ended and released its mounts."""
-    process = await asyncio.create_subprocess_exec(
-        *arguments, stdin=stdin, stdout=stdout, stderr=PIPE, pass_fds=shared, env={}, limit=MAX_LINE_BYTES
+    return Process(
+        words, MAX_LINE_BYTES, stdin=stdin, stdout=stdout, stderr=PIPE, pass_fds=shared, env={}, ending=ENDING
     )
-    try:
-        yield process
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            process.terminate()
-        # A process that hangs on a dead storage must not hold up the task.
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_END_S):
-                if process.stdin:
-                    process.stdin.close()
-                await process.communicate()

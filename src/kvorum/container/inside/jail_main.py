@@ -46,7 +46,7 @@ def _user_namespace(uids: _Ranges, gids: _Ranges) -> int:
     """Returns the descriptor of a new user namespace. A range is a line of /proc/PID/uid_map."""
     (is_ready, ready), (is_done, done) = os.pipe(), os.pipe()
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # until the child has ended
-    if not (child := os.fork()):
+    if not (child := os.fork()):  # noqa: TID251
         try:
             os.close(done)
             call("unshare", _NEW_USERS)

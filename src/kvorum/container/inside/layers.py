@@ -12,11 +12,11 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from subprocess import PIPE
 
 from kvorum.container.inside import archives, jail, session
 from kvorum.container.inside.files import Files
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import PIPE, Process
 from kvorum.core.recovery import Log
 
 _EXTENSION = Path(__file__).with_name("layers_main.py")
@@ -84,11 +84,8 @@ async def _unpack(
             await asyncio.gather(feeding, return_exceptions=True)
 
 
-async def _feed(
-    archive: Path, layer: Layer, reader: asyncio.subprocess.Process, count: Callable[[int], None]
-) -> str:
+async def _feed(archive: Path, layer: Layer, reader: Process, count: Callable[[int], None]) -> str:
     """Send a layer to its decompressor. Returns the digest of what the decompressor has taken."""
-    assert reader.stdin
     digest, end = hashlib.sha256(), layer.offset + layer.size_bytes
     with contextlib.closing(reader.stdin), contextlib.suppress(ConnectionError):
         for offset in range(layer.offset, end, _CHUNK_BYTES):

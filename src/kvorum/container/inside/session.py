@@ -8,13 +8,13 @@ import json
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import asdict
 from pathlib import Path
-from subprocess import PIPE
 from typing import Any
 
 from kvorum.container.inside import jail
 from kvorum.container.inside.files import Change, Entry, Files
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.limited import read_start
+from kvorum.core.programs import PIPE, Process
 
 MAX_FILE_BYTES = 1 << 20
 DEADLINE_S = 60.0
@@ -24,7 +24,7 @@ _HEAD_BYTES = 64
 class Session:
     """Sends requests to the jail. Each raises ``GuestError``."""
 
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, process: Process) -> None:
         self._process = process
 
     async def look(self, read: Iterable[str], seen: Iterable[str] = (), heads: Iterable[str] = ()) -> Files:
@@ -50,7 +50,6 @@ class Session:
     ) -> Any:
         """Returns the result of a request of ``jail_main``. An error's message begins with ``failure``."""
         process = self._process
-        assert process.stdin and process.stdout and process.stderr
         try:
             async with asyncio.timeout(deadline_s):
                 process.stdin.write(json.dumps([name, argument]).encode() + b"\n")

@@ -7,7 +7,6 @@ import contextlib
 import os
 import re
 import shutil
-import signal
 import tempfile
 import time
 from collections.abc import AsyncIterator, Sequence
@@ -17,6 +16,7 @@ from typing import Any
 from kvorum.core import durable
 from kvorum.core.connection_errors import excerpt, url_secrets
 from kvorum.core.limited import decode_json, read_start
+from kvorum.core.programs import PIPE, Process
 from kvorum.core.sandbox_launcher import NOBODY
 from kvorum.interface import TaskLog
 from kvorum.storage.errors import NoSpace, StorageError
@@ -106,8 +106,7 @@ def _checked_size(folder: Path, reference: str) -> int:
     return size
 
 
-async def _output(process: asyncio.subprocess.Process) -> AsyncIterator[bytes]:
-    assert process.stdout is not None
+async def _output(process: Process) -> AsyncIterator[bytes]:
     while chunk := await process.stdout.read(1 << 20):
         yield chunk
     if await process.wait():
@@ -119,7 +118,6 @@ async def _skopeo(arguments: Sequence[str], folder: Path, proxy: str, deadline_s
     programs.require("skopeo")
     try:
         async with asyncio.timeout(deadline_s), _running([*SKOPEO, *arguments], folder, proxy) as process:
-            assert process.stdout is not None and process.stderr is not None
             errors = asyncio.ensure_future(read_start(process.stderr, MAX_ANSWER_BYTES))
             try:
                 output = await read_start(process.stdout, MAX_ANSWER_BYTES)
@@ -135,25 +133,12 @@ async def _skopeo(arguments: Sequence[str], folder: Path, proxy: str, deadline_s
     raise StorageError(f"'{about}' can't be fetched: {reason}")
 
 
-@contextlib.asynccontextmanager
-async def _running(
-    command: Sequence[str], folder: Path, proxy: str = ""
-) -> AsyncIterator[asyncio.subprocess.Process]:
+def _running(command: Sequence[str], folder: Path, proxy: str = "") -> Process:
     """Run a program as ``nobody`` with ``folder`` as its home, and kill it at the end of the block."""
     environment = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
     environment |= {"PATH": "/usr/bin:/bin", "LC_ALL": "C", "http_proxy": proxy, "https_proxy": proxy}
     user: dict[str, Any] = {"user": NOBODY, "group": NOBODY, "extra_groups": []} if os.geteuid() == 0 else {}
-    process = await asyncio.create_subprocess_exec(
-        *command, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE, env=environment, cwd="/", start_new_session=True, **user,
-    )  # fmt: skip
-    try:
-        yield process
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-        await process.wait()
+    return Process(command, stderr=PIPE, env=environment, cwd="/", **user)
 
 
 @contextlib.asynccontextmanager

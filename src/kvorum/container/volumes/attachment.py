@@ -27,6 +27,7 @@ from kvorum.container.volumes.server import Server, disk_of
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskLocked, GuestError, QmpRefused
 from kvorum.core.ids import VolumeId
+from kvorum.core.programs import not_installed
 from kvorum.guests.container_config import ROOT, ContainerConfig, Mount
 from kvorum.guests.running import LogLine
 from kvorum.qemu import descriptors
@@ -179,7 +180,7 @@ class Attachment:
         it while it exits, and nbdfuse would then wait for itself, and every ``sync`` with it.
         """
         if shutil.which("nbdfuse") is None:
-            raise programs.not_installed("nbdfuse", "libnbd-bin")
+            raise not_installed("nbdfuse", GuestError)
         place, ready = self.folder / f"{key}.fuse", self.folder / f"{key}.pid"
         place.mkdir(mode=0o700)
         uri = f"nbd+unix:///{key}?socket={quote(str(server.address))}"

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import sys
 from collections.abc import AsyncIterator, Collection
 from functools import partial
 
 from kvorum.container.volumes import freezer
 from kvorum.container.volumes.attachment import Attachment
+from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import PIPE, Ending, Process
 from kvorum.core.recovery import Log
 from kvorum.storage.host.own_thread import in_own_thread
 
@@ -35,30 +36,24 @@ async def _frozen(attachment: Attachment, log: Log, keys: Collection[str]) -> As
     if not (folders := _mounted(attachment, keys)):
         yield
         return
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-I", "-S", freezer.__file__, str(FROZEN_S), *folders,
-        stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, start_new_session=True,
-    )  # fmt: skip
-    assert process.stdin is not None and process.stdout is not None
+    ending = Ending(signal=None, grace_s=None, patience_s=_THAW_S)  # a killed freezer would not thaw
+    process = Process(programs.script(freezer.__file__, str(FROZEN_S), *folders), stdin=PIPE, ending=ending)
     try:
-        try:
-            async with asyncio.timeout(WRITE_OUT_S):
-                answer = await process.stdout.readline()
-        except TimeoutError:
-            answer = b""
-        if not answer:
-            raise GuestError(f"{label}: its file systems can't be written out; check its storages")
-        if failures := answer.decode().strip():
-            log.warn(f"{label} is copied as after a power cut, because it can't be frozen ({failures})")
-        yield
+        async with process:
+            try:
+                async with asyncio.timeout(WRITE_OUT_S):
+                    answer = await process.stdout.readline()
+            except TimeoutError:
+                answer = b""
+            if not answer:
+                raise GuestError(f"{label}: its file systems can't be written out; check its storages")
+            if failures := answer.decode().strip():
+                log.warn(f"{label} is copied as after a power cut, because it can't be frozen ({failures})")
+            yield
     finally:
-        process.stdin.close()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_THAW_S):
-                await process.wait()
-        if process.returncode is not None and process.returncode < 0:
+        if (process.poll() or 0) < 0:
             await thaw(attachment)
-    if process.returncode != 0:
+    if process.poll() != 0:
         raise GuestError(f"{label} was not frozen and thawed in time; check its storages")
 
 

@@ -1,18 +1,14 @@
-"""Runs the programs that touch a container's file system. They hang while its storage does."""
+"""Turns the failures of the programs that touch a container's file system into errors of the guest."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import os
-import subprocess
 from collections.abc import Collection
 
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import STDOUT
 
 _TAIL_BYTES = 1 << 16
-_PACKAGES = {"mount": "mount", "umount": "mount", "fstrim": "util-linux", "sync": "coreutils"}
 
 
 class Failed(GuestError):
@@ -22,34 +18,18 @@ class Failed(GuestError):
 
 
 async def run(*command: str, ok: Collection[int] = (0,)) -> str:
-    """Run a program, and return the end of its output. A cancellation kills it. Raises ``GuestError``."""
+    """Run a program, and return the end of its output. It hangs with its storage. Raises ``GuestError``."""
     try:
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            env={**os.environ, "LC_ALL": "C"}, cwd="/",
+        result = await programs.run(
+            command, None, tail_bytes=_TAIL_BYTES, stderr=STDOUT, env=programs.in_english(), cwd="/",
+            shares_group=True,
         )  # fmt: skip
     except FileNotFoundError:
-        raise not_installed(command[0], _PACKAGES.get(command[0], "e2fsprogs")) from None
-    assert process.stdout is not None
-    output = b""
-    try:
-        while data := await process.stdout.read(_TAIL_BYTES):
-            output = (output + data)[-_TAIL_BYTES:]
-        status = await process.wait()
-    except BaseException:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
-        raise
-    text = output.decode(errors="replace").strip()
-    if status not in ok:
+        raise programs.not_installed(command[0], GuestError) from None
+    text = result.output.strip()
+    if result.status not in ok:
         last = " / ".join(line.strip() for line in text.splitlines()[-4:] if line.strip())
-        failure = Failed(last or f"{command[0]} ended with status {status}")
+        failure = Failed(last or f"{command[0]} ended with status {result.status}")
         failure.output = text
         raise failure
     return text
-
-
-def not_installed(program: str, package: str) -> GuestError:
-    """Returns the error for a missing program."""
-    error = GuestError(f"the program '{program}' is not installed; run 'apt install {package}' on this node")
-    return error.because(ErrorCode.PACKAGE_MISSING, package=package)

@@ -17,13 +17,11 @@ import contextlib
 import json
 import secrets
 import socket
-import sys
 import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from subprocess import DEVNULL, PIPE
 from typing import IO
 
 from kvorum.blocks import storage_daemon
@@ -31,7 +29,9 @@ from kvorum.blocks.nbd import NbdClient
 from kvorum.container import inside
 from kvorum.container.volumes import devices, kernel_nbd, model, programs
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import PIPE, Ending, Process, worker
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
+from kvorum.core.sandbox import ENDING
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.storage.host.guest_devices import BACKEND
 from kvorum.storage.host.own_thread import in_own_thread
@@ -101,13 +101,10 @@ class Views:
         await self._serve_overlays(stack, name, address, exports, output)
         targets = {key: config.mounts[key].path for key in exports}
         order = {"folder": str(folder), "address": str(address), "backend": self._prefix + name}
-        holder = await asyncio.create_subprocess_exec(
-            "unshare", "--mount", "--propagation=slave", sys.executable, "-m", f"{__name__}_main",
-            json.dumps({**order, "targets": targets}),
-            stdin=PIPE, stdout=PIPE, stderr=output, start_new_session=True,
-        )  # fmt: skip
-        stack.push_async_callback(_end, holder)
-        assert holder.stdout is not None
+        main = worker(f"{__name__}_main", json.dumps({**order, "targets": targets}))
+        command = ["unshare", "--mount", "--propagation=slave", *main]
+        holder = Process(command, stdin=PIPE, stderr=output, ending=Ending(None, _END_S))
+        await stack.enter_async_context(holder)
         if not (line := await holder.stdout.readline()):
             output.seek(0)
             said = output.read(1 << 16).decode(errors="replace").strip().splitlines()
@@ -147,12 +144,11 @@ class Views:
                     "backing": {"driver": "nbd", "server": server, "export": export.name, "read-only": True},
                 }
             options = [f"id={key},node-name={key},name={key},writable=on" for key in nodes]
-            process = await asyncio.create_subprocess_exec(
-                *await storage_daemon.command(nodes, (), ("setpriv", "--pdeathsig", "KILL")),
-                *storage_daemon.arguments(listener.fileno(), nodes, options, (), "", ""),
-                stdin=DEVNULL, stdout=output, stderr=output, pass_fds=[listener.fileno()],
-            )  # fmt: skip
-            stack.push_async_callback(_end, process)
+            command = await storage_daemon.command(nodes, (), ("setpriv", "--pdeathsig", "KILL"))
+            command += storage_daemon.arguments(listener.fileno(), nodes, options, (), "", "")
+            await stack.enter_async_context(
+                Process(command, stdout=output, stderr=output, pass_fds=[listener.fileno()], ending=ENDING)
+            )
 
     def _files(self) -> list[Path]:
         return [*self._directory.glob("*.nbd"), *self._scratch.glob("*.qcow2")]
@@ -181,14 +177,3 @@ class Views:
 def _size_of(export: Export) -> int:
     with NbdClient(export.socket, export.name) as client:
         return client.size
-
-
-async def _end(process: asyncio.subprocess.Process) -> None:
-    """End a process by closing its input, or by a signal if it has none."""
-    for end in (process.stdin.close if process.stdin else process.terminate, process.kill):
-        with contextlib.suppress(ProcessLookupError):
-            end()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_END_S):
-                await process.wait()
-            return

@@ -14,7 +14,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import threading
 import time
@@ -25,6 +24,7 @@ from urllib.parse import quote
 from kvorum.container.volumes import devices, ext4, kernel_nbd, mounts, programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import BlockingProcess, not_installed
 
 _OPTIONS = "ro,nodev,nosuid,noexec,errors=remount-ro"
 _POLL_S = 0.01
@@ -33,13 +33,13 @@ _POLL_S = 0.01
 def _through_fuse(address: Path, key: str, folder: Path) -> Path:
     """Returns a file with an export. As in ``Attachment``, nbdfuse's namespace never has the ext4."""
     if shutil.which("nbdfuse") is None:
-        raise programs.not_installed("nbdfuse", "libnbd-bin")
+        raise not_installed("nbdfuse", GuestError)
     place, ready = folder / f"{key}.fuse", folder / f"{key}.pid"
     place.mkdir()
-    helper = subprocess.Popen(
+    helper = BlockingProcess(
         ["setpriv", "--pdeathsig=KILL", "unshare", "--mount", "--propagation=slave", "nbdfuse", "-C", "1",
          "--pidfile", ready, place / "disk", f"nbd+unix:///{key}?socket={quote(str(address))}"],
-        stdin=subprocess.DEVNULL, stdout=sys.stderr,
+        stdout=sys.stderr, shares_group=True,
     )  # fmt: skip
     while not ready.exists():  # pvedaemon has the deadline
         if helper.poll() is not None:

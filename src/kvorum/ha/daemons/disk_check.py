@@ -8,9 +8,10 @@ block the HA daemon.
 from __future__ import annotations
 
 import asyncio
-from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Callable
 from pathlib import Path
+
+from kvorum.core import programs
 
 FILE = "ha-disk-check"
 INTERVAL_S = 10.0
@@ -70,24 +71,12 @@ class DiskCheck:
             "status=none",
         )
         try:
-            process = await asyncio.create_subprocess_exec(
-                *argv,
-                stdin=DEVNULL,
-                stdout=DEVNULL,
-                stderr=PIPE,
-                env={"PATH": "/usr/bin:/bin", "LC_ALL": "C"},
-            )
-            try:
-                _, stderr = await process.communicate()
-            finally:
-                if process.returncode is None:
-                    process.kill()
-                    await process.communicate()
+            result = await programs.run(argv, None, env={"PATH": "/usr/bin:/bin", "LC_ALL": "C"})
         except OSError as error:
             self._last_error = error.strerror or str(error)
             return
-        text = stderr.decode(errors="replace").strip().rpartition(": ")[2]
-        if process.returncode == 0 or "No space left" in text or "quota" in text:
+        text = result.errors.rpartition(": ")[2]
+        if result.status == 0 or "No space left" in text or "quota" in text:
             self._succeeded_at, self.has_succeeded = self._clock(), True  # a full disk still answers
         else:
             self._last_error = text

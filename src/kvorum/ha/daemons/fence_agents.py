@@ -7,16 +7,14 @@ input, and reports the result in its exit status.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
 import re
-import signal
-from asyncio.subprocess import PIPE, STDOUT
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from kvorum.core import programs
 from kvorum.core.connection_errors import without_secrets
 from kvorum.core.errors import KvorumError
+from kvorum.core.programs import PIPE, STDOUT
 from kvorum.ha.fencing.fence_devices import (
     FenceDevice,
     agent_input,
@@ -38,7 +36,6 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 _LOG_PREFIX = re.compile(r"^(\d{4}-\d\d-\d\d [\d:,]+ )?(ERROR|WARNING): ")
 _USAGE_HINT = "Please use '-h' for usage"
 _MAX_ERROR = 600
-_KILL_S = 5.0
 _obstacles: dict[tuple[Path, int], str] = {}
 """The result of ``power_switch_obstacle`` for each agent's file and the time of its last change."""
 
@@ -141,36 +138,17 @@ async def check_power_switch(agent: str, options: Iterable[str]) -> None:
 async def _call(agent: str, text: str, timeout_s: float, stderr: int) -> tuple[int, str, str]:
     """Run an agent with ``text`` as its input. Returns its exit status, its output and its error output."""
     try:
-        process = await asyncio.create_subprocess_exec(
-            FOLDER / agent, stdin=PIPE, stdout=PIPE, stderr=stderr, env={"PATH": _PATH}, process_group=0
+        # The agent's children are killed too. A surviving ipmitool could cut the power that HA has restored.
+        result = await programs.run(
+            [FOLDER / agent], timeout_s, text.encode(), stderr=stderr, env={"PATH": _PATH}
         )
-    except OSError as error:
-        raise _missing(agent, error) from None
-    has_ended = False
-    try:
-        async with asyncio.timeout(timeout_s):
-            output, errors = await process.communicate(text.encode())
-        has_ended = True
     except TimeoutError:
         raise KvorumError(
             f"{agent} did not end within {timeout_s:g} s. If the device is that slow, raise its --timeout."
         ) from None
-    finally:
-        if not has_ended:
-            await _kill(process)
-    return await process.wait(), output.decode(errors="replace"), (errors or b"").decode(errors="replace")
-
-
-async def _kill(process: asyncio.subprocess.Process) -> None:
-    """Kill an agent and its children, even if only the children are left.
-
-    A surviving ipmitool could cut the power after HA has restored it.
-    """
-    with contextlib.suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    with contextlib.suppress(TimeoutError):  # a child in a session of its own can keep the pipes open
-        async with asyncio.timeout(_KILL_S):
-            await process.communicate()
+    except OSError as error:
+        raise _missing(agent, error) from None
+    return result.status, result.output, result.errors
 
 
 def _missing(agent: str, error: OSError) -> MissingAgent:

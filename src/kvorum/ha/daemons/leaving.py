@@ -5,10 +5,9 @@ The reason determines how long pve-ha-lrm may delay its exit (``LEAVE_S``).
 
 from __future__ import annotations
 
-import asyncio
 import signal
-from asyncio.subprocess import DEVNULL, PIPE
 
+from kvorum.core import programs
 from kvorum.ha.agent import Leaving
 
 LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.0}
@@ -57,12 +56,9 @@ async def _systemctl(*arguments: str) -> bytes:
     """Returns systemctl's output, which is empty if systemctl can't be run."""
     try:
         while True:
-            process = await asyncio.create_subprocess_exec(
-                "systemctl", *arguments, stdout=PIPE, stderr=DEVNULL
-            )
-            output, _ = await process.communicate()
+            result = await programs.run(["systemctl", *arguments], None)
             # Try again if the SIGTERM that stops this daemon has also killed systemctl.
-            if process.returncode != -signal.SIGTERM:
-                return output
+            if result.status != -signal.SIGTERM:
+                return bytes(result.stdout)
     except OSError:
         return b""

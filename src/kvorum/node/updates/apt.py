@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import signal
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core import programs
 from kvorum.core.errors import KvorumError
+from kvorum.core.programs import STDOUT, Process
 from kvorum.node.updates import simulation
 from kvorum.node.updates.output import apt_error
 
@@ -60,38 +60,25 @@ class Apt:
         return ["dpkg", *(() if self.is_host else private), *arguments]
 
     @contextlib.asynccontextmanager
-    async def started(
-        self, argv: Sequence[str], proxy: str = ""
-    ) -> AsyncIterator[asyncio.subprocess.Process]:
+    async def started(self, argv: Sequence[str], proxy: str = "") -> AsyncIterator[Process]:
         """Run a program that installs nothing, with both outputs in one pipe. Kill it when the block ends."""
         environment = await asyncio.to_thread(self.environment, proxy)
         try:
-            process = await asyncio.create_subprocess_exec(
-                *argv,
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=asyncio.subprocess.PIPE,
-                stderr=asyncio.subprocess.STDOUT,
-                env=environment,
-                umask=0o022,
-                start_new_session=True,
-            )
+            process = Process(argv, stderr=STDOUT, env=environment, umask=0o022)
         except OSError as error:
             raise KvorumError(f"{argv[0]}: {error.strerror}") from None
-        try:
+        async with process:
             yield process
-        finally:
-            if process.returncode is None:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
-                await process.wait()
 
     async def ask(self, argv: Sequence[str], proxy: str = "") -> str:
         """Returns the output of a program that changes nothing. Raises ``KvorumError`` if it fails."""
+        environment = await asyncio.to_thread(self.environment, proxy)
         try:
-            async with asyncio.timeout(DEADLINE_S), self.started(argv, proxy) as process:
-                text = (await process.communicate())[0].decode(errors="replace")
-        except TimeoutError:
-            raise KvorumError(f"{argv[0]} did not end within {DEADLINE_S:g} s") from None
-        if process.returncode:
-            raise KvorumError(apt_error(text) or f"{argv[0]} ended with status {process.returncode}")
-        return text
+            result = await programs.run(argv, DEADLINE_S, stderr=STDOUT, env=environment, umask=0o022)
+        except TimeoutError as error:
+            raise KvorumError(str(error)) from None
+        except OSError as error:
+            raise KvorumError(f"{argv[0]}: {error.strerror}") from None
+        if result.status:
+            raise KvorumError(apt_error(result.output) or f"{argv[0]} ended with status {result.status}")
+        return result.output

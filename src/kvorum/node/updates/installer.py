@@ -8,15 +8,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
-from kvorum.core import durable
+from kvorum.core import durable, programs
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.reconciler import until
 from kvorum.interface import Detached, TaskLog, Work
@@ -142,15 +140,11 @@ class Installer:
         files.gate.unlink(missing_ok=True)
         durable.write(files.log, b"")
         save(files.job, job)
-        worker = [sys.executable, "-I", "-m", "kvorum.node.updates.worker", str(files.folder)]
+        worker = programs.worker("kvorum.node.updates.worker", str(files.folder))
         unit = (*_UNIT, f"--unit={free_unit(TRANSIENT_UNITS)}", "--")
         with files.log.open("ab") as log:
-            status = subprocess.call(
-                [*(unit if self._apt.is_host else ("setsid", "--fork")), *worker],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+            command = [*(unit if self._apt.is_host else ("setsid", "--fork")), *worker]
+            status = programs.run_blocking(command, None, stdout=log, stderr=log).status
         deadline = time.monotonic() + START_S
         while not status and files.job.exists() and time.monotonic() < deadline:
             time.sleep(POLL_S / 4)

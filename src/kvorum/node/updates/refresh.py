@@ -95,7 +95,6 @@ class Refresher:
     async def _try_update(self, log: TaskLog, quiet: bool) -> str:
         lines = []
         async with self._apt.started(_UPDATE, self._proxy()) as process:
-            assert process.stdout is not None
             async for data in process.stdout:
                 lines.append(line := without_logins(data.decode(errors="replace").rstrip()))
                 if line.startswith("W: "):

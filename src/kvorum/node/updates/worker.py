@@ -11,7 +11,6 @@ import contextlib
 import fcntl
 import os
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Sequence
@@ -19,8 +18,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import listed
+from kvorum.core.programs import STDOUT, Ending
 from kvorum.node.updates import space
 from kvorum.node.updates.apt import SIMULATE, UPGRADE, Apt
 from kvorum.node.updates.files import DPKG, Files, Installation, Job, load, save
@@ -106,10 +107,10 @@ class Worker:
 
     def _plan(self) -> Plan:
         answer = self._ask(self._simulate)
-        if answer.returncode:
-            self._say(answer.stdout.rstrip())
-            raise KvorumError(installation_error(answer.stdout, answer.returncode))
-        plan = Plan.decode(answer.stdout)
+        if answer.status:
+            self._say(answer.output.rstrip())
+            raise KvorumError(installation_error(answer.output, answer.status))
+        plan = Plan.decode(answer.output)
         if plan.refusal:
             self._say(f"apt would remove: {' '.join(plan.removals)}")
         if refusal := space.refusal(self._apt.root, plan):
@@ -122,13 +123,13 @@ class Worker:
         apt may offer the installed version forever, if two repositories have different builds of it.
         """
         answer = self._ask(self._simulate) if plan.changes else None
-        left = Plan.decode(answer.stdout).changes if answer is not None and not answer.returncode else ()
+        left = Plan.decode(answer.output).changes if answer is not None and not answer.status else ()
         return [change.name for change in left if change in plan.changes and change.old != change.new]
 
     def _unfinished(self) -> bool:
         """Returns whether dpkg was interrupted, or has left a package half installed."""
         journal = (self._apt.root / "var/lib/dpkg/updates").glob("[0-9]*")
-        return any(journal) or self._ask(self._apt.dpkg("--audit")).stdout.strip() != ""
+        return any(journal) or self._ask(self._apt.dpkg("--audit")).output.strip() != ""
 
     def _wait_for_dpkg(self) -> None:
         deadline, announced = time.monotonic() + self._job.lock_wait_s, False
@@ -162,39 +163,23 @@ class Worker:
             with (self._apt.root / "run/reboot-required.pkgs").open("a") as file:
                 file.writelines(f"{name}\n" for name in packages)
 
-    def _ask(self, argv: Sequence[str]) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            argv,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            env=self._apt.environment(),
-            encoding="utf-8",
-            errors="replace",
-            check=False,
-        )
+    def _ask(self, argv: Sequence[str]) -> programs.Result:
+        return programs.run_blocking(argv, None, stderr=STDOUT, env=self._apt.environment())
 
     def _run(self, argv: Sequence[str], *, stoppable: bool = False, check: bool = True) -> None:
         """Run a program that writes straight to the log, so that it needs no reader to go on."""
         with self._files.log.open("a+b") as log:
             start = log.tell()
-            process = subprocess.Popen(
-                argv,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env=self._apt.environment(self._job.proxy),
-                start_new_session=True,
-            )
-            while stoppable and process.poll() is None:
-                if self._files.at_gate():
-                    os.killpg(process.pid, signal.SIGKILL)
-                    process.wait()
-                    raise _Stopped
-                time.sleep(POLL_S)
-            if process.wait() and check:
+            status = programs.run_blocking(
+                argv, None, stdout=log, stderr=log, env=self._apt.environment(self._job.proxy),
+                abort=self._files.at_gate if stoppable else None,
+                ending=Ending(signal=None, grace_s=None),  # no error of ours may kill dpkg
+            ).status  # fmt: skip
+            if stoppable and self._files.at_gate():
+                raise _Stopped
+            if status and check:
                 log.seek(start)
-                raise KvorumError(installation_error(log.read().decode(errors="replace"), process.returncode))
+                raise KvorumError(installation_error(log.read().decode(errors="replace"), status))
 
     def _say(self, text: str) -> None:
         with self._files.log.open("a", encoding="utf-8") as log:

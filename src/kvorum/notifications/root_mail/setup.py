@@ -9,13 +9,12 @@ import os
 import pwd
 import re
 import stat
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from kvorum.core import durable
+from kvorum.core import durable, programs
 from kvorum.core.connection_errors import excerpt
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.root_mail import aliases
@@ -64,13 +63,11 @@ def disable() -> None:
 def run(argv: Sequence[str], text: str = "") -> None:
     """Run a program with a text as its input. Raises ``KvorumError`` if it fails."""
     try:
-        done = subprocess.run(
-            argv, input=text.encode(), capture_output=True, timeout=DEADLINE_S, umask=0o022, check=False
-        )
-    except subprocess.TimeoutExpired:
-        raise KvorumError(f"{argv[0]} did not end within {DEADLINE_S:g} s") from None
-    if done.returncode:
-        reason = excerpt(done.stderr.decode(errors="replace")) or f"exit code {done.returncode}"
+        done = programs.run_blocking(argv, DEADLINE_S, text.encode(), umask=0o022)
+    except TimeoutError as error:
+        raise KvorumError(str(error)) from None
+    if done.status:
+        reason = excerpt(done.errors) or f"exit code {done.status}"
         raise KvorumError(f"{argv[0]} failed: {reason}")
 
 

@@ -11,8 +11,11 @@ import contextlib
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
+from signal import SIGTERM
 
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.limited import read_end, read_start
+from kvorum.core.programs import PIPE, Ending, Process
 from kvorum.core.sandbox import Sandbox
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import qcow2
@@ -24,6 +27,8 @@ MAX_OUTPUT_BYTES = 32 << 20
 HEADER_TIMEOUT_S = 60.0
 _MAX_ERROR_BYTES = 4000
 _MAX_BASES = 16
+_ENDING = Ending(SIGTERM, 5.0, patience_s=1.0)
+"""Like ``sandbox.ENDING``, but shorter, because a request may wait for it."""
 _BASE = re.compile(r"\.\./\d+/base-\d+-[^/]+")
 _CHECK_RESULTS = (2, 3, 63)
 """The exit statuses with which ``qemu-img check`` reports its findings (see qemu-img(1))."""
@@ -92,14 +97,10 @@ async def run(arguments: Sequence[str], timeout: float, box: Sandbox | None = No
 async def output_of(arguments: Sequence[str], box: Sandbox | None) -> AsyncIterator[asyncio.StreamReader]:
     """Start qemu-img and yield its output, which must be read to its end. Then raises ``Failed``."""
     async with running(arguments, box) as process:
-        assert process.stdout is not None and process.stderr is not None
         errors = asyncio.create_task(read_end(process.stderr, _MAX_ERROR_BYTES))
-        try:
+        async with cancelled_on_exit(errors):
             yield process.stdout
             _check(await process.wait(), await errors)
-        finally:
-            errors.cancel()
-            await asyncio.wait({errors})  # ``running`` reads the same stream
 
 
 def _check(status: int, errors: bytes) -> None:
@@ -110,31 +111,15 @@ def _check(status: int, errors: bytes) -> None:
         raise error_class(lines[-1] if lines else f"qemu-img ended with status {status}")
 
 
-@contextlib.asynccontextmanager
-async def running(
-    arguments: Sequence[str], box: Sandbox | None = None
-) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Start qemu-img and yield its process. If it is still running when the block ends, it is killed."""
+def running(arguments: Sequence[str], box: Sandbox | None = None) -> Process:
+    """Start qemu-img. If it is still running when the block ends, it is killed."""
     command = ["qemu-img", *arguments]
     try:
-        process = await asyncio.create_subprocess_exec(
-            *(box.command(command) if box else command),
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
+        return Process(
+            box.command(command) if box else command, stderr=PIPE, ending=_ENDING, shares_group=True
         )
     except FileNotFoundError:
         raise StorageError("qemu-img is not installed; install the package qemu-utils") from None
-    try:
-        yield process
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                process.terminate()  # a sandbox answers by killing qemu-img, and waits for that
-            with contextlib.suppress(TimeoutError):
-                # A process that hangs on a dead storage only ends when the storage is back.
-                async with asyncio.timeout(5.0):
-                    await process.communicate()
 
 
 def part_options(part: Part, prefix: str = "file.") -> Iterator[str]:

@@ -32,7 +32,7 @@ def end_requests(mount_point: str) -> None:
 def main(mount_point: str) -> None:
     """Wait for the daemon to die, and then abort the pending FUSE requests.
 
-    After a normal unmount, the daemon writes a line to this helper's stdin, and the helper simply exits.
+    After a normal unmount, the daemon closes this helper's stdin, and the helper simply exits.
     """
 
     def on_sigterm(_signal: int, _frame: FrameType | None) -> None:

@@ -7,15 +7,15 @@ import contextlib
 import logging
 import os
 import signal
-import subprocess
-import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pyfuse3
 import pyfuse3.asyncio
 
+from kvorum.core import programs
 from kvorum.core.errors import KvorumError
+from kvorum.core.programs import PIPE, BlockingProcess, Ending
 from kvorum.store.fuse import abort, mount_point
 from kvorum.store.fuse.filesystem import Filesystem
 from kvorum.store.group.membership import MembershipSource
@@ -91,21 +91,13 @@ async def mounted(
         raise KvorumError(f"'{path}' was unmounted while the store was running; restart pve-cluster")
 
 
-@contextlib.contextmanager
-def _abort_on_death(path: Path) -> Iterator[None]:
+def _abort_on_death(path: Path) -> BlockingProcess:
     """Run ``abort.py`` as a helper process while the context is open.
 
     If the store's daemon dies, the helper aborts all pending FUSE requests.
     """
-    argv = [sys.executable, "-I", "-S", abort.__file__, str(path)]
-    with subprocess.Popen(argv, stdin=subprocess.PIPE) as process:
-        assert process.stdin is not None
-        try:
-            yield
-        finally:
-            with contextlib.suppress(BrokenPipeError):  # the helper was killed
-                process.stdin.write(b"\n")
-                process.stdin.flush()
+    command = programs.script(abort.__file__, str(path))
+    return BlockingProcess(command, stdin=PIPE, stdout=None, ending=Ending(None, _END_DEADLINE_S))
 
 
 async def _remove_stale_mounts(path: Path) -> None:
@@ -127,4 +119,4 @@ def _count_mounts(path: Path) -> int:
 
 
 async def _detach(path: Path) -> None:
-    await asyncio.to_thread(subprocess.run, ["umount", "-l", str(path)], check=False, timeout=10)
+    await programs.run(["umount", "-l", path], _END_DEADLINE_S, stderr=None)

@@ -18,8 +18,10 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import programs
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import StartFailed
+from kvorum.core.programs import DEVNULL
 from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 from kvorum.qemu import kvm_host
 from kvorum.qemu.inquiry import ask
@@ -115,19 +117,13 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
     with tempfile.NamedTemporaryFile(prefix="kvorum-probe-") as file:
         file.write(firmware())
         file.flush()
-        try:
-            process = await asyncio.create_subprocess_exec(
-                *(binary, "-machine", "pc", "-accel", accelerator, "-m", "16", "-nodefaults"),
-                *("-no-user-config", "-display", "none", "-no-reboot", "-bios", file.name),
-                *("-device", f"isa-debug-exit,iobase={hex(_EXIT_PORT)},iosize=1"),
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=asyncio.subprocess.DEVNULL,
-                stderr=asyncio.subprocess.PIPE,
-            )
-        except OSError as error:
-            return Accelerator("tcg", f"'{binary}' can't be run: {error.strerror}", "install qemu-system-x86")
-        kvm_test = asyncio.create_task(process.communicate())
-        try:
+        command = [
+            *(binary, "-machine", "pc", "-accel", accelerator, "-m", "16", "-nodefaults"),
+            *("-no-user-config", "-display", "none", "-no-reboot", "-bios", file.name),
+            *("-device", f"isa-debug-exit,iobase={hex(_EXIT_PORT)},iosize=1"),
+        ]
+        kvm_test = asyncio.create_task(programs.run(command, None, stdout=DEVNULL))
+        async with cancelled_on_exit(kvm_test):
             await asyncio.wait({kvm_test}, timeout=deadline_s)
             if not kvm_test.done() and accelerator == "kvm":
                 await _wait_while_busy(binary, kvm_test)
@@ -135,19 +131,17 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
                 return Accelerator(
                     "tcg", "KVM could not start a guest in 64-bit mode", _TEST_REMEDY, cause="test-hangs"
                 )
-        finally:
-            if process.returncode is None:
-                process.kill()
-            async with asyncio.timeout(10.0):
-                _, errors = await kvm_test
-    if process.returncode == _PROBE_STATUS:
+    try:
+        result = kvm_test.result()
+    except OSError as error:
+        return Accelerator("tcg", f"'{binary}' can't be run: {error.strerror}", "install qemu-system-x86")
+    if result.status == _PROBE_STATUS:
         return Accelerator(accelerator)
-    lines = errors.decode(errors="replace").strip().splitlines()
-    detail = lines[-1] if lines else f"status {process.returncode}"
+    detail = result.last_line or f"status {result.status}"
     return Accelerator("tcg", f"KVM does not work: {detail}", _TEST_REMEDY, cause="test-fails")
 
 
-async def _wait_while_busy(binary: str, kvm_test: asyncio.Task[tuple[bytes, bytes]]) -> None:
+async def _wait_while_busy(binary: str, kvm_test: asyncio.Task[programs.Result]) -> None:
     """Wait longer for an overdue KVM test, in case the node is just busy.
 
     A second test, without KVM, serves as the timer: it is slow on a busy node and quick on an idle one. The

@@ -10,12 +10,12 @@ import os
 import re
 import shlex
 import stat
-import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
 
+from kvorum.core import programs
 from kvorum.guests.obstacles import Obstacle
 from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu.process import Identity, as_user
@@ -114,8 +114,8 @@ def _may_use(file: File, exists: bool, identity: Identity | None) -> bool:
     else:
         test = ["-r" if file.use is Use.READ else "-w", path]
     try:
-        return subprocess.run([*as_user(identity), "test", *test], timeout=_DEADLINE_S).returncode == 0
-    except (OSError, subprocess.TimeoutExpired):
+        return programs.run_blocking([*as_user(identity), "test", *test], _DEADLINE_S).status == 0
+    except OSError:
         return True  # only a known fact is an obstacle
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from kvorum.core.connection_errors import excerpt
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import worker
 from kvorum.core.sandbox import Sandbox
 from kvorum.storage.host import programs
 from kvorum.storage.host.own_thread import in_own_thread
@@ -44,7 +45,7 @@ def _edit(store: bytes) -> bytes:
         path = Path(private, "variables")
         path.write_bytes(store)
         path.chmod(0o666)  # for the sandbox's user; the folder keeps all others out
-        command = [sys.executable, "-I", "-m", "virt.firmware.vars", "-l", "error", "--inplace", str(path)]
+        command = worker("virt.firmware.vars", "-l", "error", "--inplace", str(path))
         for name, option in _CERTIFICATES.items():
             command += [option, _MICROSOFT, str(folder / f"{name}.pem")]
         python = (sys.base_prefix, sys.prefix)

@@ -14,8 +14,9 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from kvorum.core import durable
-from kvorum.core.sandbox import Sandbox
+from kvorum.core import durable, programs
+from kvorum.core.programs import STDOUT
+from kvorum.core.sandbox import ENDING, Sandbox
 
 PROGRAM, SIGNER = "swtpm_setup", "swtpm_localca"
 DEADLINE_S = 60.0
@@ -54,25 +55,15 @@ async def endorse(state: Path, authority: Path) -> str:
 
 async def _run(command: list[str]) -> str:
     """Returns the last line of a program that has failed, or ""."""
-    process = await asyncio.create_subprocess_exec(
-        *command, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
-    )  # fmt: skip
-    output = f"it did not end within {DEADLINE_S:g} s".encode()
     try:
-        async with asyncio.timeout(DEADLINE_S):
-            output, _ = await process.communicate()
+        result = await programs.run(command, DEADLINE_S, stderr=STDOUT, ending=ENDING)
     except TimeoutError:
-        pass
-    finally:
-        if process.returncode is None:
-            process.terminate()
-            await process.wait()
-    if process.returncode == 0:
+        return f"it did not end within {DEADLINE_S:g} s"
+    if result.status == 0:
         return ""
-    lines = output.decode(errors="replace").strip().splitlines()
+    lines = result.output.strip().splitlines()
     causes = [line for line in lines if "vTPM manufacturing" not in line]  # its first and last line
-    return causes[-1] if causes else f"status {process.returncode}"
+    return causes[-1] if causes else f"status {result.status}"
 
 
 def _copy_state(new: Path, state: Path) -> None:

@@ -12,7 +12,6 @@ import os
 import re
 import socket
 import stat
-import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
 from pathlib import Path
@@ -21,6 +20,7 @@ from typing import TypeAlias
 
 import psutil
 
+from kvorum.core import programs
 from kvorum.guests.obstacles import Obstacle
 from kvorum.vm.passthrough.sysfs import children, text
 
@@ -210,12 +210,10 @@ class HostUse:
             return {}
         command = ("pvs", "--readonly", "--nohints", "--noheadings", "--options", "pv_name,vg_name,vg_uuid")
         try:
-            output = subprocess.run(
-                command, capture_output=True, text=True, timeout=PVS_DEADLINE_S, check=False
-            )
+            output = programs.run_blocking(command, PVS_DEADLINE_S).output
         except FileNotFoundError:
             return {}
-        rows = (line.split() for line in output.stdout.splitlines())
+        rows = (line.split() for line in output.splitlines())
         return {row[0]: row[1] for row in rows if len(row) == 3 and self._is_of_storage(*row[1:])}
 
     # Network

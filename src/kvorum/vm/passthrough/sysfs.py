@@ -6,14 +6,13 @@ driver-api/vfio-mediated-device.rst. Reading never waits for a disk.
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import errno
 import os
 import socket
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
 
 VFIO = "vfio-pci"
@@ -64,8 +63,6 @@ class Sysfs:
     def __init__(self, root: Path) -> None:
         self.root = root
         self._pci = root / "sys/bus/pci"
-        self._hung: dict[tuple[tuple[str, ...], str], asyncio.subprocess.Process] = {}
-        """The processes that have missed their deadline, by command and input."""
 
     def function(self, address: str) -> Function | None:
         """Returns the function with a full address, or ``None`` if the node has none."""
@@ -209,30 +206,14 @@ class Sysfs:
         await self._run(("tee", str(path)), f"{value}\n", f"the kernel did not accept '{value}' in {path}")
 
     async def _run(self, command: tuple[str, ...], input: str, failure: str) -> None:
-        too_slow = GuestError(f"{failure} within {DEADLINE_S:g} s; see 'dmesg', or reboot the node")
-        # A process that waits in a driver can't be killed. Each retry would add one, and wait as long again.
-        self._hung = {key: process for key, process in self._hung.items() if process.returncode is None}
-        if (command, input) in self._hung:
-            raise too_slow
-        pipe = asyncio.subprocess.PIPE
         try:
-            process = await asyncio.create_subprocess_exec(
-                *command, stdin=pipe, stdout=asyncio.subprocess.DEVNULL, stderr=pipe
-            )
+            result = await programs.run(command, DEADLINE_S, input.encode())
+        except TimeoutError:
+            raise GuestError(f"{failure} within {DEADLINE_S:g} s; see 'dmesg', or reboot the node") from None
         except OSError as error:
             raise GuestError(f"{failure}: '{command[0]}' can't be run: {error.strerror}") from error
-        try:
-            async with asyncio.timeout(DEADLINE_S):
-                _, output = await process.communicate(input.encode())
-        except TimeoutError:
-            self._hung[command, input] = process
-            raise too_slow from None
-        finally:
-            if process.returncode is None:
-                with contextlib.suppress(ProcessLookupError):
-                    process.kill()
-        if process.returncode:
-            reason = output.decode(errors="replace").strip().rpartition(": ")[2]
+        if result.status:
+            reason = result.errors.rpartition(": ")[2]
             raise GuestError(f"{failure} ({reason}); see 'dmesg'")
 
 

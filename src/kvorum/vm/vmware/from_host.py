@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import sys
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from subprocess import PIPE
 
 import msgspec
 
 from kvorum.blocks import storage_daemon
+from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.programs import PIPE, Process
 from kvorum.storage import has_file
 from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.images.direct_io import supports_direct_io
@@ -26,8 +26,6 @@ from kvorum.vm.vmware.worker import EXPORT, Job, Report
 
 CopyPart = Callable[[range, Callable[[int], None]], Awaitable[None]]
 """Copies a part of the work, and reports the positions that it reaches. Raises ``StorageError``."""
-# glibc then reuses the memory of a block, instead of having the kernel zero new pages for each one.
-_MALLOC = {"MALLOC_MMAP_THRESHOLD_": str(8 << 20), "MALLOC_TRIM_THRESHOLD_": str(32 << 20)}
 
 
 @contextlib.asynccontextmanager
@@ -52,17 +50,10 @@ async def copying(
 
 @contextlib.asynccontextmanager
 async def _worker(job: Job, target: OpenVolume) -> AsyncIterator[CopyPart]:
-    process = await asyncio.create_subprocess_exec(
-        "setpriv", "--pdeathsig", "KILL", sys.executable, "-P", "-m", "kvorum.vm.vmware.worker",
-        stdin=PIPE, stdout=PIPE, env={**os.environ, **_MALLOC},
-    )  # fmt: skip
-    requests, reports = process.stdin, process.stdout
-    assert requests is not None and reports is not None
-
     async def copy(part: range, progress: Callable[[int], None]) -> None:
-        requests.write(msgspec.json.encode((part.start, part.stop)) + b"\n")
+        process.stdin.write(msgspec.json.encode((part.start, part.stop)) + b"\n")
         reached = part.start
-        while line := await reports.readline():
+        while line := await process.stdout.readline():
             report = msgspec.json.decode(line, type=Report)
             if report.state == "done":
                 return
@@ -74,11 +65,7 @@ async def _worker(job: Job, target: OpenVolume) -> AsyncIterator[CopyPart]:
                 progress(reached := report.position)
         raise GuestError(f"the process that reads from {job.address} has ended; import the VM again")
 
-    try:
-        requests.write(msgspec.json.encode(job) + b"\n")
+    command = ["setpriv", "--pdeathsig", "KILL", *programs.worker("kvorum.vm.vmware.worker")]
+    async with Process(command, stdin=PIPE, env=os.environ | programs.reusing_memory(8, 32)) as process:
+        process.stdin.write(msgspec.json.encode(job) + b"\n")
         yield copy
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
-        requests.close()
-        await asyncio.shield(process.communicate())

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
 import threading
 from collections.abc import Sequence
 
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core import programs
 from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.host import guest_devices
 from kvorum.storage.host.programs import ProgramMissing
@@ -22,7 +20,6 @@ METADATA_AREA = 16 << 20
 """The bytes for a new group's metadata. LVM fills half of them, which is what it can read by default."""
 NEW_GROUP = ("vgcreate", "--metadatasize", f"{METADATA_AREA}b")
 _FILTER = "devices/global_filter"
-_POLL_S = 0.5
 _LOST = "this node has lost the cluster's lock of the volume group; try again with quorum"
 
 
@@ -106,27 +103,11 @@ def execute(arguments: Sequence[str], abort: threading.Event | None) -> tuple[in
 
 
 def _lvm(arguments: Sequence[str], abort: threading.Event | None) -> tuple[int, str, str]:
+    env = programs.in_english(LVM_SUPPRESS_FD_WARNINGS="1")
     try:
-        process = subprocess.Popen(
-            ["lvm", *arguments],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            start_new_session=True,
-            text=True,
-            errors="replace",
-            env={**os.environ, "LC_ALL": "C", "LVM_SUPPRESS_FD_WARNINGS": "1"},
+        done = programs.run_blocking(
+            ["lvm", *arguments], None, abort=abort.is_set if abort else None, env=env
         )
     except FileNotFoundError:
-        raise ProgramMissing(
-            "the program 'lvm' is not installed; run 'apt install lvm2' on this node"
-        ).because(ErrorCode.PACKAGE_MISSING, package="lvm2") from None
-    with process:
-        while True:
-            try:
-                output, errors = process.communicate(timeout=_POLL_S)
-            except subprocess.TimeoutExpired:
-                if abort is not None and abort.is_set():
-                    process.kill()
-            else:
-                return process.returncode, output, errors
+        raise programs.not_installed("lvm", ProgramMissing) from None
+    return done.status, done.output, done.errors

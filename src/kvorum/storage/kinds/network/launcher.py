@@ -3,19 +3,13 @@
 from __future__ import annotations
 
 import atexit
-import contextlib
-import os
 import socket
-import subprocess
-import sys
 import threading
 
-_PROGRAM = """
-import socket, sys
-from kvorum.storage.kinds.network import worker
-worker.serve(socket.socket(fileno=int(sys.argv[1])))
-"""
-EXIT_TIMEOUT_S = 5.0
+from kvorum.core import programs
+from kvorum.core.programs import DEVNULL, BlockingProcess, Ending
+
+_ENDING = Ending(signal=None, grace_s=5.0)
 
 
 class Launcher:
@@ -27,7 +21,7 @@ class Launcher:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: BlockingProcess | None = None
         self._control: socket.socket | None = None
 
     def connect(self) -> socket.socket:
@@ -55,13 +49,9 @@ class Launcher:
     def _start(self) -> None:
         self._control, child_end = socket.socketpair()
         with child_end:
-            self._process = subprocess.Popen(
-                [sys.executable, "-c", _PROGRAM, str(child_end.fileno())],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                pass_fds=[child_end.fileno()],
-                start_new_session=True,
-                env={**os.environ, "LC_ALL": "C"},
+            command, env = programs.worker(__package__, str(child_end.fileno())), programs.in_english()
+            self._process = BlockingProcess(
+                command, stdout=DEVNULL, pass_fds=[child_end.fileno()], env=env, ending=_ENDING
             )
 
     def _stop(self) -> None:
@@ -69,10 +59,7 @@ class Launcher:
             self._control.close()
             self._control = None
         if self._process is not None:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                self._process.wait(EXIT_TIMEOUT_S)
-            self._process.kill()
-            self._process.wait()
+            self._process.end()
             self._process = None
 
 

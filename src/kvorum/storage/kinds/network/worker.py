@@ -21,12 +21,13 @@ import signal
 import socket
 import struct
 import threading
-import traceback
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
+from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage import kind
@@ -242,20 +243,13 @@ def serve(control: socket.socket) -> None:
         if not descriptors:
             return
         with socket.socket(fileno=descriptors[0]) as connection:
-            if os.fork() == 0:
-                control.close()
-                _worker_main(connection)
+            programs.fork(partial(_worker_main, control, connection))
 
 
-def _worker_main(connection: socket.socket) -> NoReturn:
-    """Run one call, then exit."""
-    try:
-        os.setsid()
-        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-        daemon = _DaemonConnection(connection)
-        if (call := daemon.receive()) is not None:
-            daemon.send(asyncio.run(_run(call, daemon)))
-    except BaseException:
-        traceback.print_exc()
-    finally:
-        os._exit(0)
+def _worker_main(control: socket.socket, connection: socket.socket) -> None:
+    """Run one call."""
+    control.close()
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    daemon = _DaemonConnection(connection)
+    if (call := daemon.receive()) is not None:
+        daemon.send(asyncio.run(_run(call, daemon)))

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import json
-import subprocess
 from pathlib import Path
 
 import psutil
 
+from kvorum.core.programs import run_blocking
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.images.protocol import protocol_options
@@ -51,7 +51,7 @@ def end(file: Path) -> None:
         try:
             file.unlink()
         except OSError:
-            subprocess.run(["fusermount3", "-uqz", "--", file], check=False, timeout=_END_S)
+            run_blocking(["fusermount3", "-uqz", "--", file], _END_S)
             file.unlink()
     _pid_file(file).unlink(missing_ok=True)
 

@@ -10,10 +10,10 @@ import asyncio
 import atexit
 import contextlib
 import socket
-import subprocess
 import threading
 import time
 
+from kvorum.core.programs import DEVNULL, BlockingProcess
 from kvorum.storage.kinds.rbd import worker
 
 _COMMAND = ("/usr/bin/python3", "-I", worker.__file__)
@@ -31,9 +31,7 @@ class Process:
         self._socket, other_end = socket.socketpair()
         with other_end:
             end = other_end.fileno()
-            self._process = subprocess.Popen(
-                _COMMAND, stdin=end, stdout=end, stderr=subprocess.DEVNULL, start_new_session=True
-            )
+            self._process = BlockingProcess(_COMMAND, stdin=end, stdout=end, stderr=DEVNULL)
         self._started_at = self._used_at = time.monotonic()
 
     @property
@@ -61,9 +59,8 @@ class Process:
         return answer
 
     def end(self) -> None:
-        self._process.kill()
+        self._process.end()
         self._socket.close()
-        self._process.wait()
 
     def _received(self, chunk: bytes) -> bytes:
         if not chunk:

@@ -8,8 +8,6 @@ StorageError
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import datetime
 import os
 import re
@@ -23,13 +21,14 @@ from urllib.parse import quote
 import msgspec
 
 from kvorum.core.connection_errors import login_secrets, without_secrets
+from kvorum.core.programs import STDOUT, Ending, Process
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
 
 DEADLINE_S = 120.0
-EXIT_TIMEOUT_S = 10.0
-"""How long restic gets to remove its lock and exit after SIGINT. After that, it is killed."""
+ENDING = Ending(signal.SIGINT, 10.0)
+"""restic removes its lock after SIGINT."""
 LOCK_WAIT_S = 3600.0
 """How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
 LOCK_RETRY_S = 10.0
@@ -122,30 +121,19 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
 
         Cancelling the call stops restic.
         """
-        process = await asyncio.create_subprocess_exec(
-            "restic", *arguments, env={**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"},
-            stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT, start_new_session=True,
-        )  # fmt: skip
-        assert process.stdout is not None
-        last_lines = deque[str](maxlen=20)
+        env, last_lines = {**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"}, deque[str](maxlen=20)
         try:
-            async for line in process.stdout:
-                if text := self._without_secrets(line.decode(errors="replace").strip()):
-                    last_lines.append(text)
-                    log(text)
-                if is_failed_upload(text):
-                    raise self.error(text)
-            if await process.wait():
-                raise self.error("\n".join(last_lines))
+            async with Process(["restic", *arguments], env=env, stderr=STDOUT, ending=ENDING) as process:
+                async for line in process.stdout:
+                    if text := self._without_secrets(line.decode(errors="replace").strip()):
+                        last_lines.append(text)
+                        log(text)
+                    if is_failed_upload(text):
+                        raise self.error(text)
+                if await process.wait():
+                    raise self.error("\n".join(last_lines))
         except ValueError:  # from the stream, which limits a line
             raise self.error("restic has written a line of more than 64 KiB") from None
-        finally:
-            for signal_number in (signal.SIGINT, signal.SIGKILL):
-                with contextlib.suppress(ProcessLookupError, TimeoutError):
-                    process.send_signal(signal_number)
-                    async with asyncio.timeout(EXIT_TIMEOUT_S):
-                        await process.wait()
 
     def remove_stale_locks(self) -> None:
         """Remove the locks of dead restic processes. This call blocks. Raises ``StorageError``.

@@ -9,11 +9,10 @@ Both the ZFS kernel module and zfs-fuse are supported. zfs-fuse needs two workar
 
 from __future__ import annotations
 
-import os
-import subprocess
 import time
 from collections.abc import Iterator, Sequence
 
+from kvorum.core import programs
 from kvorum.core.error_codes import ErrorCode
 from kvorum.storage.errors import NoSpace, StorageError
 
@@ -86,13 +85,11 @@ def pools() -> list[dict[str, object]]:
     columns = ("name", "size", "alloc", "free", "frag", "dedup", "health")
     argv = ["zpool", "list", "-Hp", "-o", ",".join(columns)]
     try:
-        process = subprocess.run(
-            argv, capture_output=True, text=True, timeout=POOL_LIST_TIMEOUT_S, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        result = programs.run_blocking(argv, POOL_LIST_TIMEOUT_S)
+    except OSError:
         return []
     rows = []
-    for line in process.stdout.splitlines():
+    for line in result.output.splitlines():
         row: dict[str, object] = dict(zip(columns, line.split("\t"), strict=False))
         for name in ("size", "alloc", "free", "frag"):
             digits = str(row.get(name, "")).rstrip("%")
@@ -110,24 +107,17 @@ def _rows(output: str) -> Iterator[tuple[str, str, str]]:
 
 def _run(arguments: Sequence[str]) -> str:
     try:
-        process = subprocess.run(
-            ["zfs", *arguments],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            timeout=DEADLINE_S,
-            env={**os.environ, "LC_ALL": "C"},
-        )
+        result = programs.run_blocking(["zfs", *arguments], DEADLINE_S, env=programs.in_english())
     except FileNotFoundError:
         raise StorageError(
             "ZFS is not installed on this node; install the package zfsutils-linux from Debian's contrib "
             "(see 'Get ZFS' in the manual)"
         ).because(ErrorCode.PACKAGE_MISSING, package="zfsutils-linux") from None
-    except subprocess.TimeoutExpired:
+    except TimeoutError:
         raise StorageError(f"zfs {arguments[0]} did not answer within {DEADLINE_S:g} s") from None
-    stderr = process.stderr.decode(errors="replace").strip()
-    if process.returncode and not (arguments[0] == "rollback" and stderr.startswith(_ROLLED_BACK)):
-        raise _parse_error(arguments, stderr, process.returncode)
-    return process.stdout.decode(errors="replace")
+    if result.status and not (arguments[0] == "rollback" and result.errors.startswith(_ROLLED_BACK)):
+        raise _parse_error(arguments, result.errors, result.status)
+    return result.output
 
 
 def _parse_error(arguments: Sequence[str], stderr: str, status: int) -> StorageError:

@@ -10,10 +10,10 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import subprocess
 import time
 from pathlib import Path
 
+from kvorum.core import programs
 from kvorum.storage.errors import StorageError
 
 DEVICES = Path("/dev/zvol")
@@ -46,10 +46,8 @@ def await_new_device(path: Path) -> None:
 
     Its link can appear, vanish and appear again. So this first lets udev handle its pending events.
     """
-    with contextlib.suppress(OSError, subprocess.TimeoutExpired):  # udev may be busy with other devices
-        subprocess.run(
-            _SETTLE, stdin=subprocess.DEVNULL, capture_output=True, timeout=DEADLINE_S, check=False
-        )
+    with contextlib.suppress(OSError):  # udev may be busy with other devices
+        programs.run_blocking(_SETTLE, DEADLINE_S)
     await_device(path)
 
 
