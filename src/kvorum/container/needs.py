@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from kvorum.core.findings import Finding
 from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.fit import Code, Finding, Findings, Needs, Run, Way
+from kvorum.guests.fit import Code, Findings, Needs, Run, Way
 from kvorum.guests.obstacles import DeviceNeeds
 
 

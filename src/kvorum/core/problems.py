@@ -38,6 +38,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from kvorum.core.findings import Finding
+
 if TYPE_CHECKING:
     from kvorum.core.reconciler import Source
 
@@ -120,6 +122,15 @@ class Problem:
             raise ValueError(f"the code {self.code!r} is not made of lower-case words and hyphens")
         if not self.message or not self.remedy:
             raise ValueError(f"the problem {self.code!r} needs a message and a remedy")
+
+    @classmethod
+    def because(
+        cls, code: str, severity: Severity, object: Object, effect: str, found: Finding, **values: str | int
+    ) -> Problem:
+        """Returns the entry for a finding with a remedy. ``effect`` is a clause: "VM 100 can't start"."""
+        message, remedy = f"{effect}: {found.message}.", found.remedy
+        values |= {"reason": found.message, "remedy": remedy}
+        return cls(code, severity, object, message, f"{remedy[0].upper()}{remedy[1:]}.", values)
 
 
 FindProblems = Callable[[], Awaitable[Iterable[Problem]]]

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum.core.error_codes import Cause, ErrorCode
+from kvorum.core.findings import Finding
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
@@ -73,37 +74,6 @@ ON_EVERY_NODE = frozenset({Code.DEVICE, Code.FOREIGN, Code.PATH})
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
-    """One obstacle, loss, warning or unknown fact. ``str`` joins the message and the remedy."""
-
-    code: Code
-    message: str
-    """One clause that says what is the matter, in the style of an error message."""
-    remedy: str
-    key: str = ""
-    """The setting that the finding is about, such as ``scsi0``."""
-    value: str = ""
-    """The volume, storage, bridge or snapshot that the finding is about."""
-
-    def __str__(self) -> str:
-        return f"{self.message}; {self.remedy}"
-
-    def migration_cause(self, vmid: int) -> Cause | None:
-        """Returns the code of the error with which this obstacle refuses a migration, if there is one."""
-        if self.code is Code.CD:
-            return ErrorCode.LOCAL_CD.cause(vmid=vmid, drive=self.key, volume=self.value)
-        if self.code is Code.DEVICE:
-            return ErrorCode.LOCAL_DEVICE.cause(vmid=vmid, key=self.key)
-        return None
-
-    @property
-    def sentence(self) -> str:
-        """The message and the remedy as a sentence that can stand among others."""
-        text = str(self)
-        return f"{text}." if self.key and text.startswith(self.key) else f"{text[0].upper()}{text[1:]}."
-
-
-@dataclass(frozen=True, slots=True)
 class Verdict:
     """The answer of ``judge``. The guest is known to fit only if ``obstacles`` and ``unknown`` are empty."""
 
@@ -119,6 +89,13 @@ class Verdict:
     """The guest gets to the node, but runs slowly there, or can't start there later."""
     unknown: tuple[Finding, ...] = ()
     """What the guest needs, but the node's facts don't tell. These are never a reason to refuse."""
+
+    def migration_cause(self) -> Cause | None:
+        """Returns the code of the error with which the first obstacle refuses a migration, if it has one."""
+        found, vmid = self.obstacles[0], self.config.vmid
+        if found.code is Code.CD:
+            return ErrorCode.LOCAL_CD.cause(vmid=vmid, drive=found.key, volume=found.value)
+        return ErrorCode.LOCAL_DEVICE.cause(vmid=vmid, key=found.key) if found.code is Code.DEVICE else None
 
     @property
     def obstacle(self) -> str:

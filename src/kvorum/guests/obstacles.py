@@ -7,24 +7,15 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core.errors import Failure
+from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestError
-
-
-class Obstacle(msgspec.Struct, frozen=True):
-    """Why a guest can't get a device. Both parts are clauses, in the style of an error message."""
-
-    message: str
-    remedy: str
-
-    def __str__(self) -> str:
-        return f"{self.message}; {self.remedy}"
 
 
 class Unavailable(GuestError):
     """A guest can't get a device on this node. Another node may have it."""
 
     def __init__(self, message: str, remedy: str) -> None:
-        self.obstacle = Obstacle(message, remedy)
+        self.obstacle = Finding("device", message, remedy)
         super().__init__(str(self.obstacle))
 
     def of(self, vmid: int, key: str) -> GuestError:
@@ -57,7 +48,7 @@ class DeviceNeeds:
 class Mapped(msgspec.Struct, frozen=True):
     """The state of one mapping on one node. Nodes publish it, so fields may only be added."""
 
-    obstacles: tuple[Obstacle, ...] = ()
+    obstacles: tuple[Finding, ...] = ()
     """Why each entry that does not work can't be used."""
     works: bool = True
     """Whether at least one entry works, even if a guest has its device at the moment."""

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from kvorum.core.findings import Finding
 from kvorum.core.ids import VolumeId
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import VolumeReference, foreign_message, volume_references
-from kvorum.guests.fit import Code, Finding, Findings, Needs, Node, Run, Verdict, Way, target_storage
+from kvorum.guests.fit import Code, Findings, Needs, Node, Run, Verdict, Way, target_storage
 from kvorum.guests.snapshot_tree import awake
 from kvorum.placement.guest import Guest
 from kvorum.storage.names import base_of

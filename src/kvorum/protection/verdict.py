@@ -21,7 +21,7 @@ import msgspec
 from kvorum.backup.jobs.overdue import BackupState, overdue_at
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
-from kvorum.ha.outlook.node_loss import Consequence
+from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection.backup_lists import Entry, Place, Silence, Stock
 from kvorum.protection.layout import Layout
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
@@ -88,8 +88,8 @@ class Code(StrEnum):
     HA_UNKNOWN = "ha-unknown"
 
 
-class Finding(msgspec.Struct, frozen=True):
-    """One statement about a guest's protection."""
+class Statement(msgspec.Struct, frozen=True):
+    """One statement about a guest's protection. It has no text: clients write their own."""
 
     code: Code
     level: Level
@@ -121,7 +121,7 @@ class Ha(NamedTuple):
     """What HA would do if the guest's node failed now."""
 
     is_managed: bool
-    fate: Consequence | None = None
+    fate: Fate | None = None
     """``None`` if the voters are not known."""
     is_off: bool = False
     """Whether the guest is off, and meant to be."""
@@ -161,11 +161,11 @@ class Verdict:
     """The protection of one guest. In each part, the first finding says the most important thing."""
 
     facts: Facts
-    backup: tuple[Finding, ...]
-    replica: tuple[Finding, ...]
+    backup: tuple[Statement, ...]
+    replica: tuple[Statement, ...]
     """Empty on a single node and for a template, like ``ha``."""
-    ha: tuple[Finding, ...]
-    test: Finding | None
+    ha: tuple[Statement, ...]
+    test: Statement | None
     """The last restore test of a backup that still exists. ``None`` if no backup is known."""
     newest_backup: int | None
     """The start of the newest backup, in Unix seconds. The record counts where Kvorum can't look."""
@@ -186,7 +186,7 @@ class Verdict:
         return max(self.backup_level, worst((*self.replica, *self.ha)), key=_RANKS.__getitem__)
 
 
-def worst(findings: Iterable[Finding]) -> Level:
+def worst(findings: Iterable[Statement]) -> Level:
     """Returns the worst level of some findings. A note counts as fine."""
     levels = (each.level for each in findings if each.level is not Level.NOTE)
     return max(levels, key=_RANKS.__getitem__, default=Level.FINE)
@@ -214,24 +214,24 @@ _Backups = Sequence[tuple[Place, Entry]]
 """A guest's newest backup in each place, the newest first."""
 
 
-def _backup_state(facts: Facts, backups: _Backups, doubt: Finding | None, now: float) -> Finding:
+def _backup_state(facts: Facts, backups: _Backups, doubt: Statement | None, now: float) -> Statement:
     record, newest = facts.record, backups[0][1].time if backups else 0
 
-    def about_newest(code: Code, level: Level) -> Finding:
+    def about_newest(code: Code, level: Level) -> Statement:
         place = backups[0][0] if backups else Place("")
-        return Finding(code, level, newest or None, place.storage or None, place.node or None)
+        return Statement(code, level, newest or None, place.storage or None, place.node or None)
 
     def is_overdue(time: float) -> bool:
         return time < now and any(now > overdue_at(job.event, time) for job in facts.jobs)
 
     if record.last_failure:
-        return Finding(Code.BACKUP_FAILED, Level.BROKEN, int(record.last_failure))
+        return Statement(Code.BACKUP_FAILED, Level.BROKEN, int(record.last_failure))
     # A job needs time for its first run. Until the record says when it began, it has just been added.
     since = record.covered_since or now
     this_hour = now // 3600 * 3600  # keeps the results in the cache
     has_job = any(job.runs_here and overdue_at(job.event, this_hour) < math.inf for job in facts.jobs)
     if has_job and record.last_success and not newest and not doubt:
-        return Finding(Code.BACKUP_MISSING, Level.BROKEN)
+        return Statement(Code.BACKUP_MISSING, Level.BROKEN)
     if is_overdue(max(since, record.last_success if doubt else min(newest, record.last_success or newest))):
         return about_newest(Code.BACKUP_OVERDUE, Level.BROKEN)
     if doubt:
@@ -243,11 +243,11 @@ def _backup_state(facts: Facts, backups: _Backups, doubt: Finding | None, now: f
     return about_newest(Code.BACKUP_OK, Level.FINE)
 
 
-def _doubt(facts: Facts, stock: Stock, newest: int) -> Finding | None:
+def _doubt(facts: Facts, stock: Stock, newest: int) -> Statement | None:
     """Returns a finding if a place that should have the guest's backups can't be looked at."""
 
-    def unknown(place: Place, cause: str) -> Finding:
-        return Finding(Code.BACKUP_UNKNOWN, Level.UNKNOWN, None, place.storage, place.node or None, cause)
+    def unknown(place: Place, cause: str) -> Statement:
+        return Statement(Code.BACKUP_UNKNOWN, Level.UNKNOWN, None, place.storage, place.node or None, cause)
 
     record, jobs = facts.record, [job for job in facts.jobs if job.runs_here]
     if not newest and not record.last_success:
@@ -264,13 +264,13 @@ def _doubt(facts: Facts, stock: Stock, newest: int) -> Finding | None:
         is_outdated = stock.listed_at.get(place, record.ended) < record.ended
         return unknown(place, Silence.UNLISTED) if is_outdated else None
     if record.ended or any(job.has_folder for job in jobs):
-        return Finding(Code.BACKUP_UNKNOWN, Level.UNKNOWN, cause="folder")
+        return Statement(Code.BACKUP_UNKNOWN, Level.UNKNOWN, cause="folder")
     # Kvorum 0.3 does not record where a backup went.
     places = sorted(stock.silent, key=lambda place: (place.node != facts.node, place))
     return unknown(places[0], stock.silent[places[0]]) if places else None
 
 
-def _backup_gaps(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Iterator[Finding]:
+def _backup_gaps(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Iterator[Statement]:
     if backups:
         disks = {stock.place(storage, facts.node) for storage in facts.layout.storages}
         # An old backup elsewhere is no reason to keep quiet about the recent ones.
@@ -282,66 +282,66 @@ def _backup_gaps(facts: Facts, stock: Stock, backups: _Backups, now: float) -> I
             or any(now <= overdue_at(job.event, entry.time) for job in facts.jobs)
         ]
         if all(place in disks for place in places):
-            yield Finding(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage)
+            yield Statement(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage)
         elif any(disk.node for disk in disks) and all(p in disks or p.node == facts.node for p in places):
-            yield Finding(Code.BACKUP_ON_NODE, Level.NOTE, node=facts.node)
+            yield Statement(Code.BACKUP_ON_NODE, Level.NOTE, node=facts.node)
     if facts.layout.not_backed_up:
-        yield Finding(Code.BACKUP_LEAVES_OUT, Level.GAP, names=facts.layout.not_backed_up)
+        yield Statement(Code.BACKUP_LEAVES_OUT, Level.GAP, names=facts.layout.not_backed_up)
 
 
-def _test(entries: Sequence[Entry]) -> Finding | None:
+def _test(entries: Sequence[Entry]) -> Statement | None:
     if (last := max(entries, key=lambda entry: entry.tested, default=None)) is None:
         return None
     if not last.tested:
-        return Finding(Code.TEST_NONE, Level.NOTE)
+        return Statement(Code.TEST_NONE, Level.NOTE)
     if last.passed:
-        return Finding(Code.TEST_PASSED, Level.FINE, last.tested)
+        return Statement(Code.TEST_PASSED, Level.FINE, last.tested)
     is_newest = last.tested_backup == entries[0].time
-    return Finding(Code.TEST_FAILED, Level.BROKEN if is_newest else Level.GAP, last.tested)
+    return Statement(Code.TEST_FAILED, Level.BROKEN if is_newest else Level.GAP, last.tested)
 
 
 # Replicas
 
 
-def _replicas(facts: Facts, stock: Stock) -> Iterator[Finding]:
+def _replicas(facts: Facts, stock: Stock) -> Iterator[Statement]:
     replicas = [each for each in facts.replicas if each.neglect is not Neglect.NO_JOB]
     leftovers = [each for each in facts.replicas if each.neglect is Neglect.NO_JOB and each.usable]
     if not replicas and not leftovers:
         is_local = not stock.shared.issuperset(facts.layout.storages)
-        yield Finding(Code.REPLICA_NONE if is_local else Code.REPLICA_NEEDLESS, Level.NOTE)
+        yield Statement(Code.REPLICA_NONE if is_local else Code.REPLICA_NEEDLESS, Level.NOTE)
         return
     yield from sorted(map(_replica, replicas or leftovers), key=lambda each: -_RANKS[each.level])
     if names := (*facts.replicas[0].excluded, *facts.layout.paths):
-        yield Finding(Code.REPLICA_LEAVES_OUT, Level.GAP, names=names)
+        yield Statement(Code.REPLICA_LEAVES_OUT, Level.GAP, names=names)
 
 
-def _replica(replica: Freshness) -> Finding:
+def _replica(replica: Freshness) -> Statement:
     node, sync, neglect = replica.node, replica.sync, replica.neglect
     time = _as_of(replica) if replica.usable else None
     if neglect in (Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED):
-        return Finding(Code.REPLICA_ABANDONED, Level.GAP, time, node=node, cause=neglect)
+        return Statement(Code.REPLICA_ABANDONED, Level.GAP, time, node=node, cause=neglect)
     if replica.unusable is Unusable.TARGET_OFF:
-        return Finding(Code.REPLICA_OFFLINE, Level.BROKEN, node=node)
+        return Statement(Code.REPLICA_OFFLINE, Level.BROKEN, node=node)
     if sync is not None and sync.state is SyncState.CATCHING_UP:
-        return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=sync.percent)
+        return Statement(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=sync.percent)
     if sync is not None and sync.state is SyncState.ALONE:
-        return Finding(Code.REPLICA_ALONE, Level.BROKEN, sync.since or None, node=node, reason=sync.reason)
+        return Statement(Code.REPLICA_ALONE, Level.BROKEN, sync.since or None, node=node, reason=sync.reason)
     if replica.catching_up is not None:
-        return Finding(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=replica.catching_up)
+        return Statement(Code.REPLICA_CATCHING_UP, Level.GAP, node=node, percent=replica.catching_up)
     if neglect is Neglect.FAILING:
-        return Finding(Code.REPLICA_FAILING, Level.BROKEN, time, node=node)
+        return Statement(Code.REPLICA_FAILING, Level.BROKEN, time, node=node)
     if replica.unusable in (Unusable.NO_POINT, Unusable.OTHER_TARGET):
-        return Finding(Code.REPLICA_MISSING, Level.GAP, node=node)
+        return Statement(Code.REPLICA_MISSING, Level.GAP, node=node)
     if not replica.usable:
-        return Finding(Code.REPLICA_UNUSABLE, Level.BROKEN, node=node, cause=replica.unusable)
+        return Statement(Code.REPLICA_UNUSABLE, Level.BROKEN, node=node, cause=replica.unusable)
     if replica.session:
-        return Finding(Code.REPLICA_IN_SYNC, Level.FINE, node=node)
+        return Statement(Code.REPLICA_IN_SYNC, Level.FINE, node=node)
     if neglect in NO_RUNS:
-        return Finding(Code.REPLICA_OVERDUE, Level.BROKEN, time, node=node)
+        return Statement(Code.REPLICA_OVERDUE, Level.BROKEN, time, node=node)
     if replica.is_marked:
-        return Finding(Code.REPLICA_COMPLETE, Level.FINE, time, node=node)
+        return Statement(Code.REPLICA_COMPLETE, Level.FINE, time, node=node)
     # A synchronous job promises that nothing is lost.
-    return Finding(Code.REPLICA_OK, Level.FINE if sync is None else Level.GAP, time, node=node)
+    return Statement(Code.REPLICA_OK, Level.FINE if sync is None else Level.GAP, time, node=node)
 
 
 def _as_of(replica: Freshness) -> int:
@@ -351,28 +351,28 @@ def _as_of(replica: Freshness) -> int:
 # HA
 
 
-def _ha(facts: Facts) -> Iterator[Finding]:
+def _ha(facts: Facts) -> Iterator[Statement]:
     yield _fate(facts)
     if facts.layout.bound:
-        yield Finding(Code.HA_BOUND, Level.GAP, names=facts.layout.bound)
+        yield Statement(Code.HA_BOUND, Level.GAP, names=facts.layout.bound)
 
 
-def _fate(facts: Facts) -> Finding:
+def _fate(facts: Facts) -> Statement:
     ha = facts.ha
     if not facts.is_online:
-        return Finding(Code.HA_NODE_OFFLINE, Level.BROKEN, node=facts.node)
+        return Statement(Code.HA_NODE_OFFLINE, Level.BROKEN, node=facts.node)
     if ha is not None and not ha.is_managed:
         is_ignored = ha.fate is not None and ha.fate.cause == "ignored"
-        return Finding(Code.HA_NONE, Level.GAP, cause="ignored" if is_ignored else None)
+        return Statement(Code.HA_NONE, Level.GAP, cause="ignored" if is_ignored else None)
     if ha is None or ha.fate is None or not ha.is_current:
-        return Finding(Code.HA_UNKNOWN, Level.UNKNOWN)
+        return Statement(Code.HA_UNKNOWN, Level.UNKNOWN)
     target, cause = ha.fate.target, ha.fate.cause
     if ha.is_off and (cause or not target):
-        return Finding(Code.HA_STAYS, Level.BROKEN if cause == "error" else Level.GAP, cause=cause or None)
+        return Statement(Code.HA_STAYS, Level.BROKEN if cause == "error" else Level.GAP, cause=cause or None)
     if cause or not target:
-        return Finding(Code.HA_STAYS_OFF, Level.BROKEN, cause=cause or None)
+        return Statement(Code.HA_STAYS_OFF, Level.BROKEN, cause=cause or None)
     usable = (each for each in facts.replicas if each.node == target and each.usable)
     replica = max(usable, key=lambda each: each.at, default=None)
     time = None if replica is None or replica.loses_nothing else _as_of(replica)
     level = Level.GAP if time and replica is not None and replica.neglect else Level.FINE
-    return Finding(Code.HA_MOVES if ha.is_off else Code.HA_STARTS, level, time, node=target)
+    return Statement(Code.HA_MOVES if ha.is_off else Code.HA_STARTS, level, time, node=target)

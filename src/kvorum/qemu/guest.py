@@ -16,9 +16,9 @@ from typing import Any
 import msgspec
 
 from kvorum.blocks.block_set import BlockSet
+from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.guests.config import Disk, Nic
-from kvorum.guests.obstacles import Obstacle
 from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu import block_nodes, dirty_bitmaps, io_errors
 from kvorum.qemu.disk_host import Command
@@ -91,7 +91,7 @@ class RunningGuest:
         self._stopping = asyncio.Lock()
         self.balloon_mib = 0
         """The size that this daemon last asked the guest to have; 0 if it has not asked."""
-        self.lacks: dict[str, Obstacle] = {}
+        self.lacks: dict[str, Finding] = {}
         """Why the guest runs without a USB device, by the setting's key."""
         self.memory = MemoryStatistics()
         self.responsive = asyncio.Event()

@@ -10,10 +10,10 @@ import asyncio
 import contextlib
 import os
 import stat
-from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.core import programs
+from kvorum.core.findings import Finding
 from kvorum.core.programs import DEVNULL
 
 DEVICE = Path("/dev/kvm")
@@ -26,40 +26,30 @@ _GROUP_ACCESS = stat.S_IRGRP | stat.S_IWGRP
 _OTHER_ACCESS = stat.S_IROTH | stat.S_IWOTH
 
 
-@dataclass(frozen=True, slots=True)
-class Obstacle:
-    """The reason why guests can't use KVM, and what the administrator can do. Both are clauses."""
-
-    reason: str
-    remedy: str
-    cause: str = ""
-    """A code for the reason, by which the web page chooses its own sentences."""
-
-
-def processor_obstacle() -> Obstacle | None:
+def processor_obstacle() -> Finding | None:
     """Returns an obstacle unless KVM can use the processor's virtualization. This call blocks.
 
     The module kvm_pvm offers /dev/kvm without it. That KVM runs the test guest, but no ordinary kernel.
     """
     flags = _processor_flags()
     if not flags & _MODULE_OF_FLAG.keys():
-        return Obstacle(
+        return Finding(
+            "not-nested" if "hypervisor" in flags else "firmware",
             "the processor offers no hardware virtualization (neither vmx nor svm)",
             "enable nested virtualization on the host, because this node is itself a VM"
             if "hypervisor" in flags
             else "enable VT-x or AMD-V (SVM) in the server's firmware",
-            "not-nested" if "hypervisor" in flags else "firmware",
         )
     if (_MODULES / "kvm_pvm").exists():
-        return Obstacle(
+        return Finding(
+            "pvm",
             "/dev/kvm belongs to the module kvm_pvm, which runs only modified kernels",
             f"run 'modprobe -r kvm_pvm', then 'modprobe {_vendor_module()}'",
-            "pvm",
         )
     return None
 
 
-async def prepare(*, load_module: bool = True) -> Obstacle | None:
+async def prepare(*, load_module: bool = True) -> Finding | None:
     """Make /dev/kvm ready for guests. Returns the obstacle if that is not possible.
 
     At boot, the daemon may be quicker than udev. So this function loads the module unless it is blacklisted,
@@ -75,10 +65,10 @@ async def prepare(*, load_module: bool = True) -> Obstacle | None:
     if not _guests_have_access() and await asyncio.to_thread(_UDEV.exists):
         await _run("udevadm", "wait", "--timeout=10", str(DEVICE))
     if not _guests_have_access():
-        return Obstacle(
+        return Finding(
+            "permissions",
             "guests may not open /dev/kvm",
             "run 'chgrp kvm /dev/kvm' and 'chmod g+rw /dev/kvm' as root",
-            "permissions",
         )
     return None
 
@@ -114,24 +104,24 @@ def _guests_have_access() -> bool:
     return bool(os.geteuid() or device_groups()) or DEVICE.stat().st_mode & _OTHER_ACCESS == _OTHER_ACCESS
 
 
-def _missing_device(module: str, error: str) -> Obstacle:
+def _missing_device(module: str, error: str) -> Finding:
     if (_MODULES / module / "initstate").exists():
-        return Obstacle(
+        return Finding(
+            "no-device",
             f"this node has no /dev/kvm, although the module {module} is loaded",
             "let the host pass the device, if this node is a container",
-            "no-device",
         )
     if error:
-        return Obstacle(
+        return Finding(
+            "module-fails",
             f"the module {module} can't be loaded ({error})",
             "see 'dmesg | grep -i kvm', and check that virtualization is enabled in the server's firmware",
-            "module-fails",
         )
-    return Obstacle(
+    return Finding(
+        "no-module",
         f"the module {module} is not loaded",
         f"run 'modprobe {module}', and check that neither /etc/modprobe.d nor the kernel's command line "
         "blacklists it",
-        "no-module",
     )
 
 

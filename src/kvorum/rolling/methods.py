@@ -13,6 +13,7 @@ from pydantic import Field
 
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
+from kvorum.core.findings import Finding
 from kvorum.guests.registry import owners
 from kvorum.interface import (
     Boolean,
@@ -33,7 +34,7 @@ from kvorum.interface import (
 from kvorum.node.updates.package_file import MAX_BYTES, VERSION, PackageFile
 from kvorum.rolling import control, stored
 from kvorum.rolling.local import LocalNode
-from kvorum.rolling.plan import NodePlan, Plan, Remark, make_plan
+from kvorum.rolling.plan import NodePlan, Plan, make_plan
 from kvorum.rolling.record import TIMEOUT_S, Immovable, Options, Phase, Reboot, Record, State
 from kvorum.rolling.spreading import NODE_PATH, PART_PATH, Spreader, file_chunks
 from kvorum.rolling.survey import REPORT_PATH, Survey
@@ -391,7 +392,7 @@ async def _plan(ctx: Context, options: Options) -> Plan:
     return make_plan(cluster, options, last=ctx.store.node)
 
 
-def _remark_row(remark: Remark) -> RemarkRow:
+def _remark_row(remark: Finding) -> RemarkRow:
     return RemarkRow(code=remark.code, message=remark.message, values=dict(remark.values))
 
 

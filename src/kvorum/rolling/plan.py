@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 
 from kvorum.cluster.quorum.shape import Rules, Shape, has_quorum
 from kvorum.core.features import version_key
+from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType, named
 from kvorum.placement.affinity import Constraints
 from kvorum.placement.board import Board, Scheduler
@@ -29,15 +30,6 @@ _LISTS = {
     "old": "has not refreshed its package lists for more than two days",
     "failed": "could not refresh its package lists",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Remark:
-    """A sentence about the plan. Clients translate it by its ``code``, so codes may only be added."""
-
-    code: str
-    message: str
-    values: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +59,7 @@ class NodePlan:
     packages: Packages = field(default_factory=Packages)
     quorate: bool = True
     """Whether the other nodes keep quorum while this one is away."""
-    skipped: Remark | None = None
+    skipped: Finding | None = None
     guests: tuple[Placement, ...] = ()
 
     @property
@@ -88,8 +80,8 @@ class Plan:
 
     nodes: tuple[NodePlan, ...]
     options: Options
-    obstacles: tuple[Remark, ...] = ()
-    warnings: tuple[Remark, ...] = ()
+    obstacles: tuple[Finding, ...] = ()
+    warnings: tuple[Finding, ...] = ()
     boots: Mapping[str, str] = field(default_factory=dict)
     """The boot id of each node that has answered."""
 
@@ -165,7 +157,7 @@ def holds_without(shape: Shape, node: str) -> bool:
     return has_quorum(strict, shape.present_nodes - {node}, device=shape.device_present)
 
 
-def quorum_remark(shape: Shape, node: str) -> Remark:
+def quorum_remark(shape: Shape, node: str) -> Finding:
     """Returns why a node can't be spared."""
     missing = [voter.name for voter in shape.nodes if not voter.present]
     if shape.device is not None and not shape.device.present:
@@ -173,12 +165,12 @@ def quorum_remark(shape: Shape, node: str) -> Remark:
     if missing:
         names = ", ".join(missing)
         message = f"Without {node} the cluster has no quorum; bring back {names} first."
-        return Remark("voters-missing", message, {"node": node, "missing": names})
+        return Finding("voters-missing", message, values={"node": node, "missing": names})
     message = (
         f"Without {node} the cluster has no quorum; add a vote, such as a QDevice, or update each node by "
         "itself."
     )
-    return Remark("no-quorum", message, {"node": node})
+    return Finding("no-quorum", message, values={"node": node})
 
 
 def blockers(guests: Collection[Placement], options: Options, may_stop: Collection[int]) -> list[Placement]:
@@ -209,9 +201,9 @@ def doubt_about_lists(node: str, packages: Packages) -> str:
     return f"{node} {_LISTS.get(packages.lists, 'has outdated package lists')}, so updates may be missing."
 
 
-def skipped_for(node: str, guest: Placement) -> Remark:
+def skipped_for(node: str, guest: Placement) -> Finding:
     """Returns why a node is skipped for a guest's sake."""
-    return Remark("skipped-guest", cannot_leave(node, guest), {"node": node, "vmid": str(guest.vmid)})
+    return Finding("skipped-guest", cannot_leave(node, guest), values={"node": node, "vmid": str(guest.vmid)})
 
 
 def place(
@@ -317,73 +309,79 @@ def _choose(room: _Room, guest: GuestReport, updated: Collection[str], planned: 
 def _idle(cluster: Cluster, name: str) -> NodePlan:
     report = cluster.reports.get(name)
     if report is not None:
-        skipped = Remark("up-to-date", f"{name} has no updates.", {"node": name})
+        skipped = Finding("up-to-date", f"{name} has no updates.", values={"node": name})
         if report.packages is not None and report.packages.lists:
-            skipped = Remark("none-listed", f"It is unknown whether {name} has updates.", {"node": name})
+            skipped = Finding(
+                "none-listed", f"It is unknown whether {name} has updates.", values={"node": name}
+            )
         return NodePlan(name, report.packages or Packages(), skipped=skipped)
-    return NodePlan(name, skipped=Remark("offline", f"{name} does not answer.", {"node": name}))
+    return NodePlan(name, skipped=Finding("offline", f"{name} does not answer.", values={"node": name}))
 
 
-def _obstacles(cluster: Cluster, plan: Plan) -> Iterator[Remark]:
+def _obstacles(cluster: Cluster, plan: Plan) -> Iterator[Finding]:
     if len(cluster.nodes) == 1:
         message = "A single node has no other node for its guests; update it by itself."
-        yield Remark("single-node", message)
+        yield Finding("single-node", message)
         return
     for name, error in sorted(cluster.errors.items()):
-        yield Remark("no-report", f"Can't ask {name}: {error.rstrip('.')}.", {"node": name, "error": error})
+        yield Finding(
+            "no-report", f"Can't ask {name}: {error.rstrip('.')}.", values={"node": name, "error": error}
+        )
     due = [node for node in plan.nodes if not node.skipped]
     if needed := next((node for node in due if not node.quorate), None):
         yield quorum_remark(cluster.voters, needed.node)
     if len(plan.files) > 1:
         nodes = ", ".join(names[0] for names in plan.files.values())
         message = f"The package files on {nodes} differ; give the right file again."
-        yield Remark("files-differ", message, {"nodes": nodes})
+        yield Finding("files-differ", message, values={"nodes": nodes})
     if due and cluster.ha.trouble:
-        yield Remark("ha", cluster.ha.trouble, {"reason": cluster.ha.trouble})
+        yield Finding("ha", cluster.ha.trouble, values={"reason": cluster.ha.trouble})
     for node in due:
         if reason := node.packages.refusal.rstrip("."):
             message = f"{node.node} can't install its updates: {reason}."
-            yield Remark("packages", message, {"node": node.node, "reason": reason})
+            yield Finding("packages", message, values={"node": node.node, "reason": reason})
         for guest in blockers(node.guests, plan.options, plan.may_stop(node)):
             values = {"node": node.node, "vmid": str(guest.vmid), "reason": guest.reason}
-            yield Remark(
-                "overload" if guest.overloads else "immovable", cannot_leave(node.node, guest), values
+            yield Finding(
+                "overload" if guest.overloads else "immovable", cannot_leave(node.node, guest), values=values
             )
 
 
-def _warnings(cluster: Cluster, plan: Plan) -> Iterator[Remark]:
+def _warnings(cluster: Cluster, plan: Plan) -> Iterator[Finding]:
     due = [node for node in plan.nodes if not node.skipped]
     for node in plan.nodes:
         name = node.node
         if doubt := doubt_about_lists(name, node.packages):
-            yield Remark(f"lists-{node.packages.lists}", doubt, {"node": name})
+            yield Finding(f"lists-{node.packages.lists}", doubt, values={"node": name})
         if version := _missed_version(cluster, plan, node):
             message = (
                 f"{name} lacks the package file, and won't get Kvorum {version} from it; give the file again."
             )
-            yield Remark("file-missing", message, {"node": name, "version": version})
+            yield Finding("file-missing", message, values={"node": name, "version": version})
         if node.packages.unfinished and not node.skipped:
             message = f"{name} has an unfinished installation, which the update tries to complete."
-            yield Remark("unfinished", message, {"node": name})
+            yield Finding("unfinished", message, values={"node": name})
         if reason := node.packages.boot_obstacle:
             message = f"The update will not reboot {name} as it is now: {reason}."
-            yield Remark("kernel-incomplete", message, {"node": name, "reason": reason})
+            yield Finding("kernel-incomplete", message, values={"node": name, "reason": reason})
         if vmids := node.restarted:
             guests = named(vmids, vmids)
             message = f"The update restarts {guests} twice: to leave {name}, and to return."
-            yield Remark("containers-restart", message, {"node": name, "guests": guests})
+            yield Finding("containers-restart", message, values={"node": name, "guests": guests})
         if not node.skipped and name in cluster.ha.maintenance:
-            yield Remark("in-maintenance", f"{name} is in maintenance, and stays so.", {"node": name})
+            yield Finding("in-maintenance", f"{name} is in maintenance, and stays so.", values={"node": name})
         if plan.options.reboot is Reboot.NEVER and (
             node.packages.reboot_needed or node.packages.reboot_likely
         ):
-            yield Remark("reboot-left", f"{name} will still need a reboot afterwards.", {"node": name})
+            yield Finding(
+                "reboot-left", f"{name} will still need a reboot afterwards.", values={"node": name}
+            )
     for trouble in sorted({cluster.reports[node.node].storage_trouble for node in due} - {""}):
-        yield Remark("storage", f"The update will wait, because {trouble}.", {"reason": trouble})
+        yield Finding("storage", f"The update will wait, because {trouble}.", values={"reason": trouble})
     versions = {cluster.versions.get(name, "") for name in cluster.reports} - {""}
     if len(versions) > 1 and due:
         message = "The nodes have different versions of Kvorum, and a migration to an older one may fail."
-        yield Remark("versions", message)
+        yield Finding("versions", message)
 
 
 def _missed_version(cluster: Cluster, plan: Plan, node: NodePlan) -> str:

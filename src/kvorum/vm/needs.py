@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from kvorum.core.findings import Finding
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.fit import Code, Finding, Findings, Needs, Offer, Run
-from kvorum.guests.obstacles import Obstacle
+from kvorum.guests.fit import Code, Findings, Needs, Offer, Run
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models, layout
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY, custom
@@ -54,8 +54,7 @@ class VmNeeds(Needs):
         if (resolved := cpu_models.resolve(wanted, offer.cpu_models or {})) is not None:
             return resolved
         if offer.cpu_models is not None:
-            message, remedy = cpu_models.missing(wanted.type)
-            failures.append(Finding(Code.PROCESSOR, f"cpu: {message}", remedy, "cpu", wanted.type))
+            failures.append(cpu_models.missing(wanted.type).about(Code.PROCESSOR, "cpu", wanted.type))
         elif offer.accelerator:
             message = f"cpu: the Kvorum on node '{found.node.name}' is too old for the CPU type {wanted.type}"
             failures.append(Finding(Code.VERSION, message, "upgrade it", "cpu", wanted.type))
@@ -77,13 +76,14 @@ class VmNeeds(Needs):
             obstacle = state.obstacles[0]
         elif state.free is not None and state.free + state.users.count(self._config.vmid) < wanted:
             others = ", ".join(f"VM {vmid}" for vmid in sorted({*state.users} - {self._config.vmid}))
-            obstacle = Obstacle(
+            obstacle = Finding(
+                "mapping",
                 f"{noun} '{name}' has too few free devices on node '{node}'",
                 f"stop {others} there" if others else "add another one",
             )
         else:
             return
-        failures.append(Finding(Code.MAPPING, f"{key}: {obstacle.message}", obstacle.remedy, key, name))
+        failures.append(obstacle.about(Code.MAPPING, key, name))
 
     def _check_cpu_type(self, found: Findings, wanted: Cpu, type: str, failures: list[Finding]) -> None:
         """``type`` is the name that the guest's configuration has for ``wanted``."""

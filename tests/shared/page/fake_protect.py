@@ -11,10 +11,11 @@ import fake_verdicts
 from aiohttp import web
 from fake_world import GIB, WORLD, World, data
 
+from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import parse
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Code, Finding, Findings, Node, Verdict, Way, local_disks
+from kvorum.guests.fit import Code, Findings, Node, Verdict, Way, local_disks
 from kvorum.interface import plain
 from kvorum.placement.guest import needs_of
 from kvorum.protection.setup.model import PARTS, RETENTION, Backup, Choices, Plan, Step

@@ -12,9 +12,10 @@ from fake_world import WORLD, Json, World, data
 from kvorum.backup.jobs.coverage import covered
 from kvorum.backup.jobs.overdue import BackupState
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.findings import Finding
 from kvorum.core.sections import Section
 from kvorum.guests.configs import parse_config
-from kvorum.ha.outlook.node_loss import Consequence
+from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection.backup_lists import Entry, Place, Stock, owner_of
 from kvorum.protection.layout import layout_of
 from kvorum.protection.methods.verdicts import VerdictRow, row_of
@@ -46,7 +47,7 @@ def _facts(world: World, vmid: int, past: Json, has_job: bool) -> Facts:
     lines += [("template", 1)] * bool(guest.get("template"))
     is_managed = world.sid(vmid) in world.ha.resources
     cause = world.ha.causes.get(vmid, "") if is_managed else "unmanaged"
-    fate = Consequence(vmid, "" if cause else "pve3", cause)
+    fate = Fate(vmid, "" if cause else "pve3", Finding(cause) if cause else None)
     return Facts(
         vmid,
         guest["node"],

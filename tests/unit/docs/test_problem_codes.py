@@ -14,7 +14,7 @@ def codes_in_the_source() -> set[str]:
         if "kvorum.core.problems import" not in (source := path.read_text()):
             continue
         for call in ast.walk(ast.parse(source)):
-            if isinstance(call, ast.Call) and ast.unparse(call.func) == "Problem":
+            if isinstance(call, ast.Call) and ast.unparse(call.func) in ("Problem", "Problem.because"):
                 given = [*call.args[:1], *(word.value for word in call.keywords if word.arg == "code")]
                 codes |= {code.value for code in given if isinstance(code, ast.Constant)}
     return codes

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from skips import needs_qemu
 
+from kvorum.core.findings import Finding
 from kvorum.guests.processor import Processor
 from kvorum.qemu import kvm_host
 from kvorum.vm.machine import accelerator
@@ -46,7 +47,7 @@ class Host:
     """A host whose checks and test guest give prepared results."""
 
     def __init__(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.obstacle: kvm_host.Obstacle | None = None
+        self.obstacle: Finding | None = None
         self.result = KVM
         self.deadlines: list[float] = []
         self.cache = tmp_path / "run" / "a.json"
@@ -57,7 +58,7 @@ class Host:
     async def _with_processor(self, binary: str) -> Accelerator:
         return KVM
 
-    async def _prepare(self, *, load_module: bool) -> kvm_host.Obstacle | None:
+    async def _prepare(self, *, load_module: bool) -> Finding | None:
         return self.obstacle
 
     async def _probe(self, binary: str, name: str, deadline_s: float) -> Accelerator:
@@ -101,7 +102,7 @@ async def test_a_failure_that_an_older_version_cached_is_ignored(host: Host) -> 
 
 
 async def test_an_obstacle_counts_only_while_it_lasts_and_starts_no_test_guest(host: Host) -> None:
-    daemon, missing = host.daemon(), kvm_host.Obstacle("no module", "load it")
+    daemon, missing = host.daemon(), Finding("", "no module", "load it")
     host.obstacle = missing
     assert (await daemon.find(), host.deadlines) == (Accelerator("tcg", "no module", "load it"), [])
     host.obstacle = None

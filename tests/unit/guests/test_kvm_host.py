@@ -40,7 +40,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
 
 async def obstacle_text() -> str:
     obstacle = await kvm_host.prepare()
-    return f"{obstacle.reason}; {obstacle.remedy}" if obstacle else ""
+    return str(obstacle) if obstacle else ""
 
 
 @pytest.mark.parametrize(

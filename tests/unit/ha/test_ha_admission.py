@@ -10,10 +10,11 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.core.findings import Finding
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Node, Request, Resource, Result, State, Status
-from kvorum.ha.outlook.admission import Cause, Shortage, admission, outlook
+from kvorum.ha.outlook.admission import Cause, admission, outlook
 from kvorum.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
 from kvorum.placement.board import Scheduler
 from kvorum.placement.model import Usage
@@ -60,7 +61,7 @@ def test_a_cluster_with_capacity_for_all_guests_is_fine() -> None:
 def test_guests_that_no_node_can_take_are_named_with_the_reason() -> None:
     status, facts = cluster({"vm:1": ("n1", 10), "vm:2": ("n2", 8), "vm:3": ("n3", 12)})
     shortages = {loss.node: dict(loss.shortages) for loss in admission(status, facts)}
-    shortage = Shortage(Cause.MEMORY, "No other node has enough memory left. n2 has the most: 8 GiB.")
+    shortage = Finding(Cause.MEMORY, "No other node has enough memory left. n2 has the most: 8 GiB.")
     assert shortages["n1"] == {"vm:1": shortage}
     assert shortages.keys() == {"n1", "n2", "n3"}
 

@@ -10,11 +10,12 @@ from dataclasses import replace
 import pytest
 
 from kvorum.cluster.quorum import Device, Rules, Shape, Voter
+from kvorum.core.findings import Finding
 from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status
-from kvorum.ha.outlook.admission import Cause, Outlook, Shortage
+from kvorum.ha.outlook.admission import Cause, Outlook
 from kvorum.ha.outlook.node_loss import (
-    Consequence,
+    Fate,
     OnShutdown,
     Reset,
     Situation,
@@ -23,7 +24,7 @@ from kvorum.ha.outlook.node_loss import (
     survivors,
 )
 
-OUTLOOK = Outlook("n1", {"vm:100": "n2", "vm:101": "n3"}, {"vm:101": Shortage(Cause.MEMORY, "No memory.")})
+OUTLOOK = Outlook("n1", {"vm:100": "n2", "vm:101": "n3"}, {"vm:101": Finding(Cause.MEMORY, "No memory.")})
 NOW = Situation(
     {sid: Resource(sid, node="n1") for sid in ("vm:100", "vm:101")},
     dict.fromkeys(("vm:100", "vm:101"), Status(State.STARTED, "n1", seen=True)),
@@ -31,17 +32,17 @@ NOW = Situation(
 )
 
 
-def fates(now: Situation, *, quorate: bool = True) -> dict[int, Consequence]:
+def fates(now: Situation, *, quorate: bool = True) -> dict[int, Fate]:
     loss = node_loss("n1", OUTLOOK, [100, 200], now, Survivors(quorate, True, ()))
     return {fate.vmid: fate for fate in loss.guests}
 
 
 def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
     by_vmid = fates(NOW)
-    assert by_vmid[100] == Consequence(100, "n2")
-    assert by_vmid[101] == Consequence(101, "n3", "memory", "No memory.")
+    assert by_vmid[100] == Fate(100, "n2")
+    assert by_vmid[101] == Fate(101, "n3", Finding("memory", "No memory."))
     assert (by_vmid[200].target, by_vmid[200].cause) == ("", "unmanaged")
-    assert "until n1 is back" in by_vmid[200].message
+    assert "until n1 is back" in by_vmid[200].why.message
 
 
 @pytest.mark.parametrize(
@@ -58,7 +59,7 @@ def test_each_guest_starts_elsewhere_or_stays_off_with_its_reason() -> None:
 def test_obstacles_to_an_ha_start_are_named(now: Situation, quorate: bool, cause: str) -> None:
     fate = fates(now, quorate=quorate)[100]
     assert (fate.target, fate.cause) == ("", cause)
-    assert fate.message
+    assert fate.why.message
 
 
 def test_a_guest_that_is_to_be_off_is_not_missed() -> None:
@@ -85,7 +86,7 @@ def test_stopped_guests_are_listed_apart() -> None:
     requests = {"vm:100": Request.STOPPED, "vm:102": Request.DISABLED}
     now = replace(NOW, resources={sid: Resource(sid, each, node="n1") for sid, each in requests.items()})
     loss = node_loss("n1", OUTLOOK, [100, 102, 200, 201], now, Survivors(True, True, ()))
-    assert [fate[:3] for fate in loss.stopped] == [
+    assert [(fate.vmid, fate.target, fate.cause) for fate in loss.stopped] == [
         (100, "n2", ""),
         (102, "", "disabled"),
         (201, "", "unmanaged"),
@@ -124,6 +125,6 @@ def test_a_node_that_loses_its_lease_with_the_failed_one_is_named_with_all_its_g
 
 @pytest.mark.parametrize(("cause", "immovable"), [(Cause.RULES, "Why."), (Cause.TOO_OLD, "")])
 def test_a_guest_whose_replica_is_too_old_can_still_migrate(cause: Cause, immovable: str) -> None:
-    outlook = Outlook("n1", {}, {"vm:100": Shortage(cause, "Why.")})
+    outlook = Outlook("n1", {}, {"vm:100": Finding(cause, "Why.")})
     fate = node_loss("n1", outlook, [], NOW, Survivors(True, True, ())).guests[0]
-    assert fate == Consequence(100, "", cause, "Why.", immovable)
+    assert fate == Fate(100, "", Finding(cause, "Why."), immovable)

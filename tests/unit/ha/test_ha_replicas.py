@@ -167,12 +167,12 @@ def test_balancing_moves_guests_that_stay_together_only_to_a_node_with_all_their
 
 
 def test_the_outlook_names_a_missing_replica() -> None:
-    def cause_for(copies: Mapping[str, float]) -> Cause | None:
+    def cause_for(copies: Mapping[str, float]) -> str | None:
         nodes = {name: Node(name) for name in NODES}
         status = ManagerStatus({"vm:1": Status(State.STARTED, "n1", seen=True)})
         facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies=copies)})
         shortage = outlook(status, facts, "n1").shortages.get("vm:1")
-        return shortage.cause if shortage is not None else None
+        return shortage.code if shortage is not None else None
 
     assert cause_for({}) is Cause.REPLICA
     assert cause_for({"n3": 1.0}) is None

@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
+from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, parse
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Code, Finding, Verdict, local_disks
+from kvorum.guests.fit import Code, Verdict, local_disks
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import Node, Resource
 from kvorum.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
@@ -150,7 +151,7 @@ def test_an_offline_target_neither_enables_a_disabled_job_nor_serves_ha() -> Non
     ("level", "state", "count"), [("broken", "broken", 1), ("gap", "done", 1), ("fine", "done", 0)]
 )
 def test_a_part_without_steps_repeats_what_the_verdict_objects_to(level: str, state: str, count: int) -> None:
-    findings = {"ha": [verdict.Finding(verdict.Code.HA_STAYS_OFF, verdict.Level(level))]}
+    findings = {"ha": [verdict.Statement(verdict.Code.HA_STAYS_OFF, verdict.Level(level))]}
     ha = planned(guest(has_replica=True, ha_state="started", findings=findings)).ha
     assert (ha.state, len(ha.findings)) == (state, count)
 

@@ -13,8 +13,9 @@ import pytest
 from kvorum.backup.jobs.overdue import BackupState
 from kvorum.cli.output.protection import SENTENCES
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.findings import Finding
 from kvorum.guests.configs import parse_config
-from kvorum.ha.outlook.node_loss import Consequence
+from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import BackupList, Entry, Nodes, Stock, owner_of
 from kvorum.protection.layout import Layout, layout_of
@@ -37,7 +38,7 @@ RECORD = BackupState(NOW - 30 * DAY, LAST, 0, LAST + 60, "nas", "n1")
 REPLICA = Freshness("100-0", 100, "n2", NOW - 60)
 WEB = Facts(
     100, "n1", Layout(storages=frozenset({"local"})), "1-a", [NIGHTLY], RECORD, [REPLICA],
-    Ha(True, Consequence(100, "n2")),
+    Ha(True, Fate(100, "n2")),
 )  # fmt: skip
 BACKUP = Entry(100, owner_of("1-a"), LAST)
 
@@ -187,12 +188,12 @@ def test_a_replica_is_fine_only_if_it_is_usable_and_kept_fresh(fields: dict[str,
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
-        ({"ha": Ha(False, Consequence(100, "", "unmanaged"))}, "ha-none gap"),
-        ({"ha": Ha(True, Consequence(100, "", "replica"))}, "ha-stays-off broken"),
-        ({"ha": Ha(True, Consequence(100, "n2", "memory"))}, "ha-stays-off broken"),
-        ({"ha": Ha(True, Consequence(100, "n2"), is_off=True)}, "ha-moves fine"),
-        ({"ha": Ha(True, Consequence(100, "", "replica"), is_off=True)}, "ha-stays gap"),
-        ({"ha": Ha(True, Consequence(100, "n2"), is_current=False)}, "ha-unknown unknown"),
+        ({"ha": Ha(False, Fate(100, "", Finding("unmanaged")))}, "ha-none gap"),
+        ({"ha": Ha(True, Fate(100, "", Finding("replica")))}, "ha-stays-off broken"),
+        ({"ha": Ha(True, Fate(100, "n2", Finding("memory")))}, "ha-stays-off broken"),
+        ({"ha": Ha(True, Fate(100, "n2"), is_off=True)}, "ha-moves fine"),
+        ({"ha": Ha(True, Fate(100, "", Finding("replica")), is_off=True)}, "ha-stays gap"),
+        ({"ha": Ha(True, Fate(100, "n2"), is_current=False)}, "ha-unknown unknown"),
         ({"ha": None}, "ha-unknown unknown"),
         ({"is_online": False}, "ha-node-offline broken"),
         ({"replicas": [replace(REPLICA, neglect=Neglect.DISABLED)]}, "ha-starts gap"),

@@ -28,7 +28,7 @@ def test_a_linux_vm_keeps_its_hardware() -> None:
         "scsihw": "pvscsi", "boot": "order=scsi0",
     }  # fmt: skip
     assert new.cards == {"net0": vmx.Card("vmxnet3", MAC, "VM Network", True, "ethernet0")}
-    assert new.findings == (plan.Finding("card-renamed", "ethernet0"),)
+    assert new.findings == (plan.finding("card-renamed", "ethernet0"),)
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_the_boot_disk_is_on_sata_even_if_there_are_too_many_disks() -> None:
     }
     new = planned({**WINDOWS, **disks, "bios.hddOrder": "scsi0:10"})
     assert new.disks["sata0"][0] == "scsi0:10" and str(new.settings["boot"]).startswith("order=sata0;")
-    assert plan.Finding("disk-needs-driver", "scsi0:5") in new.findings and "scsi0" in new.disks
+    assert plan.finding("disk-needs-driver", "scsi0:5") in new.findings and "scsi0" in new.disks
 
 
 def test_the_firmware_may_boot_from_any_disk() -> None:
@@ -86,7 +86,7 @@ def test_everything_that_is_lost_is_said() -> None:
         "sata0:0.present": "TRUE", "sata0:0.deviceType": "cdrom-image", "sata0:0.fileName": "/x/a.iso",
         "scsi0:0.sharing": "multi-writer", "checkpoint.vmState": "a.vmss", **drive("nvme0:0", "b.vmdk"),
     })  # fmt: skip
-    assert [finding.type for finding in new.findings] == [
+    assert [finding.code for finding in new.findings] == [
         "suspended", "tpm-state-lost", "shared-disk", "host-device", "card-renamed", "efi-state-lost",
         "cdrom-image-ignored", "nvme-unsupported", "serial-port-socket-only",
     ]  # fmt: skip
@@ -123,8 +123,11 @@ def test_everything_that_is_lost_is_said() -> None:
 )
 def test_the_plan_names_what_will_differ(entries: dict[str, str], findings: list[tuple[str, str]]) -> None:
     new = planned({"guestOS": "freebsd13-64", **entries})
-    assert [(each.type, each.value) for each in new.findings] == findings
-    assert all(each.blocks == (each.type == "arm") and each.value in each.text for each in new.findings)
+    assert [(each.code, each.value) for each in new.findings] == findings
+    assert all(
+        (each in new.obstacles) == (each.code == "arm") and each.value in each.message
+        for each in new.findings
+    )
 
 
 def test_the_page_has_each_finding_in_german() -> None:

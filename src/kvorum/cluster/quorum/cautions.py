@@ -15,7 +15,10 @@ from kvorum.cluster.quorum.shape import Shape
 
 
 class Caution(NamedTuple):
-    """One warning about the cluster's setup. The web interface looks up the translation by ``kind``."""
+    """One warning about the cluster's setup. The web interface looks up the translation by ``kind``.
+
+    It is no ``Finding``, because ``pvecm status`` must not import dataclasses.
+    """
 
     kind: str
     message: str

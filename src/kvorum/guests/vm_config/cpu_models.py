@@ -15,6 +15,7 @@ from functools import partial
 
 from kvorum.core import property_string
 from kvorum.core.entry_checks import FLAG, EntryType, Key, Known, check_sections
+from kvorum.core.findings import Finding
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.guests.vm_config.machine import Cpu
 
@@ -51,9 +52,10 @@ def resolve(cpu: Cpu, models: Mapping[str, str]) -> Cpu | None:
     return Cpu(model.type, tuple(flags.values()), {**model.options, **cpu.options})
 
 
-def missing(type: str) -> tuple[str, str]:
-    """Returns the message and the remedy for a custom type that ``resolve`` has not found."""
-    return (
+def missing(type: str) -> Finding:
+    """Returns the finding for a custom type that ``resolve`` has not found."""
+    return Finding(
+        "processor",
         f"/etc/pve/{FILE} has no valid entry '{_TYPE}: {type.removeprefix(PREFIX)}' for the CPU type {type}",
         "add or correct the entry ('pvenode problems' lists its errors), or choose another CPU type",
     )

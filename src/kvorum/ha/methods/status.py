@@ -19,7 +19,7 @@ from kvorum.ha.manager import status_file
 from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_in
 from kvorum.ha.outlook.admission import Cause
-from kvorum.ha.outlook.node_loss import Consequence, OnShutdown
+from kvorum.ha.outlook.node_loss import Fate, OnShutdown
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gaps, Kind
 from kvorum.ha.settings import config
@@ -170,7 +170,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
     gives_notice = frozenset() if old_manager_message(ctx.store) else situation.lrms
 
-    def fates(guests: tuple[Consequence, ...]) -> list[GuestFate]:
+    def fates(guests: tuple[Fate, ...]) -> list[GuestFate]:
         return [_fate(guest, prospects, remarks.get(situation.sid(guest.vmid), [])) for guest in guests]
 
     return [
@@ -189,12 +189,12 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     ]
 
 
-def _fate(guest: Consequence, prospects: Prospects, remarks: list[str]) -> GuestFate:
+def _fate(guest: Fate, prospects: Prospects, remarks: list[str]) -> GuestFate:
     fate = GuestFate(vmid=guest.vmid)
     if guest.target:
         fate["target"] = guest.target
-    if guest.cause:
-        fate["cause"], fate["reason"] = guest.cause, guest.message
+    if guest.why:
+        fate["cause"], fate["reason"] = guest.cause, guest.why.message
     if guest.immovable:
         fate["immovable"] = guest.immovable
     if guest.target and (replica := prospects.replica_on(guest.vmid, guest.target)):

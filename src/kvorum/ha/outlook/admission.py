@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import NamedTuple
 
+from kvorum.core.findings import Finding
 from kvorum.ha.manager.decisions import survey
 from kvorum.ha.manager.round import UNFINISHED, Facts
 from kvorum.ha.manager.transitions import NO_FIT, NO_REPLICA
@@ -43,13 +43,6 @@ class Cause(StrEnum):
     MEMORY = "memory"
 
 
-class Shortage(NamedTuple):
-    """The reason why no other node can take a resource."""
-
-    cause: Cause
-    message: str
-
-
 @dataclass(frozen=True, slots=True)
 class Outlook:
     """What happens if one node fails."""
@@ -57,9 +50,9 @@ class Outlook:
     node: str
     moves: Mapping[str, str]
     """Maps the failed node's resources to their new nodes. A resource without a new node is left out."""
-    shortages: Mapping[str, Shortage]
+    shortages: Mapping[str, Finding]
     """The failed node's resources that fit on no remaining node. Maps each resource id to the reason."""
-    left_behind: Mapping[str, Shortage] = field(default_factory=dict)
+    left_behind: Mapping[str, Finding] = field(default_factory=dict)
     """The same for the resources that HA keeps off."""
     immovable: Mapping[str, str] = field(default_factory=dict)
     """The node's started resources that can't migrate away, each with the reason."""
@@ -78,7 +71,7 @@ class Outlook:
             return f"The only other node that could run it, {self.last_resorts[sid]}, is in maintenance."
         shortage = None if self.target(sid) else self.shortages.get(sid)
         # A migration brings the replica up to date, so its age is no obstacle.
-        has_no_target = shortage is not None and shortage.cause is not Cause.TOO_OLD
+        has_no_target = shortage is not None and shortage.code is not Cause.TOO_OLD
         return self.immovable.get(sid) or (shortage.message if shortage and has_no_target else "")
 
 
@@ -123,7 +116,7 @@ def _outlook(
     board: Board, statuses: Mapping[str, Status], facts: Facts, node: str, sids: Iterable[str]
 ) -> Outlook:
     whole, board = board, board.without(node)
-    shortages, left_behind = dict[str, Shortage](), dict[str, Shortage]()
+    shortages, left_behind = dict[str, Finding](), dict[str, Finding]()
     moves, immovable, last_resorts, migrations = {}, {}, {}, {}
     for sid in sids:
         resource, status = facts.resources.get(sid), statuses[sid]
@@ -139,7 +132,7 @@ def _outlook(
         runs = resource.request is Request.STARTED
         used = board if target in board.nodes else board.wide
         if target is None and (too_old := resource.why_too_old(used.allowed(sid))):
-            (shortages if runs else left_behind)[sid] = Shortage(Cause.TOO_OLD, too_old)
+            (shortages if runs else left_behind)[sid] = Finding(Cause.TOO_OLD, too_old)
         elif runs and (target is None or not used.fits(sid, target)):
             shortages[sid] = _find_shortage(used, sid)
         elif target is None:
@@ -157,21 +150,21 @@ def _outlook(
     return Outlook(node, moves, shortages, left_behind, immovable, last_resorts, migrations)
 
 
-def _find_shortage(board: Board, sid: str) -> Shortage:
+def _find_shortage(board: Board, sid: str) -> Finding:
     """Returns why no other node can take a resource."""
     if not board.nodes:
-        return Shortage(Cause.ALONE, "No other node is online and runs HA.")
+        return Finding(Cause.ALONE, "No other node is online and runs HA.")
     disk_nodes = board.with_disks(sid)
     if disk_nodes is not None and not disk_nodes & board.nodes.keys():
-        return Shortage(Cause.REPLICA, f"{NO_REPLICA} {board.obstacle(sid)}".rstrip())
+        return Finding(Cause.REPLICA, f"{NO_REPLICA} {board.obstacle(sid)}".rstrip())
     allowed = board.allowed(sid)
     if not allowed and (obstacle := board.obstacle(sid)):
-        return Shortage(Cause.FIT, f"{NO_FIT} {obstacle}")
+        return Finding(Cause.FIT, f"{NO_FIT} {obstacle}")
     if not allowed:
-        return Shortage(Cause.RULES, "Its rules allow no other node that is online.")
+        return Finding(Cause.RULES, "Its rules allow no other node that is online.")
     free = {node: board.free_memory(node) for node in allowed - board.forbidden_nodes(sid)}
     if not free:
-        return Shortage(Cause.APART, f"A rule keeps it apart from resources on {', '.join(sorted(allowed))}.")
+        return Finding(Cause.APART, f"A rule keeps it apart from resources on {', '.join(sorted(allowed))}.")
     best = max(free, key=lambda node: (free[node], node))
     hint = f"{best} has the most: {free[best] / _GIB:.3g} GiB."
-    return Shortage(Cause.MEMORY, f"No other node has enough memory left. {hint}")
+    return Finding(Cause.MEMORY, f"No other node has enough memory left. {hint}")

@@ -76,9 +76,9 @@ class GapWatch:
 
         def sentence(gap: Gap) -> str:
             """The reason may describe another guest, with which a rule keeps this one together."""
-            others = re.findall(r"\b(?:vm|ct):(\d+)", gap.reason)
+            others = re.findall(r"\b(?:vm|ct):(\d+)", gap.message)
             is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
-            return (replace(gap, reason="The cause is another guest.") if is_hidden else gap).warning
+            return (replace(gap, message="The cause is another guest.") if is_hidden else gap).warning
 
         owners_before = owners(self._store.guests())
 
@@ -86,7 +86,7 @@ class GapWatch:
             """After a migration to a job's target, the old node announces its replica a moment later."""
             old_node = owners_before.get(gap.vmid, gap.node)
             if (
-                gap.cause != Cause.REPLICA
+                gap.code != Cause.REPLICA
                 or old_node == gap.node
                 or not self._store.membership.is_online(old_node)
             ):

@@ -2,7 +2,7 @@
 
     loss = node_loss("n1", outlook, vmids, situation, survivors("n1", shape, situation))
     for guest in loss.guests:
-        print(guest.vmid, guest.target or guest.message)
+        print(guest.vmid, guest.target or guest.why)
 
 The module ``admission`` predicts where HA would restart the guests. This module combines that prediction with
 a list of the guests that would stay off.
@@ -16,6 +16,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from kvorum.cluster.quorum import Rules, Shape, has_quorum
+from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
 from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status, sid_of, vmid_of
@@ -60,20 +61,21 @@ _STAYS_OFF = {
 _KEPT_OFF = frozenset({Request.STOPPED, Request.DISABLED})
 
 
-class Consequence(NamedTuple):
+class Fate(NamedTuple):
     """What happens to one guest if its node fails."""
 
     vmid: int
     target: str = ""
     """The node where the guest starts (empty if the guest stays off)."""
-    cause: str = ""
-    """Why the guest would stay off, or would not fit on its new node.
-
-    The value is a key of ``_STAYS_OFF`` or an ``admission.Cause``, and is empty if there is no problem.
-    """
-    message: str = ""
+    why: Finding | None = None
+    """Why the guest would stay off, or would not fit on its new node."""
     immovable: str = ""
     """Why the running guest would not migrate before a maintenance or a shutdown."""
+
+    @property
+    def cause(self) -> str:
+        """A key of ``_STAYS_OFF``, an ``admission.Cause``, or "" if there is no problem."""
+        return self.why.code if self.why else ""
 
 
 class Reset(NamedTuple):
@@ -126,10 +128,10 @@ class Loss:
     node: str
     quorate: bool
     """Whether the remaining nodes would have a majority of the votes without the lost node."""
-    guests: tuple[Consequence, ...]
+    guests: tuple[Fate, ...]
     shutdown: OnShutdown
     reboot: OnShutdown
-    stopped: tuple[Consequence, ...] = ()
+    stopped: tuple[Fate, ...] = ()
     """The guests that are off. None of them starts, but HA may give one to another node."""
     resets: tuple[Reset, ...] = ()
 
@@ -189,7 +191,7 @@ def node_loss(
     return Loss(node, others.quorate, guests, shutdown, reboot, stopped, others.resets)
 
 
-def _fate(sid: str, outlook: Outlook, situation: Situation, others: Survivors) -> Consequence:
+def _fate(sid: str, outlook: Outlook, situation: Situation, others: Survivors) -> Fate:
     target, shortage = outlook.moves.get(sid, ""), outlook.shortages.get(sid) or outlook.left_behind.get(sid)
     status, cause = situation.statuses.get(sid), _stay_off_cause(sid, situation, others.quorate)
     if not cause and target and not others.can_recover:
@@ -198,11 +200,9 @@ def _fate(sid: str, outlook: Outlook, situation: Situation, others: Survivors) -
         cause = "unprotected"
     elif not cause and not target and shortage is None:
         cause = "frozen"
-    immovable = outlook.stays(sid)
     if cause:
-        return Consequence(vmid_of(sid), "", cause, _STAYS_OFF[cause].format(node=outlook.node), immovable)
-    cause, message = shortage or ("", "")
-    return Consequence(vmid_of(sid), target, cause, message, immovable)
+        target, shortage = "", Finding(cause, _STAYS_OFF[cause].format(node=outlook.node))
+    return Fate(vmid_of(sid), target, shortage, outlook.stays(sid))
 
 
 def _stay_off_cause(sid: str, situation: Situation, quorate: bool) -> str:

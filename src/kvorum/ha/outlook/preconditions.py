@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.fit import Code, Finding, Verdict
+from kvorum.guests.fit import Code, Verdict
 from kvorum.ha.model import type_of
 from kvorum.placement.affinity import Constraints
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 
 from kvorum.cluster.quorum import Device, Shape, Voter
 from kvorum.cluster.votes.current import configuration_of
+from kvorum.core.findings import Finding
 from kvorum.guests.fit import Code
 from kvorum.guests.registry import containers, owners
 from kvorum.guests.status.statistics import read_records
@@ -25,7 +26,7 @@ from kvorum.ha.daemons.fit import Cluster, remarks
 from kvorum.ha.daemons.replicas import Coverage
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Mode, Node, vmid_of
-from kvorum.ha.outlook.admission import Cause, Outlook, Shortage, outlooks
+from kvorum.ha.outlook.admission import Cause, Outlook, outlooks
 from kvorum.ha.outlook.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.settings import changes
 from kvorum.ha.settings.changes import read_status
@@ -95,7 +96,7 @@ class Prospects:
         self.outlooks()
         return self._facts
 
-    def failover_shortages(self) -> dict[str, Shortage]:
+    def failover_shortages(self) -> dict[str, Finding]:
         """Returns the resources that could not fail over to another node, each with the reason.
 
         The result is empty if HA runs on no node.
@@ -103,9 +104,9 @@ class Prospects:
         if not reports.lrm_reports(self._store):
             return {}
         return {
-            sid: Shortage(
-                shortage.cause,
-                f"If {outlook.node} fails, {sid} {_OUTCOME_TEXTS[shortage.cause]}. {shortage.message}",
+            sid: Finding(
+                shortage.code,
+                f"If {outlook.node} fails, {sid} {_OUTCOME_TEXTS[Cause(shortage.code)]}. {shortage.message}",
             )
             for outlook in self.outlooks()
             for sid, shortage in outlook.shortages.items()

@@ -9,12 +9,12 @@ The status, the list of problems, the cluster's log and the warnings of commands
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from enum import StrEnum
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.core.guest_types import GuestType
-from kvorum.ha.model import sid_in, sid_of, type_of, vmid_of
+from kvorum.core.findings import Finding
+from kvorum.ha.model import sid_in, vmid_of
 from kvorum.ha.outlook.admission import Cause, Outlook
 from kvorum.ha.outlook.node_loss import Loss
 from kvorum.ha.outlook.prospects import Prospects
@@ -40,34 +40,27 @@ class Kind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
-    """One gap. Two gaps are equal if they have the same kind, subject and cause, whatever their wording."""
+class Gap(Finding):
+    """A finding with what it leads to. Equal gaps have the same kind, subject and code, in any wording."""
 
+    message: str = field(default="", compare=False)
+    _: KW_ONLY
     kind: Kind
-    vmid: int
-    """0 if the gap is about a node."""
-    cause: str
+    sid: str = ""
+    """Empty if the gap is about a node."""
     node: str = field(compare=False)
-    reason: str = field(compare=False)
-    """The cause as sentences."""
     is_started: bool = field(default=True, compare=False)
     """Whether HA is to keep the guest running."""
-    type: GuestType = GuestType.VM
-
-    @classmethod
-    def of(cls, kind: Kind, sid: str, cause: str, node: str, reason: str, *, is_started: bool = True) -> Gap:
-        """Returns a gap of a resource."""
-        return cls(kind, vmid_of(sid), cause, node, reason, is_started, type_of(sid))
 
     @property
-    def sid(self) -> str:
-        """The guest's resource id."""
-        return sid_of(self.vmid, self.type)
+    def vmid(self) -> int:
+        """The guest's id, or 0."""
+        return vmid_of(self.sid) if self.sid else 0
 
     @property
     def warning(self) -> CodedWarning:
         """The sentence with its code, for the answer to the change that has opened the gap."""
-        vmid, node, reason = self.vmid, self.node, self.reason
+        vmid, node, reason = self.vmid, self.node, self.message
         causes = {
             Kind.STAYS_OFF: ErrorCode.HA_STAYS_OFF.cause(vmid=vmid, node=node, reason=reason),
             Kind.NO_ROOM: ErrorCode.HA_NO_ROOM.cause(vmid=vmid, node=node, reason=reason),
@@ -81,7 +74,7 @@ class Gap:
     @property
     def sentence(self) -> str:
         """Says what would go wrong, and why."""
-        return f"{self.kind.format(node=self.node, sid=self.sid)} {self.reason}"
+        return f"{self.kind.format(node=self.node, sid=self.sid)} {self.message}"
 
 
 class Gaps:
@@ -110,7 +103,7 @@ class Gaps:
             ):
                 # The sentence may name the target, which is no part of the cause.
                 cause = reason.replace(f"'{outlook.moves[sid]}'", "").replace(f"'{outlook.node}'", "")
-                gaps.append(Gap.of(Kind.LEAVES_BEHIND, sid, cause, outlook.node, reason))
+                gaps.append(Gap(cause, reason, kind=Kind.LEAVES_BEHIND, sid=sid, node=outlook.node))
         return gaps
 
     def is_used(self) -> bool:
@@ -122,13 +115,14 @@ class Gaps:
         node = outlook.node
         is_passing = self._prospects.is_leaving(node)
         shortages = {} if is_passing else {**outlook.shortages, **outlook.left_behind}
-        for sid, (cause, message) in shortages.items():
-            if cause is Cause.TOO_OLD and sid in outlook.left_behind:
+        for sid, found in shortages.items():
+            if found.code is Cause.TOO_OLD and sid in outlook.left_behind:
                 continue  # after each stop, this lasts until the replication run that follows
-            kind = Kind.NO_ROOM if cause is Cause.MEMORY else Kind.STAYS_OFF
-            yield Gap.of(kind, sid, cause, node, message, is_started=sid in outlook.shortages)
+            kind = Kind.NO_ROOM if found.code is Cause.MEMORY else Kind.STAYS_OFF
+            is_started = sid in outlook.shortages
+            yield Gap(found.code, found.message, kind=kind, sid=sid, node=node, is_started=is_started)
         for sid, reason in outlook.immovable.items():
-            yield Gap.of(Kind.IMMOVABLE, sid, "", node, reason)
+            yield Gap("", reason, kind=Kind.IMMOVABLE, sid=sid, node=node)
         for sid, target in outlook.moves.items():
             replica = self._prospects.replica_on(vmid_of(sid), target)
             if replica is not None and self._is_leaving_sync(sid, replica):
@@ -136,10 +130,10 @@ class Gaps:
                     f"Job {replica.job} is disabled, so its replica leaves sync, and the guest accepts no "
                     "loss. Enable the job, or allow a loss with max_replica_age."
                 )
-                yield Gap(Kind.STAYS_OFF, vmid_of(sid), Cause.TOO_OLD, node, reason)
+                yield Gap(Cause.TOO_OLD, reason, kind=Kind.STAYS_OFF, sid=sid, node=node)
             elif replica is not None and replica.neglect in _ABANDONED and not self._is_replaced(replica):
                 reason = f"{replica.neglect_text[0].upper()}{replica.neglect_text[1:]}."
-                yield Gap.of(Kind.NEGLECTED, sid, str(replica.neglect), node, reason)
+                yield Gap(str(replica.neglect), reason, kind=Kind.NEGLECTED, sid=sid, node=node)
 
     def _is_leaving_sync(self, sid: str, replica: Freshness) -> bool:
         """Returns whether a job was just disabled, so that HA will refuse its replica in a moment."""
@@ -160,4 +154,4 @@ def _of_node(loss: Loss) -> Gap | None:
     for node, guests in loss.resets:
         running = f", with its guests {', '.join(map(str, guests))}" if guests else ""
         sentences.append(f"{node} is reset by its watchdog{running}.")
-    return Gap(Kind.MAJORITY, 0, loss.node, loss.node, " ".join(sentences) or "Its guests stay off.")
+    return Gap(loss.node, " ".join(sentences) or "Its guests stay off.", kind=Kind.MAJORITY, node=loss.node)

@@ -12,10 +12,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NotRequired, TypedDict
 
+from kvorum.core.findings import Finding
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.waits import Cause
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status
-from kvorum.ha.outlook.admission import Shortage
 from kvorum.ha.outlook.protection import Gap, Kind
 from kvorum.ha.status.reports import ENABLE, CrmReport, LateReset, LrmReport, Waiver
 from kvorum.interface import Opaque
@@ -118,7 +118,7 @@ class Facts:
     scheduler: str = "basic"
     """The criterion by which nodes are compared (``crs: ha=…`` in datacenter.cfg)."""
     online: frozenset[str] = frozenset()
-    shortages: Mapping[str, Shortage] = field(default_factory=dict)
+    shortages: Mapping[str, Finding] = field(default_factory=dict)
     """The resources that would have nowhere to go if their node failed. Maps each id to the reason."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
     """The resources that were restarted from a replica and have not been fully replicated again since."""
@@ -158,7 +158,7 @@ def overview(facts: Facts) -> list[Row]:
         if row is None:
             continue
         if gap.kind is Kind.IMMOVABLE:
-            row["kvorum-immovable"] = gap.reason
+            row["kvorum-immovable"] = gap.message
         if "kvorum-waits" not in row and (gap.vmid or "timestamp" in row):
             _add_trouble(row, gap.sentence)
     for node, waiver in facts.waivers.items():
@@ -319,7 +319,7 @@ def _service(sid: str, facts: Facts) -> Row:
     if comment := facts.comments.get(sid):
         row["comment"] = comment
     if (shortage := facts.shortages.get(sid)) and "kvorum-waits" not in row:
-        row["kvorum-trouble"], row["kvorum-lacks"] = shortage.message, str(shortage.cause)
+        row["kvorum-trouble"], row["kvorum-lacks"] = shortage.message, str(shortage.code)
     if node in facts.lrms and sid in facts.lrms[node].queued:
         _add_trouble(row, f"{sid} waits for its turn in the start order of {node}.")
     if (record := facts.failovers.get(sid)) and not record.is_voluntary:

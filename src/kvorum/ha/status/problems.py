@@ -77,20 +77,20 @@ def _not_running(sid: str, status: Status, wait: Wait | None, *, shall_run: bool
 
 def _of_gap(gap: Gap) -> Problem:
     vmid, node, guest = gap.vmid, gap.node, Object.guest(gap.vmid)
-    label, noun = gap.type.label(vmid), gap.type.noun
-    values: dict[str, str | int] = {"vmid": vmid, "node": node, "reason": gap.reason}
+    label, noun = type_of(gap.sid).label(vmid), type_of(gap.sid).noun
+    values: dict[str, str | int] = {"vmid": vmid, "node": node, "reason": gap.message}
     match gap.kind:
         case Kind.MAJORITY:
             message = f"If node {node} fails, the other nodes have no majority, and HA can't start guests."
-            remedy = f"{gap.reason} Bring back the missing nodes, HA services or QDevice, or add a QDevice."
-            values = {"node": node, "reason": gap.reason}
+            remedy = f"{gap.message} Bring back the missing nodes, HA services or QDevice, or add a QDevice."
+            values = {"node": node, "reason": gap.message}
             return Problem("ha-no-majority", Severity.WARNING, Object.cluster(), message, remedy, values)
         case Kind.IMMOVABLE:
             message = f"{label} can't migrate, so a maintenance does not move it off node {node}."
-            return Problem("ha-immovable", Severity.NOTICE, guest, message, gap.reason, values)
+            return Problem("ha-immovable", Severity.NOTICE, guest, message, gap.message, values)
         case Kind.NEGLECTED:
             message = f"If node {node} fails, {label} starts from a replica that no job keeps fresh."
-            remedy = f"{gap.reason} Enable or create a replication job for the {noun}."
+            remedy = f"{gap.message} Enable or create a replication job for the {noun}."
             return Problem("ha-old-replica", Severity.WARNING, guest, message, remedy, values)
         case Kind.NO_ROOM:
             message = f"If node {node} fails, no other node has enough free memory for {label}."
@@ -100,8 +100,8 @@ def _of_gap(gap: Gap) -> Problem:
             )
         case _:
             message = f"If node {node} fails, HA can't start {label} on another node."
-            values["cause"] = str(gap.cause)
-            return Problem("ha-unprotected", Severity.WARNING, guest, message, gap.reason, values)
+            values["cause"] = str(gap.code)
+            return Problem("ha-unprotected", Severity.WARNING, guest, message, gap.message, values)
 
 
 async def watchdog_problems(store: Store) -> list[Problem]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from kvorum.core.findings import Finding
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests.obstacles import Obstacle, Unavailable
+from kvorum.guests.obstacles import Unavailable
 from kvorum.guests.vm_config import VmConfig
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.vm.machine.devices import devices_of
@@ -16,14 +17,7 @@ async def find(manager: GuestManager) -> list[Problem]:
     """Returns the problems of this node's mappings, of its guests, and of devices that are stuck."""
     node, host = manager.store.node, manager.starter.host_devices
     problems = [
-        Problem(
-            code="mapping-unusable",
-            severity=Severity.WARNING,
-            object=Object.node(node),
-            message=f"Mapping {mapping} does not work on node {node}: {obstacle.message}.",
-            remedy=_sentence(obstacle),
-            values={"node": node, "mapping": mapping, "reason": obstacle.message, "remedy": obstacle.remedy},
-        )
+        _unusable(node, mapping, obstacle)
         for mapping, state in (await host.offered()).items()
         for obstacle in state.obstacles
     ]
@@ -50,27 +44,19 @@ async def find(manager: GuestManager) -> list[Problem]:
     ]
 
 
-def _missing(vmid: int, key: str, obstacle: Obstacle) -> Problem:
-    return Problem(
-        code="device-missing",
-        severity=Severity.WARNING,
-        object=Object.guest(vmid),
-        message=f"VM {vmid} runs without {key}: {obstacle.message}.",
-        remedy=_sentence(obstacle),
-        values={"vmid": vmid, "key": key, "reason": obstacle.message, "remedy": obstacle.remedy},
+def _unusable(node: str, mapping: str, found: Finding) -> Problem:
+    object, effect = Object.node(node), f"Mapping {mapping} does not work on node {node}"
+    return Problem.because(
+        "mapping-unusable", Severity.WARNING, object, effect, found, node=node, mapping=mapping
     )
 
 
-def _unavailable(config: VmConfig, key: str, obstacle: Obstacle) -> Problem:
-    return Problem(
-        code="device-unavailable",
-        severity=Severity.ERROR if config.flag("onboot") else Severity.WARNING,
-        object=Object.guest(config.vmid),
-        message=f"VM {config.vmid} can't start with {key}: {obstacle.message}.",
-        remedy=_sentence(obstacle),
-        values={"vmid": config.vmid, "key": key, "reason": obstacle.message, "remedy": obstacle.remedy},
-    )
+def _missing(vmid: int, key: str, found: Finding) -> Problem:
+    guest, effect = Object.guest(vmid), f"VM {vmid} runs without {key}"
+    return Problem.because("device-missing", Severity.WARNING, guest, effect, found, vmid=vmid, key=key)
 
 
-def _sentence(obstacle: Obstacle) -> str:
-    return f"{obstacle.remedy[0].upper()}{obstacle.remedy[1:]}."
+def _unavailable(config: VmConfig, key: str, found: Finding) -> Problem:
+    vmid, severity = config.vmid, Severity.ERROR if config.flag("onboot") else Severity.WARNING
+    guest, effect = Object.guest(vmid), f"VM {vmid} can't start with {key}"
+    return Problem.because("device-unavailable", severity, guest, effect, found, vmid=vmid, key=key)

@@ -13,10 +13,11 @@ from collections.abc import AsyncIterator
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.reconciler import Reconciler, running, until
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.obstacles import Obstacle, Unavailable
+from kvorum.guests.obstacles import Unavailable
 from kvorum.guests.vm_config.hardware import Usb
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.guest import RunningGuest
@@ -93,7 +94,9 @@ class UsbWatch:
             except GuestLocked:
                 is_complete = False
             except KvorumError as error:
-                self._note(guest, key, Obstacle(str(error), "connect the device again, or restart the VM"))
+                self._note(
+                    guest, key, Finding("device", str(error), "connect the device again, or restart the VM")
+                )
         return is_complete
 
     async def _connect(self, guest: RunningGuest, key: str, setting: Usb) -> None:
@@ -144,7 +147,7 @@ class UsbWatch:
                 raise GuestError(f"VM {guest.vmid} has ended")
             yield Plugging(self._manager.starter, guest)
 
-    def _note(self, guest: RunningGuest, key: str, obstacle: Obstacle) -> None:
+    def _note(self, guest: RunningGuest, key: str, obstacle: Finding) -> None:
         if guest.lacks.get(key) != obstacle and not guest.process.ended.is_set():
             log.warning("VM %d runs without %s: %s", guest.vmid, key, obstacle.message)
         guest.lacks[key] = obstacle

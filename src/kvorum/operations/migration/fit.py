@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.findings import Finding
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.fit import Code, Finding, Node, Offer, Run, Verdict, Way
+from kvorum.guests.fit import Code, Node, Offer, Run, Verdict, Way
 from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import processors

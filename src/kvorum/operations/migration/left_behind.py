@@ -6,10 +6,11 @@ import asyncio
 from collections.abc import Iterable
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.findings import Finding
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
-from kvorum.guests.fit import Code, Finding
+from kvorum.guests.fit import Code
 from kvorum.operations.volumes.unlisted_snapshots import unlisted_snapshots
 from kvorum.storage import Storages
 

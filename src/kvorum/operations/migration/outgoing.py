@@ -68,7 +68,7 @@ class Outgoing:
         if verdict.obstacles:
             pinned = any(found.code in ON_EVERY_NODE for found in verdict.obstacles)
             error = GuestError(f"can't migrate {self._label}: {verdict.obstacles[0]}")
-            error.with_cause(verdict.obstacles[0].migration_cause(options.vmid))
+            error.with_cause(verdict.migration_cause())
             raise error.meaning(Failure.NEVER if pinned else Failure.NOT_HERE)
         local = [d.volid for d in request.disks if not d.shared and not is_cloudinit(Disk.parse(d.volid))]
         if local and request.online and not options.with_local_disks:

@@ -6,9 +6,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import NotRequired, TypedDict
 
+from kvorum.core.findings import Finding
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
-from kvorum.guests.fit import Code, Finding, Verdict
+from kvorum.guests.fit import Code, Verdict
 from kvorum.guests.gate import Kind
 from kvorum.interface import (
     Context,

@@ -12,7 +12,7 @@ from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.interface import Command, Context, LoggedIn, Parameters, Vmid, method
-from kvorum.protection.verdict import Code, Finding, Level, Verdict
+from kvorum.protection.verdict import Code, Level, Statement, Verdict
 from kvorum.protection.verdict_reader import Verdicts
 
 Rights = Callable[[str, str], bool]
@@ -32,12 +32,12 @@ class VerdictRow(TypedDict):
     type: Literal["qemu", "lxc"]
     level: Level
     """The worst level of all findings."""
-    backup: list[Finding]
-    test: NotRequired[Finding]
+    backup: list[Statement]
+    test: NotRequired[Statement]
     """The last restore test. Missing if no backup is known."""
-    replica: list[Finding]
+    replica: list[Statement]
     """Empty on a single node and for a template, like ``ha``."""
-    ha: list[Finding]
+    ha: list[Statement]
 
 
 @method("GET", "/kvorum/cluster/protection", permission=LoggedIn(), protected=True,
@@ -60,7 +60,7 @@ async def verdicts(ctx: Context, p: VerdictQuestion) -> list[VerdictRow]:
 def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
     """Returns a verdict without the names that the user may not see: of storages, and of HA's targets."""
 
-    def shown(finding: Finding) -> Finding:
+    def shown(finding: Statement) -> Statement:
         if finding.storage and not any(is_allowed(f"/storage/{finding.storage}", p) for p in _SEES_STORAGE):
             return replace(finding, storage=None, node=None)
         if finding.code in (Code.HA_STARTS, Code.HA_MOVES) and not is_allowed("/", "Sys.Audit"):

@@ -8,7 +8,7 @@ from typing import Literal
 
 import msgspec
 
-from kvorum.protection.verdict import Finding
+from kvorum.protection.verdict import Statement
 
 Part = Literal["replica", "ha", "backup"]
 PARTS: tuple[Part, ...] = ("replica", "ha", "backup")
@@ -99,7 +99,7 @@ class PartPlan(msgspec.Struct, frozen=True, kw_only=True):
     steps: list[Step] = []
     obstacle: Obstacle | None = None
     warnings: list[Caution] = []
-    findings: list[Finding] = []
+    findings: list[Statement] = []
     """What the guest's verdict objects to in a part that lacks no step."""
 
 

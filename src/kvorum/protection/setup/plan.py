@@ -34,7 +34,7 @@ from kvorum.protection.setup.model import (
     Space,
     Step,
 )
-from kvorum.protection.verdict import Finding, Level, worst
+from kvorum.protection.verdict import Level, Statement, worst
 from kvorum.replication.jobs.config import SYNC, Job
 from kvorum.storage import prune
 from kvorum.storage.model import StorageStatus
@@ -101,7 +101,7 @@ class GuestFacts:
     absence: Obstacle | None = None
     """Why the guest's node can't take any step."""
     surveyed: Surveyed = Surveyed()
-    findings: Mapping[Part, Sequence[Finding]] = field(default_factory=dict)
+    findings: Mapping[Part, Sequence[Statement]] = field(default_factory=dict)
     """The guest's verdict, as far as the caller may see it."""
 
     @property

@@ -33,7 +33,7 @@ from kvorum.protection.methods.verdicts import VerdictRow, row_of
 from kvorum.protection.setup.model import Choices, Obstacle, Part, Plan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, backup_storage, plan
 from kvorum.protection.setup.survey import StorageSurvey, Survey, is_visible
-from kvorum.protection.verdict import Finding
+from kvorum.protection.verdict import Statement
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.jobs import config as replication
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -73,7 +73,7 @@ async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan
     return plan(judged, cluster, choices)
 
 
-def findings_of(row: VerdictRow) -> dict[Part, list[Finding]]:
+def findings_of(row: VerdictRow) -> dict[Part, list[Statement]]:
     """Returns a verdict's findings by part. The restore test belongs to the backup."""
     test = [row["test"]] if "test" in row else []
     return {"replica": row["replica"], "ha": row["ha"], "backup": [*row["backup"], *test]}
@@ -92,7 +92,7 @@ def too_old(node: str) -> Obstacle:
     )
 
 
-async def _findings(ctx: Context, vmids: Sequence[int]) -> dict[int, dict[Part, list[Finding]]]:
+async def _findings(ctx: Context, vmids: Sequence[int]) -> dict[int, dict[Part, list[Statement]]]:
     reader, (voters, _), may = ctx.service(Verdicts), await present_shape(ctx.store), ctx.rights()
     found = reader.of(vmids, voters) if len(vmids) <= _FEW else await reader.of_all(voters)
     return {vmid: findings_of(row_of(found[vmid], may)) for vmid in vmids if vmid in found}

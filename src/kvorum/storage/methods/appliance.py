@@ -95,7 +95,7 @@ async def metadata(ctx: Context, p: MetadataParameters) -> Metadata:
 
 async def _of_vmware(source: sources.Source) -> Metadata:
     new = plan.plan(await source.vm())
-    if blocking := [each.text for each in new.findings if each.blocks and each.type not in _WARNINGS]:
+    if blocking := [each.message for each in new.obstacles if each.code not in _WARNINGS]:
         raise NotAnAppliance(f"'{source.name}' can't be imported: {blocking[0]}")
     return {
         "type": "vm",
@@ -106,7 +106,7 @@ async def _of_vmware(source: sources.Source) -> Metadata:
             key: Card(model=card.model, macaddr=card.mac) if card.mac else Card(model=card.model)
             for key, card in new.cards.items()
         },
-        "warnings": [{"type": each.type} for each in new.findings if each.type in _WARNINGS],
+        "warnings": [{"type": each.code} for each in new.findings if each.code in _WARNINGS],
     }
 
 

@@ -48,7 +48,7 @@ class Accelerator(msgspec.Struct, frozen=True):
     processor: Processor = Processor()
     """What the processor offers to guests under KVM."""
     cause: str = ""
-    """A code for the reason, as in ``kvm_host.Obstacle``. Rare reasons have none."""
+    """A code for the reason, as in ``kvm_host``. Rare reasons have none."""
 
 
 class _Cached(msgspec.Struct, frozen=True):
@@ -74,7 +74,7 @@ class KvmTest:
         """
         failures_before = self._failures
         if obstacle := await kvm_host.prepare(load_module=load_module):
-            return Accelerator("tcg", obstacle.reason, obstacle.remedy, cause=obstacle.cause)
+            return Accelerator("tcg", obstacle.message, obstacle.remedy, cause=obstacle.code)
         async with self._lock:
             boot, version = await asyncio.to_thread(_boot_and_binary, self._binary)
             version += f":{kvm_host.device_identity()}"

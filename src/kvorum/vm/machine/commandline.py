@@ -14,8 +14,8 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestConfigError
-from kvorum.guests.obstacles import Obstacle
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.options import unsupported
@@ -146,14 +146,14 @@ def machine_warning(config: VmConfig, facts: NodeFacts) -> str:
     )
 
 
-def machine_obstacle(config: VmConfig, facts: NodeFacts) -> Obstacle | None:
+def machine_obstacle(config: VmConfig, facts: NodeFacts) -> Finding | None:
     """Returns an obstacle if the guest has an older machine version that this QEMU does not have."""
     wanted, newest = config.machine.type, _newest_machine(config, facts)
     is_known = not facts.machine_types or facts.machines.get(wanted, wanted) in facts.machine_types
     if is_known or machine_warning(config, facts):
         return None
     message = f"QEMU {facts.version} has no '{wanted}'; its newest is '{newest}'"
-    return Obstacle(message, _set_machine(config, newest))
+    return Finding("qemu", message, _set_machine(config, newest))
 
 
 def _newest_machine(config: VmConfig, facts: NodeFacts) -> str:

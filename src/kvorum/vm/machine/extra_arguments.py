@@ -16,7 +16,7 @@ from enum import Enum, auto
 from pathlib import Path
 
 from kvorum.core import programs
-from kvorum.guests.obstacles import Obstacle
+from kvorum.core.findings import Finding
 from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu.process import Identity, as_user
 
@@ -94,7 +94,7 @@ def _paths(option: str, value: str) -> Iterator[tuple[str, Use]]:
         yield values.get("mem-path", ""), Use.READ if "readonly" in on else Use.CREATE
 
 
-def file_obstacle(config: VmConfig, identity: Identity | None) -> Obstacle | None:
+def file_obstacle(config: VmConfig, identity: Identity | None) -> Finding | None:
     """Returns the first file in ``args`` that QEMU can't open as ``identity``. This call blocks."""
     for file in files(config.text("args")):
         try:
@@ -119,7 +119,7 @@ def _may_use(file: File, exists: bool, identity: Identity | None) -> bool:
         return True  # only a known fact is an obstacle
 
 
-def _obstacle(config: VmConfig, uid: int, file: File, mode: int) -> Obstacle:
+def _obstacle(config: VmConfig, uid: int, file: File, mode: int) -> Finding:
     """``mode`` is the file's ``st_mode``, or 0 if it is missing. No remedy opens a file to other users."""
     path, folder, quote = file.path, FOLDER / str(config.vmid), shlex.quote
     verb = "read" if file.use is Use.READ else "write to"
@@ -127,27 +127,29 @@ def _obstacle(config: VmConfig, uid: int, file: File, mode: int) -> Obstacle:
     is_device = stat.S_ISBLK(mode) or stat.S_ISCHR(mode)
     if stat.S_ISBLK(mode):
         key = next((f"scsi{n}" for n in range(31) if f"scsi{n}" not in config.disks), "sata0")
-        return Obstacle(
-            denied, f"remove it from args, and add it as a disk: qm set {config.vmid} --{key} {path}"
+        return Finding(
+            "args", denied, f"remove it from args, and add it as a disk: qm set {config.vmid} --{key} {path}"
         )
     if is_device or stat.S_ISDIR(mode) or (stat.S_ISSOCK(mode) and file.use is not Use.LISTEN):
         lasting = ", and let a udev rule repeat that at each boot" if is_device else ""
         closed = "" if is_device else ", and keep it in a folder that this uid may enter"
-        return Obstacle(denied, f"run 'chown {uid} {quote(str(path))}'{lasting}{closed}")
+        return Finding("args", denied, f"run 'chown {uid} {quote(str(path))}'{lasting}{closed}")
     if file.use in (Use.CREATE, Use.LISTEN):
         command, new = f"install -d -o {uid} -m 700 {folder}/run", folder / "run" / path.name
-        return Obstacle(denied, f"run '{command}', and change the path in args to '{new}'")
+        return Finding("args", denied, f"run '{command}', and change the path in args to '{new}'")
     new = folder / path.name
     command = f"install -D -o {uid} -m 600 {quote(str(path)) if mode else 'FILE'} {quote(str(new))}"
     if not mode:
         remedy = f"remove it from args, or copy it with '{command}' and use that path"
-        return Obstacle(f"'{path}' does not exist", remedy)
+        return Finding("args", f"'{path}' does not exist", remedy)
     if path.is_relative_to(folder):
-        return Obstacle(denied, f"run 'chown {uid} {quote(str(path))}' and 'chmod 755 {FOLDER} {folder}'")
-    return Obstacle(denied, f"copy it with '{command}', and change the path in args to '{new}'")
+        return Finding(
+            "args", denied, f"run 'chown {uid} {quote(str(path))}' and 'chmod 755 {FOLDER} {folder}'"
+        )
+    return Finding("args", denied, f"copy it with '{command}', and change the path in args to '{new}'")
 
 
-def explain(config: VmConfig, identity: Identity | None, output: str) -> Obstacle | None:
+def explain(config: VmConfig, identity: Identity | None, output: str) -> Finding | None:
     """Returns the cause of a failed start if QEMU's ``output`` blames ``args``. This call blocks."""
     text = config.text("args")
     if (match := _MISSING_BUS.search(output)) and f"bus={match[1]}" in text:
@@ -159,18 +161,20 @@ def explain(config: VmConfig, identity: Identity | None, output: str) -> Obstacl
         return obstacle
     if identity is None or "Permission denied" not in output:
         return None
-    return Obstacle(
+    return Finding(
+        "args",
         f"QEMU runs without privileges as uid {identity.uid}, and may not open '{named[0]}'",
         f"move it to a folder that this uid may enter, such as '{FOLDER}/{config.vmid}', run "
         f"'chown -R {identity.uid}' on it, and change the path in args",
     )
 
 
-def _missing_bus(bus: str) -> Obstacle:
+def _missing_bus(bus: str) -> Finding:
     name, message = bus.removesuffix(".0"), f"the VM has no bus '{bus}'"
     if model := _USB_CONTROLLERS.get(name):
-        return Obstacle(message, f"put '-device {model},id={name}' at the beginning of args")
-    return Obstacle(
+        return Finding("args", message, f"put '-device {model},id={name}' at the beginning of args")
+    return Finding(
+        "args",
         message,
         f"remove 'bus={bus}' and the device's address, so that QEMU chooses a bus, or add the device that "
         "provides this bus earlier in args ('qm showcmd' lists the VM's devices)",

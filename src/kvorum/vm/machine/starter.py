@@ -19,12 +19,13 @@ from typing import TypedDict
 import psutil
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import content_type_error
-from kvorum.guests.obstacles import Obstacle, Unavailable
+from kvorum.guests.obstacles import Unavailable
 from kvorum.guests.vm_config import VmConfig, cpu_models
 from kvorum.network.links.filter import CardFilter
 from kvorum.qemu import contents, descriptors, drives, locks
@@ -159,11 +160,11 @@ class QemuStarter:
             cause = f"it was booted without KVM; run 'qm reboot {guest.vmid}'"
         return f"VM {guest.vmid} is running without KVM, about ten times slower: {cause}"
 
-    async def obstacles(self, config: VmConfig) -> dict[str, Obstacle]:
+    async def obstacles(self, config: VmConfig) -> dict[str, Finding]:
         """Returns why a start would fail because of ``machine``, ``cpu``, ``args`` or ``vmstate``, by key."""
         found = {"machine": machine_obstacle(config, self.facts)}
         if cpu_models.resolve(config.cpu, self.cpu_models()) is None:
-            found["cpu"] = Obstacle(*cpu_models.missing(config.cpu.type))
+            found["cpu"] = cpu_models.missing(config.cpu.type)
         if "/" in config.text("args") and "hookscript" not in config.settings:  # a script may make the files
             identity = self.resources.identity(config.vmid)
             found["args"] = await asyncio.to_thread(extra_arguments.file_obstacle, config, identity)
@@ -174,7 +175,7 @@ class QemuStarter:
     def with_cpu_model(self, config: VmConfig) -> VmConfig:
         """Returns the configuration with a custom CPU type spelled out. Raises ``GuestConfigError``."""
         if (cpu := cpu_models.resolve(config.cpu, self.cpu_models())) is None:
-            raise GuestConfigError(f"VM {config.vmid}: cpu: {Obstacle(*cpu_models.missing(config.cpu.type))}")
+            raise GuestConfigError(f"VM {config.vmid}: cpu: {cpu_models.missing(config.cpu.type)}")
         return config if cpu == config.cpu else config.edit({"cpu": str(cpu)})
 
     async def start(
@@ -495,9 +496,10 @@ class QemuStarter:
         await self.drives.record_use([disk])
 
 
-def foreign_memory(config: VmConfig) -> Obstacle:
+def foreign_memory(config: VmConfig) -> Finding:
     """Returns why a guest that Proxmox VE has hibernated does not start."""
-    return Obstacle(
+    return Finding(
+        "saved-memory",
         f"its saved memory '{config.text('vmstate')}' comes from Proxmox VE and can't be used here",
         f"run 'qm unlock {config.vmid}', which deletes that memory, and then 'qm start {config.vmid}', which "
         "boots the VM as after a power cut",

@@ -21,7 +21,7 @@ from typing import TypeAlias
 import psutil
 
 from kvorum.core import programs
-from kvorum.guests.obstacles import Obstacle
+from kvorum.core.findings import Finding
 from kvorum.vm.passthrough.sysfs import children, text
 
 VolumeGroups: TypeAlias = Mapping[str, Collection[str]]
@@ -58,7 +58,7 @@ class HostUse:
         self._volume_groups = volume_groups
         self._passed = passed
 
-    def of(self, folder: Path, together: Collection[Path] = ()) -> Obstacle | None:
+    def of(self, folder: Path, together: Collection[Path] = ()) -> Finding | None:
         """Returns why the node needs the device with this real folder in sysfs, or ``None``.
 
         The message is a clause that begins with "it". ``together`` has the devices that would go with it.
@@ -95,7 +95,7 @@ class HostUse:
         """Returns the devices' disks, and everything above them."""
         return dict(each for disk in self._own_disks(folders).items() for each in self._with_holders(*disk))
 
-    def _disks(self, folder: Path, together: Collection[Path]) -> Iterator[Obstacle]:
+    def _disks(self, folder: Path, together: Collection[Path]) -> Iterator[Finding]:
         disks, own = self._stack([folder]), self._own_disks([folder])
 
         def layer_use(name: str, path: Path) -> str:
@@ -105,7 +105,7 @@ class HostUse:
         uses = ((name, use) for find in finders for name, path in disks.items() if (use := find(name, path)))
         for name, use in uses:
             remedy = _OTHER if use == "is mounted at /" else f"stop using that disk on the node, or {_OTHER}"
-            yield Obstacle(f"its disk /dev/{name} {use}", remedy)
+            yield Finding("device", f"its disk /dev/{name} {use}", remedy)
             return
 
     def _layer_use(self, name: str, path: Path, folders: Collection[Path]) -> str:
@@ -222,24 +222,30 @@ class HostUse:
     def _cards(self) -> dict[str, Path]:
         return {name: path for name, path in self._class("net").items() if (path / "device").exists()}
 
-    def _interfaces(self, folder: Path, together: Collection[Path]) -> Iterator[Obstacle]:
+    def _interfaces(self, folder: Path, together: Collection[Path]) -> Iterator[Finding]:
         own = {name: path for name, path in self._cards.items() if path.is_relative_to(folder)}
         remedy = f"take it out of the node's network configuration, or {_OTHER}"
         for name, path in own.items():
             if address := addresses().get(name):
-                yield Obstacle(f"its network interface {name} has the node's address {address}", remedy)
+                yield Finding(
+                    "device", f"its network interface {name} has the node's address {address}", remedy
+                )
             for upper in (link for link in children(path) if link.name.startswith(("upper_", "master"))):
-                yield Obstacle(f"its network interface {name} belongs to {upper.resolve().name}", remedy)
+                yield Finding(
+                    "device", f"its network interface {name} belongs to {upper.resolve().name}", remedy
+                )
         gone = (folder, *together, *self._lent)
         if own and all(any(map(path.is_relative_to, gone)) for path in self._cards.values()):
-            yield Obstacle(f"it is the node's only network card ({', '.join(own)})", _OTHER)
+            yield Finding("device", f"it is the node's only network card ({', '.join(own)})", _OTHER)
 
-    def _others(self, folder: Path) -> Iterator[Obstacle]:
+    def _others(self, folder: Path) -> Iterator[Finding]:
         if text(folder / "sriov_numvfs") not in ("", "0"):
-            yield Obstacle("it provides virtual functions (SR-IOV)", "pass one of those through instead")
+            yield Finding(
+                "device", "it provides virtual functions (SR-IOV)", "pass one of those through instead"
+            )
         for name, path in self._class("watchdog").items():
             if path.is_relative_to(folder) and text(path / "state") != "inactive":
-                yield Obstacle(f"it provides the watchdog /dev/{name}", _OTHER)
+                yield Finding("device", f"it provides the watchdog /dev/{name}", _OTHER)
 
 
 def _is_automatic(folder: Path) -> bool:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
-from kvorum.guests.obstacles import Obstacle, Unavailable
+from kvorum.core.findings import Finding
+from kvorum.guests.obstacles import Unavailable
 
 
 class Absent(Unavailable):
@@ -20,6 +21,8 @@ class Directory(NamedTuple):
     """What was at ``path`` when it was checked. A guest that has a parent directory can replace that."""
 
 
-def no_entry(noun: str, name: str, node: str) -> Obstacle:
+def no_entry(noun: str, name: str, node: str) -> Finding:
     """Returns the obstacle for a node that a mapping does not list."""
-    return Obstacle(f"{noun} '{name}' has no entry for node '{node}'", "add one, or use another node")
+    return Finding(
+        "mapping", f"{noun} '{name}' has no entry for node '{node}'", "add one, or use another node"
+    )

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
-from kvorum.guests.obstacles import Mapped, Obstacle, Unavailable
+from kvorum.core.findings import Finding
+from kvorum.guests.obstacles import Mapped, Unavailable
 from kvorum.guests.vm_config.passthrough import MAX_FUNCTIONS, HostPci
 from kvorum.vm.passthrough.claims import Binding, Claim
 from kvorum.vm.passthrough.host_use import NO_GROUPS, HostUse, VolumeGroups
@@ -75,7 +76,7 @@ class PciView:
         for member in members:
             need = self._use.of(member.folder, [each.folder for each in members])
             if need is None and member.is_bridge:
-                need = Obstacle(f"it is a part of the chipset, with the driver {member.driver}", "")
+                need = Finding("device", f"it is a part of the chipset, with the driver {member.driver}", "")
             if need is not None and member in functions:
                 raise Unavailable(
                     f"node '{self._node}' needs PCI device {member.address}, because {need.message}",

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.images import operations
 from kvorum.storage.imports.vmware import vmdk
-from kvorum.storage.imports.vmware.plan import Finding
+from kvorum.storage.imports.vmware.plan import finding
 from kvorum.storage.imports.vmware.sources import FolderSource, HostSource, Source
 from kvorum.storage.kinds.esxi.https import HostAway
 from kvorum.storage.opened import OpenVolume
@@ -146,7 +146,7 @@ async def copy_disk(
         return (await source.disk()).stamp == disk.stamp
 
     for path in disk.guessed:
-        log(f"note: {Finding('file-in-folder', path).text}")
+        log(f"note: {finding('file-in-folder', path)}")
     end = work_bytes(source, disk)
     await Transfer(source, disk, is_unchanged, log, rate_bytes_s, lambda at: progress(at / end)).run(target)
     progress(1.0)

@@ -357,7 +357,7 @@ def hardware_for(
     if changes.get("cpu", config.text("cpu")) != config.text("cpu"):
         cpu = Cpu.parse(changes["cpu"])
         if cpu_models.resolve(cpu, starter.cpu_models()) is None:
-            raise ParameterError({"cpu": "; ".join(cpu_models.missing(cpu.type))})
+            raise ParameterError({"cpu": str(cpu_models.missing(cpu.type))})
     if {"ostype", "machine"}.isdisjoint((*changes, *delete)):
         return {}
     return machine_versions.pin(config, changes, delete, offers.common_machine_types(ctx.store, starter))

@@ -115,7 +115,7 @@ class VirtioParameters(VmPath):
     iso: str | None = Field(None, description="For prepare: the volume of an ISO image with the drivers.")
 
 
-class Finding(TypedDict):
+class FindingRow(TypedDict):
     """Something that needs attention. If it ``blocks``, the VM can't be imported."""
 
     type: str
@@ -148,7 +148,7 @@ class ImportPlan(TypedDict):
     settings: dict[str, str | int]
     disks: list[PlannedDisk]
     cards: list[PlannedCard]
-    findings: list[Finding]
+    findings: list[FindingRow]
 
 
 class InterruptedImport(TypedDict):
@@ -178,7 +178,10 @@ async def read_plan(ctx: Context, p: SourceParameters) -> ImportPlan:
             for key, (slot, disk) in new.disks.items()
         ],
         "cards": cards,
-        "findings": [Finding(type=f.type, value=f.value, blocks=f.blocks, text=f.text) for f in new.findings],
+        "findings": [
+            FindingRow(type=f.code, value=f.value, blocks=f in new.obstacles, text=f.message)
+            for f in new.findings
+        ],
     }
 
 
@@ -199,9 +202,8 @@ async def import_vm(ctx: Context, p: ImportParameters) -> Work:
     source = await _open(ctx, "manifest", p.manifest)
     vm = await source.vm()
     new = plan.plan(vm, ostype=given.get("ostype", ""), virtio=p.virtio)
-    blocking = next((finding for finding in new.findings if finding.blocks), None)
-    if blocking and not p.dryrun:
-        raise GuestError(f"'{p.manifest}' can't be imported: {blocking.text}")
+    if new.obstacles and not p.dryrun:
+        raise GuestError(f"'{p.manifest}' can't be imported: {new.obstacles[0]}")
     targets = _targets(ctx, p, source, new)
     settings = _settings(ctx, p, vm, new, given)
     storages = {target.storage for target in targets}
@@ -212,7 +214,7 @@ async def import_vm(ctx: Context, p: ImportParameters) -> Work:
     warnings = await _network_warnings(ctx, p.vmid, settings)
 
     async def show(log: TaskLog) -> None:
-        for text in (*(finding.text for finding in new.findings), *warnings):
+        for text in (*(finding.message for finding in new.findings), *warnings):
             log.warn(text)
         drives = {t.key: _drive(t, source, _formats(p).get(t.storage, p.format)) for t in targets}
         for key, value in sorted((settings | drives).items()):
@@ -375,10 +377,10 @@ def _targets(ctx: Context, p: ImportBase, source: sources.Source, new: plan.Plan
 
 def _log_findings(log: TaskLog, new: plan.Plan) -> None:
     for finding in new.findings:
-        if finding.type == "file-in-folder":  # the VM may have got a wrong disk
-            log.warn(finding.text)
+        if finding.code == "file-in-folder":  # the VM may have got a wrong disk
+            log.warn(finding.message)
         else:
-            log.line(f"note: {finding.text}")
+            log.line(f"note: {finding.message}")
 
 
 def _drive(target: Target, source: sources.Source, format: str | None) -> str:

@@ -11,6 +11,7 @@ import unicodedata
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from kvorum.core.findings import Finding
 from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.imports.ovf_system import is_arm
 from kvorum.storage.imports.ovf_system import ostype as ostype_of
@@ -72,20 +73,9 @@ class SourceVm:
     """The paths to other folders for which a file in the VM's folder stands in."""
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """Something that the user should know before the import."""
-
-    type: str
-    value: str = ""
-
-    @property
-    def blocks(self) -> bool:
-        return self.type in _BLOCKING
-
-    @property
-    def text(self) -> str:
-        return FINDINGS[self.type].format(self.value)
+def finding(code: str, value: str = "") -> Finding:
+    """Returns something that the user should know before the import."""
+    return Finding(code, FINDINGS[code].format(value), value=value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +87,11 @@ class Plan:
     """Each disk with its slot in VMware."""
     cards: Mapping[str, vmx.Card]
     findings: tuple[Finding, ...]
+
+    @property
+    def obstacles(self) -> list[Finding]:
+        """The findings that rule the import out."""
+        return [each for each in self.findings if each.code in _BLOCKING]
 
 
 def is_windows(ostype: str) -> bool:
@@ -133,16 +128,16 @@ def plan(vm: SourceVm, *, ostype: str = "", virtio: bool = False) -> Plan:
         model = safe_card(ostype) if is_windows(ostype) else _CARDS.get(card.model, "e1000")
         cards[f"net{number}"] = replace(card, model="virtio" if virtio else model)
     findings = [*_findings(vm, ostype)]
-    findings += [Finding("disk-needs-driver", slot) for key, slot in slots.items() if not key.startswith(bus)]
+    findings += [finding("disk-needs-driver", slot) for key, slot in slots.items() if not key.startswith(bus)]
     is_kept = [card.model for card in machine.cards] == [card.model for card in cards.values()]
     # Linux names a card after its PCI address, and the BSDs after its driver.
     if cards and not is_windows(ostype) and (ostype == "l26" or not is_kept):
-        findings.append(Finding("card-renamed", ", ".join(card.name for card in machine.cards)))
+        findings.append(finding("card-renamed", ", ".join(card.name for card in machine.cards)))
     settings = _settings(machine, ostype) | {"scsihw": "pvscsi" if keeps_pvscsi else "virtio-scsi-single"}
     if slots:  # UEFI's boot loader may be on any disk, and the firmware looks only at those in the order
         settings["boot"] = f"order={';'.join(slots)}"
     return Plan(
-        settings, disks, cards, tuple(sorted(findings, key=lambda each: [*FINDINGS].index(each.type)))
+        settings, disks, cards, tuple(sorted(findings, key=lambda each: [*FINDINGS].index(each.code)))
     )
 
 
@@ -187,19 +182,19 @@ def _findings(vm: SourceVm, ostype: str) -> Iterator[Finding]:
         "cdrom-image-ignored": machine.has_cd_image,
         "serial-port-socket-only": machine.serial_ports > 0,
     }
-    yield from (Finding(type) for type, applies in facts.items() if applies)
+    yield from (finding(type) for type, applies in facts.items() if applies)
     if vm.lock:
-        yield Finding("maybe-running", vm.lock)
+        yield finding("maybe-running", vm.lock)
     if is_arm(machine.system):
-        yield Finding("arm", machine.system[:80])
-    yield from (Finding("file-in-folder", path) for path in vm.guessed)
+        yield finding("arm", machine.system[:80])
+    yield from (finding("file-in-folder", path) for path in vm.guessed)
     for type, value in machine.left_behind:
         if type != "disk-ids" or not is_windows(ostype):
-            yield Finding(type, value)
+            yield finding(type, value)
     for drive in machine.drives:
         if isinstance(reason := vm.disks[drive.slot], str) and reason != "guest-is-running":
-            yield Finding(reason, drive.slot)
+            yield finding(reason, drive.slot)
         if drive.is_shared:
-            yield Finding("shared-disk", drive.slot)
+            yield finding("shared-disk", drive.slot)
         if drive.slot.startswith("nvme"):
-            yield Finding("nvme-unsupported", drive.slot)
+            yield finding("nvme-unsupported", drive.slot)

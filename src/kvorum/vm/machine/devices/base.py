@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import TYPE_CHECKING, ClassVar
 
-from kvorum.guests.obstacles import DeviceNeeds, Obstacle
+from kvorum.core.findings import Finding
+from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu.disks import Drive
 from kvorum.qemu.host_resources import Link
@@ -86,7 +87,7 @@ class Launch:
     lock_fds: dict[str, int] = field(default_factory=dict)
     links: dict[str, Link] = field(default_factory=dict)
     usb_fds: dict[str, int | None] = field(default_factory=dict)
-    lacks: dict[str, Obstacle] = field(default_factory=dict)
+    lacks: dict[str, Finding] = field(default_factory=dict)
     """Why the guest starts without a device."""
     tpm_fd: int | None = None
     extras: Extras = field(default_factory=Extras)

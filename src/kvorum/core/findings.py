@@ -1,0 +1,39 @@
+"""Defines ``Finding``, the result of every check that says what is the matter and what to do. Does no I/O.
+
+A finding does not say how much it weighs: the same one is an obstacle in one list and a warning in another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One obstacle, loss, warning or unknown fact. Nodes publish findings, so fields may only be added."""
+
+    code: str = ""
+    """Clients translate a finding by its code, so codes may only be added. Kvorum 0.4 publishes none."""
+    message: str = ""
+    """What is the matter: a clause if there is a ``remedy``, and otherwise whole sentences."""
+    remedy: str = ""
+    key: str = ""
+    """The setting that the finding is about, such as ``scsi0``."""
+    value: str = ""
+    """The node, volume, storage, bridge or snapshot that the finding is about."""
+    values: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """The names in ``message``, for clients that need several to write their own sentences."""
+
+    def __str__(self) -> str:
+        return f"{self.message}; {self.remedy}" if self.remedy else self.message
+
+    def about(self, code: str, key: str, value: str = "") -> Finding:
+        """Returns the finding as one about a guest's setting."""
+        return Finding(code, f"{key}: {self.message}", self.remedy, key, value)
+
+    @property
+    def sentence(self) -> str:
+        """The message and the remedy as a sentence that can stand among others."""
+        text = str(self).removesuffix(".")
+        return f"{text}." if self.key and text.startswith(self.key) else f"{text[0].upper()}{text[1:]}."
