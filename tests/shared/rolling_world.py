@@ -231,7 +231,7 @@ class World:
         elif order.earlier not in (None, str(host.installations)):
             if not host.installing:
                 self._conclude("package 'tool' failed" * host.failed)
-        elif reason := control.refusal(self.record, self.shape(), self.running_on(name)):
+        elif reason := control.refusal(self.record, self.shape(), self.running_on(name), ()):
             self._note(result=Result.REFUSED, error=reason)
         elif order.action is Action.INSTALL and order.earlier is None:
             self._note(earlier=str(host.installations))

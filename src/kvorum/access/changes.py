@@ -21,6 +21,7 @@ from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
 from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.access.files.user_cfg import UserConfig
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.store import (
     Edit,
     Operation,
@@ -156,6 +157,8 @@ async def put_in_pool(store: Store, pool: str, vmid: int, *, who: str) -> None:
         if (entry := draft.users.pools.get(pool)) is None:
             raise KvorumError(f"guest {vmid} exists, but its pool '{pool}' was deleted meanwhile")
         if vmid not in entry.vms:
-            draft.users = add_members(draft.users, pool, (vmid,), ())
+            draft.users = add_members(
+                draft.users, pool, (vmid,), (), GuestType.of_id(store.guests(), vmid).label
+            )
 
     await change(store, edit, who=who)

@@ -7,7 +7,7 @@ error that names the affected object.
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
@@ -20,6 +20,9 @@ from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import ROOT
 
 T = TypeVar("T")
+
+Label = Callable[[int], str]
+"""Returns a guest's name in messages."""
 
 
 def add_user(config: UserConfig, name: str, user: User, groups: Iterable[str]) -> UserConfig:
@@ -177,7 +180,13 @@ def put_pool(config: UserConfig, name: str, comment: str | None, *, new: bool) -
 
 
 def add_members(
-    config: UserConfig, name: str, vms: Iterable[int], storages: Iterable[str], *, move: bool = False
+    config: UserConfig,
+    name: str,
+    vms: Iterable[int],
+    storages: Iterable[str],
+    label: Label,
+    *,
+    move: bool = False,
 ) -> UserConfig:
     """Add guests and storages to a pool.
 
@@ -189,10 +198,10 @@ def add_members(
     for other_name, other_pool in config.pools.items():
         overlap = other_pool.vms & added
         if other_name == name and overlap:
-            raise Conflict(f"VM {min(overlap)} is already a pool member")
+            raise Conflict(f"{label(min(overlap))} is already a pool member")
         if overlap and not move:
             raise Conflict(
-                f"VM {min(overlap)} already belongs to pool '{other_name}'; use allow-move to move it"
+                f"{label(min(overlap))} already belongs to pool '{other_name}'; use allow-move to move it"
             )
         pools[other_name] = replace(other_pool, vms=other_pool.vms - added)
     if duplicates := sorted(pool.storages & frozenset(storages)):
@@ -201,11 +210,13 @@ def add_members(
     return replace(config, pools=pools)
 
 
-def remove_members(config: UserConfig, name: str, vms: Iterable[int], storages: Iterable[str]) -> UserConfig:
+def remove_members(
+    config: UserConfig, name: str, vms: Iterable[int], storages: Iterable[str], label: Label
+) -> UserConfig:
     """Remove guests and storages from a pool."""
     pool = require_pool(config, name)
     for vmid in sorted(frozenset(vms) - pool.vms):
-        raise Conflict(f"VM {vmid} is not a pool member")
+        raise Conflict(f"{label(vmid)} is not a pool member")
     for storage in sorted(frozenset(storages) - pool.storages):
         raise Conflict(f"storage '{storage}' is not a pool member")
     changed = replace(pool, vms=pool.vms - frozenset(vms), storages=pool.storages - frozenset(storages))

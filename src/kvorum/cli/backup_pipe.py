@@ -64,7 +64,7 @@ def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> in
     with _temp_folder("vzdump-", parent) as folder:
         if status := run({**remaining, "dumpdir": folder}):
             return status
-        archive = next(Path(folder).glob("*.vma*"), None)
+        archive = min((*Path(folder).glob("*.vma*"), *Path(folder).glob("*.tar*")), default=None)
         if archive is None:
             raise CommandFailure(f"no backup of VM {vmids[0]} was made; run vzdump on the VM's node")
         with archive.open("rb") as file:

@@ -15,6 +15,7 @@ from kvorum.cluster.join.admission import HostFacts
 from kvorum.cluster.keys.node_files import default_address, local_addresses
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.paths import Paths
 from kvorum.store import Store
 from kvorum.systemd import Systemd
@@ -44,10 +45,10 @@ class Host:
     async def facts(self) -> HostFacts:
         """Returns the facts that decide whether this node may create or join a cluster."""
         guests = []
-        for kind, label in (("qemu-server", "VM"), ("lxc", "CT")):
-            for name in self._store.names(f"nodes/{self._store.node}/{kind}"):
+        for type in GuestType:
+            for name in self._store.names(type.config_folder(self._store.node)):
                 if name.endswith(".conf"):
-                    guests.append(f"{label} {name.removesuffix('.conf')}")
+                    guests.append(type.label(name.removesuffix(".conf")))
         has_config = self._store.read("corosync.conf") is not None or self.configuration.exists()
         return HostFacts(
             node=self._store.node,

@@ -9,6 +9,7 @@ from typing import Literal, TypeVar
 
 _Id = TypeVar("_Id", int, str)
 ApiName = Literal["qemu", "lxc"]
+_ROOT_VOLUME = re.compile(r"(?:^\ufeff?|[\r\n])[ \t]*rootfs[ \t]*:")
 CONFIG_PATH = re.compile(r"nodes/(?P<node>[^/]+)/(?P<folder>qemu-server|lxc)/(?P<vmid>\d+)\.conf")
 """Matches the path of a guest's configuration below /etc/pve."""
 FIREWALL_FILE = "firewall/{vmid}.fw"
@@ -40,14 +41,34 @@ class GuestType(Enum):
         return cls.CONTAINER if path.rpartition("/")[0].endswith(f"/{cls.CONTAINER.folder}") else cls.VM
 
     @classmethod
+    def of_text(cls, text: str) -> GuestType:
+        """Returns the type of a configuration that has no path, as in a restore point."""
+        return cls.CONTAINER if _ROOT_VOLUME.search(text) else cls.VM
+
+    @classmethod
     def of_id(cls, guests: Mapping[str, str], vmid: int | str | None) -> GuestType:
         """Returns a guest's type. ``guests`` is the result of ``Store.guests``. A free id is a VM's."""
         return cls.of_path(guests.get(str(vmid), ""))
+
+    @classmethod
+    def among(cls, containers: Container[_Id], vmid: _Id) -> GuestType:
+        """Returns a guest's type, given the ids of all containers."""
+        return cls.CONTAINER if vmid in containers else cls.VM
 
     @property
     def content(self) -> Literal["images", "rootdir"]:
         """The content that a storage must allow for a guest's volumes."""
         return "images" if self is GuestType.VM else "rootdir"
+
+    @property
+    def disk_command(self) -> str:
+        """The words before ``resize``, ``rescan``, ``leftovers`` and ``cleanup``."""
+        return "qm disk" if self is GuestType.VM else "pct"
+
+    @property
+    def other(self) -> str:
+        """The noun for another guest of unknown type, in a message about a guest of this type."""
+        return "VM" if self is GuestType.VM else "guest"
 
     def label(self, vmid: int | str) -> str:
         """Returns a guest's name in messages, such as ``CT 100``."""
@@ -66,5 +87,10 @@ def named(vmids: Iterable[_Id], containers: Container[_Id]) -> str:
     """Returns a text such as ``VM 100, 101 and CT 200``."""
     by_type: dict[GuestType, list[str]] = {type: [] for type in GuestType}
     for vmid in vmids:
-        by_type[GuestType.CONTAINER if vmid in containers else GuestType.VM].append(str(vmid))
+        by_type[GuestType.among(containers, vmid)].append(str(vmid))
     return " and ".join(f"{type.noun} {', '.join(ids)}" for type, ids in by_type.items() if ids)
+
+
+def common_noun(vmids: Iterable[_Id], containers: Container[_Id]) -> str:
+    """Returns the noun that fits all these guests: ``VM``, or ``guest`` if a container is among them."""
+    return "guest" if any(vmid in containers for vmid in vmids) else "VM"

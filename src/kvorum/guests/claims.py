@@ -105,7 +105,10 @@ def _explain(type: GuestType, vmid: str, section: str, key: str) -> tuple[str, s
             f"delete the snapshot first ({command} delsnapshot {vmid} {section})",
         )
     if key == "vmstate":
-        return f"{guest} has its saved memory there", f"start the VM first (qm start {vmid})"
+        return (
+            f"{guest} has its saved memory there",
+            f"start the {type.noun} first ({type.command} start {vmid})",
+        )
     how = (
         f"disk unlink {vmid} --idlist {key} --force 1"
         if type is GuestType.VM

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 
 from kvorum.core.guest_types import GuestType
@@ -14,13 +13,9 @@ CLASSES: Mapping[GuestType, type[GuestConfig]] = {
     GuestType.VM: VmConfig,
     GuestType.CONTAINER: ContainerConfig,
 }
-_ROOT_VOLUME = re.compile(r"(?:^\ufeff?|[\r\n])[ \t]*rootfs[ \t]*:")
 
 
 def parse_config(vmid: int, text: str, path: str = "", version: int | None = None) -> GuestConfig:
-    """Parse a configuration. Its ``path`` in the store tells the type.
-
-    A copy of a configuration, as in a restore point, has no path. It is a container's if it has ``rootfs``.
-    """
-    type = GuestType.CONTAINER if not path and _ROOT_VOLUME.search(text) else GuestType.of_path(path)
+    """Parse a configuration. Its ``path`` in the store tells the type, or else its text."""
+    type = GuestType.of_path(path) if path else GuestType.of_text(text)
     return CLASSES[type].parse(vmid, text, path, version)

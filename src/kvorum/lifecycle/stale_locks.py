@@ -82,7 +82,9 @@ class StaleLocks:
             locked = [volume for volume, lock in locks.items() if lock.is_held]
             for volume in locked:
                 if holder := await self._live_holder(vmid, volume):
-                    raise GuestError(f"VM {vmid}: the lock on '{volume}' can't be broken: {holder}")
+                    raise GuestError(
+                        f"{self._registry.label(vmid)}: the lock on '{volume}' can't be broken: {holder}"
+                    )
             for volume in locked:
                 await self._pass(volume)
                 log_line(f"broke the lock on '{volume}', as confirmed with --break-locks")
@@ -100,7 +102,10 @@ class StaleLocks:
                 continue
             own = [volume for volume in volumes if not await self._other_guests(vmid, volume)]
             if own and isinstance(kind, RemoteDisks) and (locked_out := await kind.cut_off_users(own)):
-                log_line(f"storage '{storage}' blocklisted VM {vmid}'s former QEMU: {' '.join(locked_out)}")
+                log_line(
+                    f"storage '{storage}' blocklisted {self._registry.label(vmid)}'s former QEMU: "
+                    f"{' '.join(locked_out)}"
+                )
             has_asked = True
         return has_asked
 
@@ -153,7 +158,7 @@ class StaleLocks:
                 await self.pass_if_fenced(vmid, log.info)
                 used.append(self._record_path(vmid))
             except KvorumError as error:
-                log.info("VM %d: can't check the locks of its disks yet: %s", vmid, error)
+                log.info("%s: can't check the locks of its disks yet: %s", self._registry.label(vmid), error)
         if removals := [Delete(path) for path in used if self._store.read(path) is not None]:
             with contextlib.suppress(KvorumError):
                 await self._store.transact(removals, who="root@pam")

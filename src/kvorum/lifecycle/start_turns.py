@@ -15,7 +15,6 @@ from collections.abc import AsyncIterator
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.guest_errors import GuestError
-from kvorum.core.guest_types import GuestType
 from kvorum.guests.claims import check_luns, guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.qemu.disks import is_read_only
@@ -62,10 +61,9 @@ async def _acquire(store: Store, owner: str, config: GuestConfig) -> None:
             await store.hold(LEASE, owner, LEASE_S)
             return
         await asyncio.sleep(_RETRY_S)  # there is no event for leases
-    other = "VM" if config.type is GuestType.VM else "guest"
     raise GuestError(
-        f"{config.label} has a disk that another {other} names too, and has waited {WAIT_S:g} s for other "
-        f"such {other}s to start; try again"
+        f"{config.label} has a disk that another {config.type.other} names too, and has waited {WAIT_S:g} s "
+        f"for other such {config.type.other}s to start; try again"
     )
 
 

@@ -44,10 +44,10 @@ Logs
     "backup-overdue": (
         "Backup overdue: {{#each guests}}{{vmid}}{{#unless @last}}, {{/unless}}{{/each}}",
         """\
-The newest backup of these VMs is older than the schedule of their backup jobs allows:
+The newest backup of these {{noun}}s is older than the schedule of their backup jobs allows:
 
 {{#each guests}}
-VM {{vmid}} {{name}} on node {{node}}: {{#if last}}last backup {{last}}{{else}}no backup yet{{/if}}
+{{guest}} {{name}} on node {{node}}: {{#if last}}last backup {{last}}{{else}}no backup yet{{/if}}
 {{/each}}
 
 See the log of the last task "vzdump" on these nodes. A node that was off only repeats
@@ -57,7 +57,7 @@ missed backups if the job has the option "repeat-missed".
     "replication": (
         "Replication job '{{job}}' failed",
         """\
-Replication of VM {{vmid}} from node {{source}} to node {{target}} failed:
+Replication of {{guest}} from node {{source}} to node {{target}} failed:
 
 {{error}}
 
@@ -71,10 +71,10 @@ The node tries the job again. You get no further message until the job has succe
 These replication jobs report no error, but have made no recent restore point:
 
 {{#each jobs}}
-VM {{vmid}} to node {{target}}: {{state}}
+{{guest}} to node {{target}}: {{state}}
 {{/each}}
 
-Run "pvesr run JOB" on the VM's node, and read its log.
+Run "pvesr run JOB" on the {{noun}}'s node, and read its log.
 """,
     ),
     "replica-not-in-sync": (
@@ -234,12 +234,12 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
         "status", "status-text", "error", "guest-table", "table", "guests", "total-time", "total-size",
         "command", "logs", "job-id",
     ),
-    "backup-overdue": ("guests",),
+    "backup-overdue": ("guests", "noun"),
     "replication": (
         "job", "job-id", "vmid", "guest-id", "source", "target", "job-target", "error", "failure-count",
-        "last-sync", "next-sync",
+        "last-sync", "next-sync", "guest",
     ),
-    "replica-outdated": ("jobs",),
+    "replica-outdated": ("jobs", "noun"),
     "replica-not-in-sync": ("jobs",),
     "replica-boot-test": ("job", "job-id", "vmid", "node", "error"),
     "fencing": ("node", "failed-node"),

@@ -35,8 +35,7 @@ _FORMER_REPLICA = re.compile(r"replica-\d+-[a-z]+\d*-[0-9a-f]{6}")
 """The name of a volume that a guest has got from a replica: a disk, or one that only its snapshots need."""
 _ORPHANS_HINT = "'qm disk cleanup --orphans 1' deletes all such volumes for good"
 _CLEANUP_HINT = (
-    "the node cleans up when the cluster has quorum and the storage answers, or when you run "
-    "'qm disk cleanup'"
+    "the node cleans up when the cluster has quorum and the storage answers, or when you run '{} cleanup'"
 )
 
 
@@ -152,7 +151,7 @@ class Leftovers:
     async def _find(self, on_skip: LogLine) -> list[Leftover]:
         pending = await self._recovery.pending()
         leftovers = [item for keeper in self._keepers for item in await keeper.find()]
-        leftovers += map(_noted, pending)
+        leftovers += [_noted(item, self._manager.type_of(item.vmid)) for item in pending]
         volumes = await all_volumes(self._storages, self._manager.store, on_skip)
         store = self._manager.store
         nodes = owners(store.guests())
@@ -212,8 +211,8 @@ def _drives(text: str) -> set[str]:
     return {disk.file for disk in parse_drives(settings).values()}
 
 
-def _noted(item: Pending) -> Leftover:
-    why = f"{item.text}; {_CLEANUP_HINT}" if item.automatic else item.text
+def _noted(item: Pending, type: GuestType) -> Leftover:
+    why = f"{item.text}; {_CLEANUP_HINT.format(type.disk_command)}" if item.automatic else item.text
     return Leftover(kind="noted", vmid=item.vmid, volume=item.volume, why=why)
 
 
@@ -244,8 +243,8 @@ def strays(
         if not (is_generated(id := VolumeId.parse(volid)) or _FORMER_REPLICA.fullmatch(suffix(id, vmid))):
             continue
         rescue = f"to keep its data, create VM {vmid} and run: qm disk rescan --vmid {vmid}"
-        type, tool = (GuestType.CONTAINER, "pct") if vmid in container_ids else (GuestType.VM, "qm disk")
-        kind, remedy = "unnamed", f"run: {tool} rescan --vmid {vmid}"
+        type = GuestType.among(container_ids, vmid)
+        kind, remedy = "unnamed", f"run: {type.disk_command} rescan --vmid {vmid}"
         if vmid not in guests and volid.partition(":")[0] in local:
             kind, detail, remedy = "orphan", "which does not exist", rescue
         elif vmid not in guests:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from kvorum.backup.jobs import watch
 from kvorum.backup.jobs.overdue import overdue_at
+from kvorum.core.guest_types import GuestType, common_noun
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
 from kvorum.protection.verdict import Code, Verdict
@@ -43,7 +44,8 @@ class OverdueGuests:
 
     def event(self, keys: Sequence[str]) -> Event:
         """Returns the event for some ids of the last ``step``."""
-        return Event(EVENT, "warning", {}, {"guests": [_row(self._late[key]) for key in keys]})
+        noun = common_noun(keys, {key for key in keys if self._late[key].type is GuestType.CONTAINER})
+        return Event(EVENT, "warning", {}, {"guests": [_row(self._late[key]) for key in keys], "noun": noun})
 
 
 def _is_overdue(verdict: Verdict, now: float) -> bool:
@@ -57,7 +59,13 @@ def _is_overdue(verdict: Verdict, now: float) -> bool:
 def _row(verdict: Verdict) -> dict[str, object]:
     facts, newest = verdict.facts, verdict.newest_backup
     last = time.strftime("%Y-%m-%d %H:%M", time.localtime(newest)) if newest else ""
-    return {"vmid": facts.vmid, "name": facts.layout.name, "node": facts.node, "last": last}
+    return {
+        "vmid": facts.vmid,
+        "name": facts.layout.name,
+        "node": facts.node,
+        "last": last,
+        "guest": verdict.type.label(facts.vmid),
+    }
 
 
 def register(conditions: Conditions, store: Store, verdicts: Verdicts) -> None:

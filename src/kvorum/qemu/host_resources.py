@@ -259,7 +259,7 @@ class SystemHostResources(HostResources):
             **(_limits(config) if config.settings.keys() & set(LIMITS) else {}),
         }
         await self._systemd.start_scope(
-            scope, pids, description=f"VM {config.vmid} ({config.name})", properties=properties
+            scope, pids, description=f"{config.label} ({config.name})", properties=properties
         )
 
     async def lower_priority(self, pid: int, name: str) -> None:

@@ -17,10 +17,10 @@ _HINTS = {
     "overload": " Free some memory there, or choose '--immovable skip'.",
 }
 _UNDER_WAY = {
-    Action.MIGRATE: "The migration of VM {vmid} to {target} may still be running.",
+    Action.MIGRATE: "The migration of {guest} to {target} may still be running.",
     Action.INSTALL: "The installation on {node} may still be running.",
     Action.REBOOT: "{node} has begun its reboot, and was not seen again.",
-    Action.START: "The start of VM {vmid} may still be running.",
+    Action.START: "The start of {guest} may still be running.",
 }
 
 
@@ -96,19 +96,22 @@ def resume(record: Record | None, user: str, now: float) -> Record:
     return running.noting(f"{user} has continued the update.", now)
 
 
-def cancel(record: Record | None, owners: Mapping[int, str], user: str, now: float) -> Record:
+def cancel(
+    record: Record | None, owners: Mapping[int, str], containers: Collection[int], user: str, now: float
+) -> Record:
     """Returns the cancelled record. ``owners`` maps each guest to its node. Raises ``Conflict``."""
     record = without_fresh_order(_require(record, "cancel", State.RUNNING, State.PAUSED, State.STOPPED))
-    left = tuple(_left(record, owners))
+    left = tuple(_left(record, owners, containers))
     for sentence in left:
         record = record.noting(sentence, now)
     cancelled = replace(record, state=State.CANCELLED, order=None, left=left)
     return cancelled.noting(f"{user} has cancelled the update.", now)
 
 
-def _left(record: Record, owners: Mapping[int, str]) -> Iterator[str]:
+def _left(record: Record, owners: Mapping[int, str], containers: Collection[int]) -> Iterator[str]:
     if (order := _begun(record)) is not None and order.result is None:
-        yield _UNDER_WAY[order.action].format(node=order.node, vmid=order.vmid, target=order.target)
+        guest = named_vms([order.vmid], containers)
+        yield _UNDER_WAY[order.action].format(node=order.node, guest=guest, target=order.target)
     if (turn := record.turn) is None:
         return
     node = turn.node
@@ -121,12 +124,12 @@ def _left(record: Record, owners: Mapping[int, str]) -> Iterator[str]:
         )
     for move in turn.moved:
         if owners.get(move.vmid) == move.target:
-            yield f"VM {move.vmid} stays on {move.target}; it came from {node}."
+            yield f"{named_vms([move.vmid], containers)} stays on {move.target}; it came from {node}."
     for host in sorted({owners.get(vmid, node) for vmid in turn.ha_guests} - {node}):
         vmids = [vmid for vmid in turn.ha_guests if owners.get(vmid) == host]
-        yield f"HA has moved {named_vms(vmids)} from {node} to {host}."
+        yield f"HA has moved {named_vms(vmids, containers)} from {node} to {host}."
     for vmid in turn.stopped:
-        yield f"VM {vmid} was shut down for the reboot of {node}, and may still be off."
+        yield f"{named_vms([vmid], containers)} was shut down for the reboot of {node}, and may still be off."
     before = (Phase.WAITING, Phase.EMPTY, Phase.INSTALL)
     if pending := [each.node for each in record.turns if each.phase in before]:
         yield f"Not updated: {', '.join(pending)}."
@@ -159,7 +162,14 @@ def due_order(record: Record, node: str, boot: str) -> Order | None:
     return order
 
 
-def refusal(record: Record, shape: Shape, running: Collection[int], *, is_closing: bool = False) -> str:
+def refusal(
+    record: Record,
+    shape: Shape,
+    running: Collection[int],
+    containers: Collection[int],
+    *,
+    is_closing: bool = False,
+) -> str:
     """Returns why a node must not install or reboot after all, or "". ``running`` are the node's guests.
 
     An order can be old by the time that its node sees it.
@@ -174,7 +184,7 @@ def refusal(record: Record, shape: Shape, running: Collection[int], *, is_closin
         return f"the cluster has no quorum without {order.node}"
     allowed = turn.stopped if order.action is Action.REBOOT else turn.may_stop
     if record.options.reboot is not Reboot.NEVER and (new := sorted(set(running) - set(allowed))):
-        return f"VM {new[0]} has started there"
+        return f"{named_vms([new[0]], containers)} has started there"
     return ""
 
 

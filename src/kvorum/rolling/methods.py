@@ -14,7 +14,7 @@ from pydantic import Field
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.core.findings import Finding
-from kvorum.guests.registry import owners
+from kvorum.guests.registry import containers, owners
 from kvorum.interface import (
     Boolean,
     Command,
@@ -334,7 +334,11 @@ async def cancel(ctx: Context, p: NoParameters) -> Progress:
     """Cancel the cluster's update. Nothing is undone, and the answer says what is left where."""
     store, user = ctx.store, ctx.identity.name
     await stored.change(
-        store, lambda record: control.cancel(record, owners(store.guests()), user, time.time()), user
+        store,
+        lambda record: control.cancel(
+            record, owners(store.guests()), containers(store.guests()), user, time.time()
+        ),
+        user,
     )
     return _progress(stored.read(store))
 

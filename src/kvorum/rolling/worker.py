@@ -13,6 +13,7 @@ from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, until
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.registry import containers
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.migrations import MigrationRequest, Migrations
@@ -97,7 +98,10 @@ class Worker:
 
     async def _check(self, record: Record) -> None:
         shape = await voters(self._store)
-        if reason := control.refusal(record, shape, self._local.running(), is_closing=self._local.is_closing):
+        running, container_ids = self._local.running(), containers(self._store.guests())
+        if reason := control.refusal(
+            record, shape, running, container_ids, is_closing=self._local.is_closing
+        ):
             raise _Refused(reason)
         if work := self._local.work():
             raise _Refused(f"the task {work} has started there")

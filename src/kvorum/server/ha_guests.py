@@ -86,7 +86,9 @@ class NodeGuests:
         """
         await self._failovers.settle(vmid, log)
         if (owner := self._manager.registry.owner(vmid)) not in (None, self._manager.store.node):
-            raise KvorumError(f"VM {vmid} is on node '{owner}' now").meaning(Failure.TRY_AGAIN)
+            raise KvorumError(f"{self._manager.label(vmid)} is on node '{owner}' now").meaning(
+                Failure.TRY_AGAIN
+            )
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
             await self._manager.stale_locks.pass_if_fenced(vmid, log.line)  # the repair opens the disks
             await self._host.settle()

@@ -31,7 +31,10 @@ def covers_earlier_vms(ctx: Context, vmid: int, privilege: str, storage: str = "
 def refusal_of_earlier(ctx: Context, vmid: int, what: str, needed: str, wish: str = "") -> PermissionDenied:
     """Returns the error for data that is not of the present VM. ``needed`` is a path and a privilege."""
     is_taken = identities.read(ctx.store, vmid) is not None
-    reason = "may belong to an earlier VM with the id" if is_taken else "belongs to no VM, as none has the id"
+    noun = GuestType.of_id(ctx.store.guests(), vmid).noun
+    reason = (
+        f"may belong to an earlier {noun} with the id" if is_taken else "belongs to no VM, as none has the id"
+    )
     return PermissionDenied(
         f"Permission check failed ({needed}): {what} {reason} {vmid}; ask an administrator{wish}"
     )

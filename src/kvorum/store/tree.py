@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from kvorum.core.errors import Conflict
+from kvorum.core.guest_types import GuestType
 from kvorum.store.api import Change, Delete, Expect, File, MakeDirectory, Operation, Rename, Touch, Write
 
 MAX_FILE_BYTES = 1 << 20
@@ -248,7 +249,10 @@ class Tree:
     def _require_free_id(self, path: str) -> None:
         vmid = guest_id(path)
         if vmid is not None and vmid in self._guests:
-            raise TreeConflict(errno.EEXIST, f"VM {vmid} already exists: '{self._guests[vmid]}'")
+            raise TreeConflict(
+                errno.EEXIST,
+                f"{GuestType.of_id(self._guests, vmid).label(vmid)} already exists: '{self._guests[vmid]}'",
+            )
 
     def _make_directory(self, path: str, undo: list[tuple[str, File | None, bool]]) -> None:
         self._require_room(path)

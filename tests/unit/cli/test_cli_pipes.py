@@ -55,12 +55,13 @@ def test_a_restore_reads_the_backup_from_standard_input(api, tmp_path, monkeypat
     assert not list(tmp_path.glob("qmrestore-*"))
 
 
-def test_a_backup_goes_to_standard_output_and_its_log_does_not(tmp_path, monkeypatch) -> None:
+@pytest.mark.parametrize("name", ["vzdump-qemu-100.vma.zst", "vzdump-lxc-100.tar.zst"])
+def test_a_backup_goes_to_standard_output_and_its_log_does_not(tmp_path, monkeypatch, name) -> None:
     out = Bytes()
     monkeypatch.setattr("sys.stdout", out)
 
     def run(parameters: backup_pipe.Parameters) -> int:
-        (Path(str(parameters["dumpdir"])) / "vzdump-qemu-100.vma.zst").write_bytes(b"backup")
+        (Path(str(parameters["dumpdir"])) / name).write_bytes(b"backup")
         (Path(str(parameters["dumpdir"])) / "vzdump-qemu-100.log").write_bytes(b"log")
         assert parameters.keys() == {"vmid", "dumpdir"}
         return 0

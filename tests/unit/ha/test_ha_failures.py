@@ -27,7 +27,7 @@ def members(online: str, nodes: str = "n1 n2 n3") -> Membership:
 
 
 def sentences(entries: list[Entry]) -> list[str]:
-    return [entry.sentence for entry in entries]
+    return [entry.sentence(()) for entry in entries]
 
 
 def test_a_loss_is_recorded_once_however_late_the_other_witnesses_report_it() -> None:

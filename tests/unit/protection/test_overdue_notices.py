@@ -46,7 +46,7 @@ class Cluster:
         return self.events.pop().data["guests"] if self.events else []
 
 
-WEB = [{"vmid": 100, "name": "web", "node": "n1", "last": OLD_TEXT}]
+WEB = [{"vmid": 100, "name": "web", "node": "n1", "last": OLD_TEXT, "guest": "VM 100"}]
 
 
 async def test_a_guest_whose_recent_backups_are_deleted_is_reported_once() -> None:

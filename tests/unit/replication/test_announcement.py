@@ -69,7 +69,7 @@ def test_the_replicas_that_fit_no_key_are_problems() -> None:
     values = spread.values(every)
     assert all(len(data) <= VALUE_BYTES for data in values.values())
     seen = announcement.decode(tuple(("n1", data) for data in values.values()))["n1"]
-    problems = unannounced("n1", spread.left_out)
+    problems = unannounced("n1", spread.left_out, ())
     assert problems and sorted([*(c.vmid for c in seen), *(int(p.object.id) for p in problems)]) == [
         copy.vmid for copy in every
     ]

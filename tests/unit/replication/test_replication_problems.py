@@ -53,7 +53,7 @@ async def test_a_job_that_silently_makes_no_restore_point_causes_a_notification(
     event = condition.event(["103-0"])
     assert event.data["jobs"] == [
         {
-            "job": "103-0", "vmid": 103, "target": "n2",
+            "job": "103-0", "vmid": 103, "guest": "VM 103", "target": "n2",
             "state": "the replica is 150 min behind; job 103-0 has missed its scheduled runs",
         }
     ]  # fmt: skip

@@ -346,7 +346,7 @@ def test_a_cancel_says_what_is_left_where() -> None:
     until(world, lambda: world.hosts["n2"].installing)
     with pytest.raises(Conflict, match="is running; let it finish"):
         world.start()
-    record = control.cancel(world.record, {1: world.vms[1].node, 2: "n3"}, "anna", world.now)
+    record = control.cancel(world.record, {1: world.vms[1].node, 2: "n3"}, (), "anna", world.now)
     assert record.left == (
         "The installation on n2 may still be running.",
         "n2 stays in maintenance; 'ha-manager crm-command node-maintenance disable n2' brings its HA "
@@ -355,6 +355,8 @@ def test_a_cancel_says_what_is_left_where() -> None:
         "HA has moved VM 2 from n2 to n3.",
         "Not updated: n2, n3, n1.",
     )
+    containers = control.cancel(world.record, {1: world.vms[1].node, 2: "n3"}, (1, 2), "anna", world.now)
+    assert containers.left == tuple(sentence.replace("VM", "CT") for sentence in record.left)
     with pytest.raises(Conflict, match="nothing to continue"):
         control.resume(record, "anna", world.now)
 
@@ -389,8 +391,8 @@ def test_the_last_sentence_names_a_guest_that_has_gone_off_while_it_was_away() -
 def test_a_node_refuses_its_order_once_a_shutdown_has_begun(action: Action) -> None:
     world = started(Options(Reboot.ALWAYS))
     until_ordered(world, action)
-    assert control.refusal(world.record, world.shape(), []) == ""
-    assert control.refusal(world.record, world.shape(), [], is_closing=True) == "a shutdown has begun"
+    assert control.refusal(world.record, world.shape(), [], ()) == ""
+    assert control.refusal(world.record, world.shape(), [], (), is_closing=True) == "a shutdown has begun"
 
 
 def severities(world: World) -> list[str]:

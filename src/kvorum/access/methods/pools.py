@@ -16,6 +16,7 @@ from kvorum.access.files.names import PoolName
 from kvorum.access.methods.users import Text
 from kvorum.core import ids
 from kvorum.core.errors import ParameterError
+from kvorum.core.guest_types import GuestType
 from kvorum.interface import Boolean, Command, Context, Parameters, Privilege, method
 
 _ALLOCATE = Privilege("/pool/{poolid}", "Pool.Allocate")
@@ -102,13 +103,16 @@ async def delete_pool_in_path(ctx: Context, p: PoolPath) -> None:
 async def _update(ctx: Context, p: ChangedPool) -> None:
     vms, storages = _members(p)
 
+    def label(vmid: int) -> str:
+        return GuestType.of_id(ctx.store.guests(), vmid).label(vmid)
+
     def edit(draft: Draft) -> None:
         _require_rights_on_members(ctx, draft, p.poolid, vms, storages)
         users = edits.put_pool(draft.users, p.poolid, p.comment, new=False)
         if p.delete:
-            users = edits.remove_members(users, p.poolid, vms, storages)
+            users = edits.remove_members(users, p.poolid, vms, storages, label)
         else:
-            users = edits.add_members(users, p.poolid, vms, storages, move=p.allow_move)
+            users = edits.add_members(users, p.poolid, vms, storages, label, move=p.allow_move)
         draft.users = users
 
     await change(ctx.store, edit, who=ctx.identity.name)

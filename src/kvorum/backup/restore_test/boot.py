@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -53,8 +54,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     name: str
 
 
-def _describe(record: Record) -> Pending:
-    return Pending(f"the test VM {record.vmid} ({record.name}) was not removed", record.vmid)
+def _describe(manager: GuestManager, record: Record) -> Pending:
+    return Pending(f"the test {manager.label(record.vmid)} ({record.name}) was not removed", record.vmid)
 
 
 class TestVms:
@@ -69,7 +70,7 @@ class TestVms:
         self._origin = origin
         self._removal = removal
         self._intents = IntentLog(folder, Record)
-        self.finisher = self._intents.finisher("test VMs", self._remove, _describe)
+        self.finisher = self._intents.finisher("test VMs", self._remove, partial(_describe, manager))
 
     async def boot(self, vmid: int, name: str, create: Callable[[], Awaitable[None]], log: TaskLog) -> str:
         """Create a VM by calling ``create``, start the VM, and wait until it has booted.

@@ -233,7 +233,8 @@ class GuestBackups:
             if throttle.paused_s >= 1:
                 paused = duration(throttle.paused_s)
                 progress.log.line(
-                    f"backup paused for {paused} while the VM was busy; --ionice 6 prevents this"
+                    f"backup paused for {paused} while the {point.config.type.noun} was busy; --ionice 6 "
+                    "prevents this"
                 )
 
     async def _lower_priority(self, pid: int) -> None:

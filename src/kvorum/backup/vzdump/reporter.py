@@ -58,7 +58,10 @@ class BackupReporter:
             await edit_files(self._store, change, who="root@pam")
         except KvorumError as error:
             log.warning(
-                "can't record the backup of VM %s in '%s': %s", ", ".join(map(str, vmids)), FILE, error
+                "can't record the backup of %s in '%s': %s",
+                named(vmids, containers(self._store.guests())),
+                FILE,
+                error,
             )
 
     async def notify_not_started(self, job: Section, reason: str) -> None:

@@ -11,6 +11,7 @@ from kvorum.cli.table import Entry
 Printer = Callable[[object, Presentation], str]
 
 _PRINTERS = {
+    "pct leftovers": "guests:leftovers",
     "pct list": "guests:containers",
     "qm list": "guests:listing",
     "qm status": "guests:status",

@@ -106,7 +106,7 @@ def leave_refusals(
     if leaver.guests:
         refusals.append(
             f"this node has guests: {_format_guests(leaver.guests, leaver)}; migrate or remove them "
-            "first (qm migrate VMID NODE)"
+            f"first ({GuestType.among(leaver.containers, leaver.guests[0]).command} migrate VMID NODE)"
         )
     remaining = [n for n in configuration.nodes if n.name != node]
     if remaining:

@@ -148,7 +148,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             withdrawal = secret or form["withdrawal"]
             peer_notes = {"host": p.hostname, "fingerprint": fingerprint, "secret": withdrawal}
             for vmid, new in renumbering.vmids.items():
-                noun = "CT" if vmid in containers else "VM"
+                noun = GuestType.among(containers, vmid).noun
                 log.line(f"{noun} {vmid} becomes {noun} {new}, because the cluster already has a VM {vmid}")
             await join(cluster, peer, log.line, peer_notes, renumbering)
         await _follow_device(ctx, log)

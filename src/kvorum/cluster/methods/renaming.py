@@ -12,6 +12,7 @@ from kvorum.cluster.rename.steps import Renaming, rename_node
 from kvorum.cluster.rename.under_way import TASK
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import Conflict, NoQuorum
+from kvorum.core.guest_types import GuestType
 from kvorum.interface import (
     Boolean,
     Command,
@@ -61,7 +62,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
         store.names("nodes"),
         store.membership.online,
         [f"{task.upid.type} {task.upid.id}".strip() for task in ctx.service(TaskRunner).running()],
-        _migrating(store),
+        [GuestType.of_id(store.guests(), vmid).label(vmid) for vmid in _migrating(store)],
         ctx.service(Fencing).armed(),
     )
     if refusals := rename_refusals(configuration_of(store), facts, p.name, force=p.force):

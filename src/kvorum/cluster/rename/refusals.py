@@ -21,7 +21,7 @@ class Facts:
     running: Sequence[str] = ()
     """The tasks that are running on the node, each as ``TYPE ID``."""
     migrating: Sequence[str] = ()
-    """The vmids of all guests in the cluster whose configurations are locked for a migration."""
+    """All guests in the cluster that are locked for a migration, such as ``VM 100``."""
     ha_armed: bool = False
     """Whether HA has resources and is not completely disarmed."""
 
@@ -57,7 +57,7 @@ def rename_refusals(
             "disarm-ha freeze' first, and wait until 'ha-manager status' shows 'disarmed'"
         )
     if facts.migrating:
-        guests = ", ".join(f"VM {vmid}" for vmid in facts.migrating)
+        guests = ", ".join(facts.migrating)
         refusals.append(f"{guests} is being migrated; wait until this has ended")
     if facts.running:
         refusals.append(

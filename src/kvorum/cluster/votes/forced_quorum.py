@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Collection
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import until
+from kvorum.guests.registry import Registry
 from kvorum.replication.jobs import doubts
 from kvorum.store import Store
 
@@ -53,8 +54,8 @@ async def _forget(store: Store, absent: Collection[str], who: str, notes: list[s
             log.warning("the replicas of the absent nodes' VMs still count as complete: %s", error)
             return False
         notes.extend(
-            f"VM {vmid} may have run on without its replicas, so they no longer count as complete or in "
-            f"sync; see 'pvesr copies {vmid}'"
+            f"{Registry(store).label(vmid)} may have run on without its replicas, so they no longer count as "
+            f"complete or in sync; see 'pvesr copies {vmid}'"
             for vmid in vmids
         )
         return True

@@ -499,7 +499,8 @@ class Attachment:
             raise GuestError(f"{start}: {error}") from error
         except KvorumError as error:
             if not (text := str(error)).startswith(f"CT {self.vmid}: {key}"):
-                for name in (f"CT {self.vmid}", f"VM {self.vmid}", key):  # QEMU's modules say "VM"
+                text = text.replace(f"VM {self.vmid}", f"CT {self.vmid}")  # QEMU's modules say "VM"
+                for name in (f"CT {self.vmid}", key):
                     text = text.removeprefix(f"{name}: ")
                 error.args = (f"{start}: {text}",)
             raise

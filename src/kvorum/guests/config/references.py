@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, is_foreign, owned
@@ -31,6 +32,7 @@ class VolumeReference:
     """One reference to a volume in a guest's configuration."""
 
     vmid: int
+    type: GuestType
     key: str
     """The key of the setting that names the volume, such as ``scsi1``, ``unused0`` or ``vmstate``."""
     disk: Disk
@@ -77,9 +79,11 @@ class VolumeReference:
     def remedy(self) -> str:
         """A hint for error messages that tells the user how to remove this reference to the volume."""
         if self.snapshot:
-            return f"delete the snapshot (qm delsnapshot {self.vmid} {self.snapshot})"
+            return f"delete the snapshot ({self.type.command} delsnapshot {self.vmid} {self.snapshot})"
         if self.pending:
-            return f"revert the pending change (qm set {self.vmid} --revert {self.key})"
+            return f"revert the pending change ({self.type.command} set {self.vmid} --revert {self.key})"
+        if self.type is GuestType.CONTAINER:
+            return f"detach it (pct set {self.vmid} --delete {self.key})"
         return f"detach it (qm disk unlink {self.vmid} --idlist {self.key})"
 
 
@@ -88,11 +92,11 @@ def volume_references(config: GuestConfig) -> list[VolumeReference]:
 
     Skips any line in a snapshot's section that can't be parsed.
     """
-    refs = [*_references(config.vmid, config.settings, "")]
+    refs = [*_references(config, config.settings, "")]
     for section in config.document.sections:
         if ":" not in section:
             settings = {key: setting.value for key, setting in config.document.settings(section).items()}
-            refs += _references(config.vmid, settings, section)
+            refs += _references(config, settings, section)
     return refs
 
 
@@ -115,7 +119,11 @@ def check_own(config: GuestConfig, prefix: str, is_affected: Callable[[VolumeRef
 def foreign_message(ref: VolumeReference) -> str:
     """Returns a clause that says where the guest uses a volume that it does not own, and whose it is."""
     vmid = owner(ref.volume)
-    ownership = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
+    ownership = (
+        f"is not the disk of a {ref.type.other}"
+        if vmid is None
+        else f"belongs to another {ref.type.other} ({vmid})"
+    )
     return f"{ref.location} is '{ref.volume}', which {ownership}"
 
 
@@ -142,14 +150,14 @@ def replaced(config: C, old: VolumeId, new: VolumeId, size_bytes: int) -> C:
     return _with_drives(config, with_new_volume)
 
 
-def _references(vmid: int, settings: Mapping[str, str], section: str) -> Iterator[VolumeReference]:
+def _references(config: GuestConfig, settings: Mapping[str, str], section: str) -> Iterator[VolumeReference]:
     for key, value in sorted(settings.items()):
         if key != _MEMORY and not _is_drive(key):
             continue
         with contextlib.suppress(ValueError):
             disk = Disk.parse(value)
             if disk.volume is not None:
-                yield VolumeReference(vmid, key, disk, disk.volume, section)
+                yield VolumeReference(config.vmid, config.type, key, disk, disk.volume, section)
 
 
 def _is_drive(key: str) -> bool:

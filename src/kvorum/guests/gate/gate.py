@@ -372,7 +372,8 @@ def locked(vmid: int, lock: str, type: GuestType = GuestType.VM) -> GuestLocked:
     """Returns the error for an operation that is refused because the guest's ``lock`` is set."""
     if lock == SUSPENDED:
         return GuestLocked(
-            f"VM is locked ({lock}): its memory is saved on disk; run 'qm start {vmid}' to resume it"
+            f"{type.noun} is locked ({lock}): its memory is saved on disk; run '{type.command} start {vmid}' "
+            "to resume it"
         ).because(ErrorCode.GUEST_HIBERNATED, vmid=vmid)
     if lock == MOUNTED and type is GuestType.CONTAINER:
         return GuestLocked(

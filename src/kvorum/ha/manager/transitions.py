@@ -34,7 +34,19 @@ from collections.abc import Callable
 
 from kvorum.ha.manager.round import LOCKS, UNFINISHED, Lock, Round, Takeover
 from kvorum.ha.manager.waits import Cause
-from kvorum.ha.model import Mode, Move, NodeState, Request, Resource, Result, State, Status, Stop, vmid_of
+from kvorum.ha.model import (
+    Mode,
+    Move,
+    NodeState,
+    Request,
+    Resource,
+    Result,
+    State,
+    Status,
+    Stop,
+    type_of,
+    vmid_of,
+)
 from kvorum.placement.board import Board, Prefer
 
 NO_REPLICA = "No other node that is online has a complete replica of its disks."
@@ -363,7 +375,11 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     resource = round.resources[sid]
     if resource.lock in UNFINISHED:
         round.log_event("recovery_unfinished", service=sid, lock=resource.lock)
-        round.amend(sid, error=f"node '{status.node}' was lost while the VM had the lock '{resource.lock}'")
+        round.amend(
+            sid,
+            error=f"node '{status.node}' was lost while the {type_of(sid).noun} had the lock "
+            f"'{resource.lock}'",
+        )
         round.change(sid, State.ERROR)
         return
     if resource.node not in ("", status.node):

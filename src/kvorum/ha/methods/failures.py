@@ -7,6 +7,7 @@ from typing import NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.core.error_codes import Cause
+from kvorum.guests.registry import containers
 from kvorum.ha.methods.models import AUDIT
 from kvorum.ha.status import failures
 from kvorum.ha.status.rescues import Rescue, Rescues
@@ -45,7 +46,8 @@ async def past_failures(ctx: Context, p: FailuresQuestion) -> list[PastFailure]:
     file = ctx.store.read(failures.FILE)
     entries = failures.parse(file.text if file is not None else "")
     matching = [entry for entry in reversed(entries) if p.vmid is None or p.vmid in entry.guests]
-    return [_row(entry) for entry in matching[: p.limit]]
+    container_ids = containers(ctx.store.guests())
+    return [_row(entry, entry.sentence(container_ids)) for entry in matching[: p.limit]]
 
 
 @method("GET", "/kvorum/cluster/rescues", permission=LoggedIn(), protected=True)
@@ -58,8 +60,8 @@ async def rescues(ctx: Context, p: NoParameters) -> list[Rescue]:
     return [each for each in ctx.service(Rescues).all() if is_allowed(f"/vms/{each['vmid']}", "VM.Audit")]
 
 
-def _row(entry: failures.Entry) -> PastFailure:
-    row = PastFailure(time=int(entry.time), kind=entry.kind, message=entry.sentence, guests=[*entry.guests])
+def _row(entry: failures.Entry, message: str) -> PastFailure:
+    row = PastFailure(time=int(entry.time), kind=entry.kind, message=message, guests=[*entry.guests])
     if entry.node:
         row["node"] = entry.node
     if entry.witness:

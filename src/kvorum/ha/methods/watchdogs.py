@@ -9,6 +9,8 @@ from pydantic import Field
 
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_types import common_noun
+from kvorum.guests.registry import containers
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import explain
 from kvorum.ha.fencing.watchdogs import Driver
@@ -179,6 +181,7 @@ async def _check_idle(ctx: Context) -> None:
 def _check_no_guests(ctx: Context) -> None:
     if running := sorted(guest.vmid for guest in ctx.service(GuestManager).all_running()):
         raise KvorumError(
-            f"The test resets node {ctx.store.node}, but VMs run there: {', '.join(map(str, running))}. "
-            "Migrate them or shut them down first."
+            f"The test resets node {ctx.store.node}, but "
+            f"{common_noun(running, containers(ctx.store.guests()))}s run there: "
+            f"{', '.join(map(str, running))}. Migrate them or shut them down first."
         )

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from kvorum.core import clock
 from kvorum.core.error_codes import Cause, cause_of
+from kvorum.core.guest_types import named
 from kvorum.core.reconciler import Reconciler
 from kvorum.guests.registry import owners
 from kvorum.guests.status.statistics import read_records
@@ -57,12 +58,14 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     cause: Cause | None = None
     """For ``HA``: the sentence as a code with values. Entries of Kvorum 0.3 lack it."""
 
-    @property
-    def sentence(self) -> str:
-        """The entry in English."""
+    def sentence(self, containers: Collection[int]) -> str:
+        """Returns the entry in English."""
         vmids = ", ".join(map(str, self.guests))
-        guests = f" VMs {vmids} were" if len(self.guests) > 1 else f" VM {vmids} was"
-        running = f"{guests} running there." if self.guests else ""
+        are_vms = len(self.guests) > 1 and {*self.guests}.isdisjoint(containers)
+        guests = f"VMs {vmids}" if are_vms else named(self.guests, containers)
+        running = (
+            f" {guests} {'were' if len(self.guests) > 1 else 'was'} running there." if self.guests else ""
+        )
         return {
             LOST: f"Node {self.node} was lost.{running}",
             CUT_OFF: f"Node {self.witness} had no quorum, and no contact with {self.node}.{running}",

@@ -205,9 +205,9 @@ class Clones:
             )
         target = self._storages.get(options.storage) if options.storage else source
         if not target.capabilities.formats:
-            raise GuestError(f"storage '{target.id}' can't store VM disks; choose another storage").because(
-                ErrorCode.CONTENT_NOT_ALLOWED, storage=target.id, content="images"
-            )
+            raise GuestError(
+                f"storage '{target.id}' can't store {config.type.noun} disks; choose another storage"
+            ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=target.id, content="images")
         if is_container:
             format = new_format(target, format if target.id == source.id else None)
             return _DriveCopy(key, disk, source, target, format, snapshot)

@@ -98,7 +98,7 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
             continue  # a bind mount or a device has nothing to copy
         if disk.volume is None:
             raise GuestError(
-                f"VM {config.vmid} can't be cloned: {key} is the path '{disk.file}', which is not on a "
+                f"{config.label} can't be cloned: {key} is the path '{disk.file}', which is not on a "
                 "storage; detach it first"
             )
         disks[key] = disk

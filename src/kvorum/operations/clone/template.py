@@ -80,7 +80,7 @@ class Templates:
         )
         drives = plan.drives(config.applied(), "")
         if disk and disk not in drives:
-            raise GuestError(f"VM {vmid} has no disk '{disk}'; it has: {', '.join(drives) or 'none'}")
+            raise GuestError(f"{config.label} has no disk '{disk}'; it has: {', '.join(drives) or 'none'}")
         for key, drive in drives.items():
             if drive.volume is not None and disk in ("", key):
                 kind = self._storages.of(drive.volume)
@@ -125,7 +125,9 @@ class Templates:
             else:
                 await durable.in_thread(intent.remove)
         except OSError as error:
-            raise GuestError(f"VM {vmid}: can't write to '{intent.path}': {error.strerror}") from error
+            raise GuestError(
+                f"{self._manager.label(vmid)}: can't write to '{intent.path}': {error.strerror}"
+            ) from error
 
     # Clean-up
 

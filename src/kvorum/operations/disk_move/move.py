@@ -135,7 +135,10 @@ class Mover:
     async def _warn_of_lost_snapshots(self, config: GuestConfig, old: VolumeId, log: TaskLog) -> None:
         try:
             if lost := await unlisted_snapshots(self._storages, config, old):
-                log.warn(f"'{old}' has snapshots that the VM does not list, and they are not moved: {lost}")
+                log.warn(
+                    f"'{old}' has snapshots that the {config.type.noun} does not list, and they are not "
+                    f"moved: {lost}"
+                )
         except StorageError as error:  # QEMU may still be able to save a running guest's disk
             log.line(f"the snapshots of '{old}' can't be listed: {error}")
 
@@ -148,7 +151,8 @@ class Mover:
         formats = self._storages.get(options.storage).capabilities.formats
         if not formats:
             raise GuestError(
-                f"storage '{options.storage}' can't store VM disks; choose another storage"
+                f"storage '{options.storage}' can't store {self._manager.type_of(options.vmid).noun} disks; "
+                "choose another storage"
             ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=options.storage, content="images")
         if self._manager.type_of(options.vmid) is GuestType.CONTAINER:
             return new_format(self._storages.get(options.storage), options.format)

@@ -120,7 +120,10 @@ class Reassigner:
         for vmid in (move.vmid, move.target_vmid):
             manager.gate.check(Operation(Kind.REASSIGN_DISK, vmid, Origin.USER))
         if (owner := registry.owner(move.target_vmid)) not in (None, manager.store.node):
-            raise GuestError(f"VM {move.target_vmid} is on node '{owner}'; migrate one of the two VMs first")
+            raise GuestError(
+                f"{registry.label(move.target_vmid)} is on node '{owner}'; migrate one of the two "
+                f"{registry.type_of(move.vmid).noun}s first"
+            )
         # The node's kernel mounts a container's volume, so it must never get what a VM has written.
         registry.check_type(move.target_vmid, registry.type_of(move.vmid))
         registry.check_digest(move.vmid, move.digest or None)
@@ -182,4 +185,6 @@ class Reassigner:
             # Check the configurations too: an earlier reassignment may own this id, with its rename pending.
             if not exists and not await guests_naming(self._storages, new):
                 return new
-        raise KvorumError(f"storage '{kind.id}': VM {vmid} already has {MAX_DISKS} disks there")
+        raise KvorumError(
+            f"storage '{kind.id}': {self._manager.label(vmid)} already has {MAX_DISKS} disks there"
+        )

@@ -15,6 +15,7 @@ from kvorum.container.obstacles import missing_files
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.registry import Registry
 from kvorum.interface import Context, NodeOnly, Where, method
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.request import Change, Request
@@ -64,7 +65,9 @@ async def incoming_change(ctx: Context, p: ChangeParameters) -> dict[str, object
     try:
         change = msgspec.json.decode(p.change, type=Change)
     except msgspec.MsgspecError as error:
-        raise GuestError(f"VM {p.vmid}: the request of the other node is invalid: {error}") from error
+        raise GuestError(
+            f"{Registry(ctx.store).label(p.vmid)}: the request of the other node is invalid: {error}"
+        ) from error
     answer: dict[str, object] = msgspec.to_builtins(await _incoming(ctx).change(p.vmid, p.token, change))
     return answer
 

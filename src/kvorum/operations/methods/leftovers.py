@@ -45,7 +45,7 @@ class CleanupParameters(LeftoversParameters):
 
 
 @method("GET", "/kvorum/nodes/{node}/leftovers", permission=Privilege("/", "Sys.Audit"), where=Where.NODE,
-        protected=True, commands=(Command("qm disk leftovers"),))  # fmt: skip
+        protected=True, commands=(Command("qm disk leftovers"), Command("pct leftovers")))  # fmt: skip
 async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, object]]:
     """List the volumes, files and locks that interrupted operations or former guests left on this node."""
     from kvorum.operations.leftovers import Leftovers
@@ -54,7 +54,7 @@ async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, obje
 
 
 @method("POST", "/kvorum/nodes/{node}/leftovers", permission=RootOnly(), where=Where.NODE, protected=True,
-        task=True, commands=(Command("qm disk cleanup"),))  # fmt: skip
+        task=True, commands=(Command("qm disk cleanup"), Command("pct cleanup")))  # fmt: skip
 async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
     """Remove what interrupted operations left on a node, without waiting for the automatic clean-up."""
     from kvorum.operations.leftovers import Leftovers

@@ -157,6 +157,8 @@ async def settle(manager: GuestManager, vmid: int, version: int, target: str) ->
             except (NoQuorum, OutcomeUnknown) as error:
                 await asyncio.sleep(SETTLE_PAUSE_S)  # the membership is changing, so the caller must retry
                 raise OutcomeUnknown(str(error)) from error
-            raise MigrationFailed(f"the configuration of VM {vmid} was not moved to '{target}'")
+            raise MigrationFailed(f"the configuration of {manager.label(vmid)} was not moved to '{target}'")
     if store.read(path) is not None:
-        raise MigrationFailed(f"another user changed the configuration of VM {vmid} in the meantime")
+        raise MigrationFailed(
+            f"another user changed the configuration of {manager.label(vmid)} in the meantime"
+        )

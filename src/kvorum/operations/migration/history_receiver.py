@@ -26,7 +26,7 @@ async def change(storages: Storages, session: Session, wanted: Change, address: 
     """Close the volume that is served, and carry out ``wanted``. Raises ``KvorumError``."""
     request, stack = session.request, session.serving
     if wanted.key not in (disk.key for disk in request.disks if disk.history):
-        raise GuestError(f"VM {request.vmid}: {wanted.key} is not migrated with snapshots")
+        raise GuestError(f"{request.label}: {wanted.key} is not migrated with snapshots")
     await stack.aclose()
     kind = storages.of(volume := session.volumes[wanted.key])
     if wanted.take:

@@ -26,7 +26,7 @@ async def left_behind(storages: Storages, config: GuestConfig, copied: Iterable[
     local = [entry.id for entry in storages.with_disks([config.type.content]) if not entry.shared]
     lists = await asyncio.gather(
         *(_snapshots(storages, config, each, disks[each]) for each in dict.fromkeys(copied) if each in disks),
-        *(_volumes(storages, config.vmid, storage) for storage in local),
+        *(_volumes(storages, config, storage) for storage in local),
     )
     return [finding for findings in lists for finding in findings]
 
@@ -36,29 +36,36 @@ async def _snapshots(storages: Storages, config: GuestConfig, volume: VolumeId, 
         async with asyncio.timeout(DEADLINE_S):
             names = await unlisted_snapshots(storages, config, volume)
     except (KvorumError, TimeoutError) as error:
-        return [_unexamined(f"the snapshots of '{volume}'", error, str(volume))]
-    message = f"'{volume}' has snapshots that the VM does not list, and a migration leaves them out: {names}"
+        return [_unexamined(config, f"the snapshots of '{volume}'", error, str(volume))]
+    message = (
+        f"'{volume}' has snapshots that the {config.type.noun} does not list, and a migration leaves them "
+        f"out: {names}"
+    )
     remedy = "copy the data that you need from them before the old disk is removed"
     return [Finding(Code.UNLISTED_SNAPSHOT, message, remedy, key, str(volume))] if names else []
 
 
-async def _volumes(storages: Storages, vmid: int, storage: str) -> list[Finding]:
+async def _volumes(storages: Storages, config: GuestConfig, storage: str) -> list[Finding]:
     try:
         async with asyncio.timeout(DEADLINE_S):
-            listed = await storages.content(storage, vmid, ("images",))
+            listed = await storages.content(storage, config.vmid, ("images",))
     except (KvorumError, TimeoutError) as error:
-        return [_unexamined(f"the volumes of storage '{storage}'", error, storage)]
+        return [_unexamined(config, f"the volumes of storage '{storage}'", error, storage)]
     claims = await storages.volumes.claims([VolumeId.parse(each.volid) for each in listed])
     return [
         Finding(
-            Code.UNREFERENCED, f"'{volume}' stays behind, because the VM's configuration does not name it",
-            f"to take it along, first run: qm disk rescan --vmid {vmid}", value=str(volume),
+            Code.UNREFERENCED,
+            f"'{volume}' stays behind, because the {config.type.noun}'s configuration does not name it",
+            f"to take it along, first run: {config.type.disk_command} rescan --vmid {config.vmid}",
+            value=str(volume),
         )
         for volume, each in claims.items()
         if not each
-    ]  # fmt: skip
+    ]
 
 
-def _unexamined(what: str, error: Exception, value: str) -> Finding:
+def _unexamined(config: GuestConfig, what: str, error: Exception, value: str) -> Finding:
     message = f"{what} can't be listed ({str(error) or f'no answer within {DEADLINE_S:g} s'})"
-    return Finding(Code.UNEXAMINED, message, "a migration takes only what the VM lists", value=value)
+    return Finding(
+        Code.UNEXAMINED, message, f"a migration takes only what the {config.type.noun} lists", value=value
+    )

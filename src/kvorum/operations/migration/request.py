@@ -12,6 +12,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import migrates_without_copy
@@ -120,6 +121,11 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The dirty bitmap that the target's QEMU begins on the disks in ``copies``, for the next replication."""
     turn: Endpoint | None = None
     """The source's exports, if the guest stays in sync. The disks in ``copies`` then need no data."""
+
+    @property
+    def label(self) -> str:
+        """The guest's name in messages."""
+        return GuestType.of_text(self.config).label(self.vmid)
 
     @property
     def changed(self) -> list[str]:
@@ -264,9 +270,9 @@ def problems(request: Request, facts: TargetFacts) -> list[str]:
     """Returns all reasons why the guest can't migrate to the target, each as a sentence."""
     name, reasons = facts.node.name, []
     if facts.busy:
-        reasons.append(f"a process of VM {request.vmid} already runs on node '{name}'; stop it first")
+        reasons.append(f"a process of {request.label} already runs on node '{name}'; stop it first")
     if facts.owner != request.source:
-        reasons.append(f"VM {request.vmid} belongs to node '{facts.owner}', not to '{request.source}'")
+        reasons.append(f"{request.label} belongs to node '{facts.owner}', not to '{request.source}'")
     run = Run(request.accelerator, request.cpu, request.processor, request.machine, request.version)
     guest = Guest(parse_config(request.vmid, request.config), request.source, facts.storages, run)
     node = replace(facts.node, storages={d.volid.partition(":")[0]: d.storage for d in request.disks})

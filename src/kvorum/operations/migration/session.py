@@ -39,7 +39,7 @@ class IncomingClaims(RecordClaimant[Arriving]):
         for key, name in volumes.items():
             yield Claim(
                 name=name, type=self.label, holder=request.token, remedy="wait until the migration has ended",
-                reason=f"it receives {key} of VM {request.vmid}, which is migrating from '{request.source}'",
+                reason=f"it receives {key} of {request.label}, which is migrating from '{request.source}'",
             )  # fmt: skip
 
 

@@ -323,7 +323,9 @@ class Incoming:
                 return
             except (KvorumError, OSError) as error:
                 if str(error) != self._errors.get(vmid):
-                    log.error("VM %d: can't complete its migration to this node: %s", vmid, error)
+                    log.error(
+                        "%s: can't complete its migration to this node: %s", session.request.label, error
+                    )
                 if self._sessions.get(vmid) is session:
                     self._errors[vmid] = str(error)
             await asyncio.sleep(RETRY_S)
@@ -532,10 +534,11 @@ class Incoming:
             await self._set_aside(session)
         await self._end(session)
         if not disks_complete:
+            type = self._manager.type_of(vmid)
             log.error(
-                "VM %d: '%s' went offline before its disks were copied, so the VM is not started here; "
+                "%s: '%s' went offline before its disks were copied, so the %s is not started here; "
                 "the incomplete copies are kept (%s), the complete disks are on '%s'",
-                vmid, source, ", ".join(map(str, session.volumes.values())), source,
+                type.label(vmid), source, type.noun, ", ".join(map(str, session.volumes.values())), source,
             )  # fmt: skip
             return
         if session.request.running and await self._manager.gate.started_by_others([vmid]):
@@ -596,9 +599,7 @@ class Incoming:
             and lock_of(file.text) == arrival.FAILOVER_LOCK
             and file.version == await arrival.taken_at(store, request.vmid, request.source)
         )
-        log.warning(
-            "VM %d was taken over from '%s', so its migration is undone", request.vmid, request.source
-        )
+        log.warning("%s was taken over from '%s', so its migration is undone", request.label, request.source)
         await self._roll_back(session, source_has_disks=True, insist=awaits_replica)
 
     async def _roll_back(self, session: Session, *, source_has_disks: bool, insist: bool = False) -> None:

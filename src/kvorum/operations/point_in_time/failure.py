@@ -18,41 +18,41 @@ INVALID_VIEW = errno.EINVAL
 _PROBE_BYTES = 1 << 20
 """The size of QEMU's largest write to a scratch file."""
 _PREFIX = "its disks can't be read any further"
-_FREE_SPACE = "free some space there, or try again when the VM writes less"
+_FREE_SPACE = "free some space there, or try again when the {} writes less"
 
 
-def unreadable(error: NbdError) -> str:
+def unreadable(error: NbdError, noun: str) -> str:
     """Returns the message for a failed read from a point in time that is still valid."""
-    return f"{error}; check the VM's storage"
+    return f"{error}; check the {noun}'s storage"
 
 
-def little_space(scratch: Path, free_bytes: int) -> str:
+def little_space(scratch: Path, free_bytes: int, noun: str) -> str:
     """Returns the message for a point in time that was ended to protect the node's file system."""
     return (
-        f"{_PREFIX}: the old content of the blocks that the VM overwrites is saved in '{scratch}', and only "
-        f"{free_bytes >> 20} MiB are left; {_FREE_SPACE}"
+        f"{_PREFIX}: the old content of the blocks that the {noun} overwrites is saved in '{scratch}', and "
+        f"only {free_bytes >> 20} MiB are left; {_FREE_SPACE.format(noun)}"
     )
 
 
-def not_preserved(scratch: Path, scratch_error: str, age_s: float) -> str:
+def not_preserved(scratch: Path, scratch_error: str, age_s: float, noun: str) -> str:
     """Returns the message for a point in time that QEMU has given up.
 
     ``scratch_error`` is the result of ``write_error``. ``age_s`` is how long the point in time has existed.
     """
     if scratch_error:
         return (
-            f"{_PREFIX}: the old content of the blocks that the VM overwrites must be saved, but '{scratch}' "
-            f"can't be written ({scratch_error}); {_FREE_SPACE}"
+            f"{_PREFIX}: the old content of the blocks that the {noun} overwrites must be saved, but "
+            f"'{scratch}' can't be written ({scratch_error}); {_FREE_SPACE.format(noun)}"
         )
     if age_s < running.COPY_DEADLINE_S:
         return (
-            f"{_PREFIX}: QEMU could not read the old content of blocks that the VM overwrote; check the VM's "
-            "storage"
+            f"{_PREFIX}: QEMU could not read the old content of blocks that the {noun} overwrote; check the "
+            f"{noun}'s storage"
         )
     return (
-        f"{_PREFIX}: a write of the VM would have waited more than {running.COPY_DEADLINE_S} s for the old "
-        "content to be saved, because the VM overwrote gigabytes at once, or its storage is slow or failing; "
-        "check the VM's storage, or try again when the VM writes less"
+        f"{_PREFIX}: a write of the {noun} would have waited more than {running.COPY_DEADLINE_S} s for the "
+        f"old content to be saved, because the {noun} overwrote gigabytes at once, or its storage is slow or "
+        f"failing; check the {noun}'s storage, or try again when the {noun} writes less"
     )
 
 

@@ -145,7 +145,7 @@ class PointInTime:
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Carry out work that reads the guest's snapshots. It ends before an operation may change them."""
-        task = asyncio.create_task(work, name=f"{self.purpose} of VM {self.vmid}")
+        task = asyncio.create_task(work, name=f"{self.purpose} of {self.config.label}")
         self.tasks.add(task)
         if self.ended.is_set():
             task.cancel()
@@ -278,8 +278,8 @@ class PointsInTime(Participant):
 
     @contextlib.asynccontextmanager
     async def _open(self, active: _ActivePoint) -> AsyncIterator[PointInTime]:
-        point, vmid, label = active.point, active.point.vmid, active.point.config.label
-        watcher = asyncio.create_task(self._watch(active), name=f"point in time of VM {vmid}")
+        point, label = active.point, active.point.config.label
+        watcher = asyncio.create_task(self._watch(active), name=f"point in time of {label}")
         try:
             yield point
         except NbdError as error:
@@ -590,7 +590,11 @@ class PointsInTime(Participant):
                     break
                 except KvorumError as error:
                     if not tries_left:
-                        log.error("VM %d: QEMU still keeps a point in time of its disks: %s", vmid, error)
+                        log.error(
+                            "%s: QEMU still keeps a point in time of its disks: %s",
+                            self._manager.label(vmid),
+                            error,
+                        )
             if not (self._open_layers(vmid) or guest.keeps_server):
                 path.unlink(missing_ok=True)
 
@@ -608,7 +612,11 @@ class PointsInTime(Participant):
             space, active.point.scratch_bytes = await asyncio.to_thread(_scratch_usage, files)
             free, total = space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize
             if free < min(MIN_FREE_FRACTION * total, MIN_FREE_BYTES):
-                await asyncio.shield(self._close(active, failure.little_space(self._scratch, free)))
+                await asyncio.shield(
+                    self._close(
+                        active, failure.little_space(self._scratch, free, active.point.config.type.noun)
+                    )
+                )
                 return
 
     async def _failure_reason(self, active: _ActivePoint, error: NbdError) -> str:
@@ -617,12 +625,13 @@ class PointsInTime(Participant):
             return active.point.lost_reason
         if active.guest is None:
             return str(error)
+        noun = active.point.config.type.noun
         if await active.guest.process.wait(QEMU_EXIT_WAIT_S):
-            return f"the {active.point.config.type.noun} stopped while its disks were being read"
+            return f"the {noun} stopped while its disks were being read"
         if error.code != failure.INVALID_VIEW or not active.scratch:
-            return failure.unreadable(error)
+            return failure.unreadable(error, noun)
         scratch_error = await asyncio.to_thread(failure.write_error, active.scratch[0].fileno())
-        return failure.not_preserved(self._scratch, scratch_error, time.monotonic() - active.began)
+        return failure.not_preserved(self._scratch, scratch_error, time.monotonic() - active.began, noun)
 
 
 def _samples(disk: PointDisk, changed: BlockSet) -> dict[int, str]:

@@ -162,5 +162,5 @@ def check_copied(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
         if disk.volume is None or is_cloudinit(disk):
             continue
         if problem := content_type_error(disk):
-            raise GuestError(f"VM {vmid} can't be cloned: {key}: {problem}")
+            raise GuestError(f"{Registry(ctx.store).label(vmid)} can't be cloned: {key}: {problem}")
         check_volume(ctx, vmid, disk.volume, COPY)

@@ -7,6 +7,7 @@ import contextlib
 from enum import Enum, auto
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.storage import Storages, names, stray_ids
 from kvorum.storage.images.formats import Holds, may_be_of_container
@@ -50,7 +51,7 @@ def why_kept(volume: VolumeId | str, made_by: Maker) -> str:
     return f"it lacks the mark of the volumes that Kvorum makes; 'pvesm free {volume}' deletes it for good"
 
 
-async def earlier_volumes(storages: Storages, store: Store, vmid: int, label: str) -> list[str]:
+async def earlier_volumes(storages: Storages, store: Store, vmid: int, type: GuestType) -> list[str]:
     """Returns a warning for each volume that has a new guest's id, and that nothing claims.
 
     A storage that does not answer at once is skipped.
@@ -67,10 +68,13 @@ async def earlier_volumes(storages: Storages, store: Store, vmid: int, label: st
     lists = await asyncio.gather(*(listed(entry.id) for entry in storages.with_disks()))
     claims = await storages.volumes.claims([volume for each in lists for volume in each])
     warnings = [
-        f"'{volume}' is older than {label} and has its id; if it is another guest's disk, use another id"
+        f"'{volume}' is older than {type.label(vmid)} and has its id; if it is another guest's disk, use "
+        "another id"
         for volume, each in claims.items()
         if not each and names.owner(volume) == vmid
     ]
     if not warnings and (node := stray_ids.read(store).get(vmid, store.node)) != store.node:
-        return [f"node '{node}' has older volumes with the id {vmid}; run 'qm disk leftovers' there"]
+        return [
+            f"node '{node}' has older volumes with the id {vmid}; run '{type.disk_command} leftovers' there"
+        ]
     return warnings

@@ -121,9 +121,14 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     is_container: bool = False
 
     @property
+    def type(self) -> GuestType:
+        """The guest's type. Its configuration may be gone."""
+        return GuestType.CONTAINER if self.is_container else GuestType.VM
+
+    @property
     def label(self) -> str:
-        """The guest's name in messages. Its configuration may be gone."""
-        return (GuestType.CONTAINER if self.is_container else GuestType.VM).label(self.vmid)
+        """The guest's name in messages."""
+        return self.type.label(self.vmid)
 
     @property
     def target(self) -> str:
@@ -148,9 +153,10 @@ class DepartureClaims(RecordClaimant[Note]):
         for name in record.volumes if record.may_have_left else ():
             yield Claim(
                 name=name, type=self.label, holder=_departure_holder(record),
-                reason=f"it may be the last copy of VM {record.vmid}, until node '{record.target}' confirms "
+                reason=f"it may be the last copy of {record.label}, until node '{record.target}' confirms "
                 "that the migration is complete",
-                remedy="run 'qm disk cleanup' when the VM's node is online",
+                remedy=f"run '{record.type.disk_command} cleanup' when the {record.type.noun}'s node is "
+                "online",
             )  # fmt: skip
 
 
@@ -172,14 +178,15 @@ class ReassignmentClaims(RecordClaimant[Note]):
     def claims_of(self, record: Note) -> Iterator[Claim]:
         for old, new in record.reassigned:
             yield Claim(
-                name=old, type=self.label, holder=new, remedy="run 'qm disk cleanup' to rename it",
-                reason=f"it is being reassigned to VM {record.vmid} as '{new}'",
+                name=old, type=self.label, holder=new,
+                remedy=f"run '{record.type.disk_command} cleanup' to rename it",
+                reason=f"it is being reassigned to {record.label} as '{new}'",
             )  # fmt: skip
 
     def reserved_names(self) -> Mapping[VolumeId, str]:
         return {
             VolumeId.parse(new): f"the name is reserved for '{old}', which was reassigned but has not been "
-            "renamed yet; run 'qm disk cleanup', then try again"
+            f"renamed yet; run '{note.type.disk_command} cleanup', then try again"
             for _, note in read_all(self._folder, Note)
             if isinstance(note, Note)
             for old, new in note.reassigned
@@ -340,7 +347,7 @@ class Unfinished:
                 raise
             if operation.needs_cleanup:
                 await self._clean_up(intent, operation.note, task_log, committed=True)
-        older = await earlier_volumes(self._storages, self._store, vmid, note.label) if creates_guest else []
+        older = await earlier_volumes(self._storages, self._store, vmid, note.type) if creates_guest else []
         for warning in older:
             task_log.line(f"WARN: {warning}")  # clients take the status WARNINGS for a failed creation
 
@@ -452,7 +459,9 @@ class Unfinished:
             pair for pair in note.reassigned if not await self._hand_over(prefix, note.vmid, *pair, task_log)
         ]
         for name in kept:
-            task_log.line(f"{prefix}: keeping '{name}', because the VM was taken from this node meanwhile")
+            task_log.line(
+                f"{prefix}: keeping '{name}', because the {note.type.noun} was taken from this node meanwhile"
+            )
         unremoved = [
             name
             for name in note.volumes
@@ -483,8 +492,8 @@ class Unfinished:
             unneeded = await self._old_disks().keep(vmid, note.target, left)
         except KvorumError as error:
             raise GuestError(
-                f"the old disks are not the VM's replica yet: {error}; they stay, and the node tries again "
-                "every minute (see 'qm disk leftovers')"
+                f"the old disks are not the {note.type.noun}'s replica yet: {error}; they stay, and the node "
+                f"tries again every minute (see '{note.type.disk_command} leftovers')"
             ) from error
         type = registry.type_of(vmid)
         if unneeded:
@@ -510,7 +519,7 @@ class Unfinished:
         node = self._manager.registry.owner(vmid) or note.target
         if node not in membership.nodes:
             task_log.warn(
-                f"VM {vmid}: keeping {', '.join(present)}, because node '{node}' has left the cluster"
+                f"{note.label}: keeping {', '.join(present)}, because node '{node}' has left the cluster"
             )
             return False
         if not membership.is_online(node):
@@ -518,7 +527,7 @@ class Unfinished:
         else:
             doubt = "" if note.is_confirmed and node == note.target else await self._old_disks().doubt(vmid)
         if doubt:
-            raise GuestError(f"{', '.join(present)} may be the VM's last copy, because {doubt}")
+            raise GuestError(f"{', '.join(present)} may be the {note.type.noun}'s last copy, because {doubt}")
         return True
 
     def _is_elsewhere(self, vmid: int) -> bool:

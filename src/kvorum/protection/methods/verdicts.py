@@ -10,7 +10,6 @@ from pydantic import Field
 
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import ParameterError
-from kvorum.core.guest_types import GuestType
 from kvorum.interface import Command, Context, LoggedIn, Parameters, Vmid, method
 from kvorum.protection.verdict import Code, Level, Statement, Verdict
 from kvorum.protection.verdict_reader import Verdicts
@@ -72,7 +71,7 @@ def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
         vmid=facts.vmid,
         node=facts.node,
         name=facts.layout.name,
-        type="qemu" if verdict.type is GuestType.VM else "lxc",
+        type=verdict.type.api,
         level=verdict.level,
         backup=list(map(shown, verdict.backup)),
         replica=list(verdict.replica),

@@ -39,8 +39,8 @@ def has_job(survey: Survey, job: str, node: str) -> bool:
 def risk(survey: Survey, copy: KeptCopy) -> str:
     """Returns why a copy may be the last one of its VM, or "" if the VM is known to have its disks."""
     if not survey.owner:
-        return f"VM {survey.vmid} no longer exists"
-    return "another VM has this id now" if copy.is_foreign else survey.doubt()
+        return f"{survey.label} no longer exists"
+    return f"another {survey.type.noun} has this id now" if copy.is_foreign else survey.doubt()
 
 
 def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str:
@@ -183,7 +183,7 @@ class Deletion:
     def _check_record(self, vmid: int, name: str, home: str) -> None:
         """Raise ``Refused`` unless the record would doom a copy. For data without an entry of its own."""
         if (record := primary.read(self._store, vmid)) is not None:
-            with primary.about(vmid):
+            with primary.about(self._store, vmid):
                 record.dooming(self._store.node, name, home or record.primary)
 
     async def _delete_disks(self, copy: KeptCopy, log: TaskLog) -> None:

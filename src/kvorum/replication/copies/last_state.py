@@ -26,6 +26,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.recovery import DaemonLog
@@ -132,7 +133,8 @@ class LastStateClaims(RecordClaimant[LastState]):
         for key, name in (*record.volumes.items(), *record.unchanged_volumes.items()):
             yield Claim(
                 name=name, type=self.label, holder=record.id,
-                reason=f"it has the last state of {key} of VM {record.vmid} before its failover",
+                reason=f"it has the last state of {key} of "
+                f"{GuestType.of_text(record.config).label(record.vmid)} before its failover",
                 remedy=f"delete that copy instead (pvesr delete-copy {record.vmid} {record.snapshot})",
             )  # fmt: skip
 
@@ -152,13 +154,14 @@ class FailoverClaims(Claimant):
         return [
             Claim(
                 name=name, type=self.label, holder=_last_state(record, {}, {}).id,
-                reason=f"VM {record.vmid} had it as {key} before its failover, so it may have data that "
-                "was not replicated",
-                remedy=f"see 'pvesr copies {record.vmid}'; once the VM is replicated here again, "
-                "'qm disk leftovers' says how to use the volume",
+                reason=f"{type.label(record.vmid)} had it as {key} before its failover, so it may have data "
+                "that was not replicated",
+                remedy=f"see 'pvesr copies {record.vmid}'; once the {type.noun} is replicated here again, "
+                f"'{type.disk_command} leftovers' says how to use the volume",
             )
             for record in failover.read_chains(self._store)
             if record.source == self._store.node
+            for type in [GuestType.of_id(self._store.guests(), record.vmid)]
             for key, name in record.volumes.items()
         ]  # fmt: skip
 
@@ -641,8 +644,9 @@ class LastStates(Keeper):
             )
             if await self.vanished(state) >= {*volumes}:
                 why = (
-                    f"a last state of VM {state.vmid} no longer exists; to delete its record, run: pvesr "
-                    f"delete-copy {state.vmid} {state.snapshot} --node {self._manager.store.node}"
+                    f"a last state of {GuestType.of_text(state.config).label(state.vmid)} no longer exists; "
+                    f"to delete its record, run: pvesr delete-copy {state.vmid} {state.snapshot} --node "
+                    f"{self._manager.store.node}"
                 )
             leftovers += [
                 Leftover(kind="last-state", vmid=state.vmid, volume=each, why=why) for each in volumes

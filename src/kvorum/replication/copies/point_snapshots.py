@@ -167,10 +167,17 @@ def across_migration(
         for key in sorted(point.disks.keys() & config.disks.keys() & {*STATE_DISKS}):
             seeds.setdefault(key, []).append((point.disks[key], point.snapshot))
         for key in sorted(point.disks.keys() - config.disks.keys()):
-            log.warn(f"restore point {point.id} loses {key}, because the VM no longer has that disk")
+            log.warn(
+                f"restore point {point.id} loses {key}, because the {config.type.noun} no longer has that "
+                "disk"
+            )
     if lost := [each.id for each in wanted if each not in usable]:
-        why = "the VM does not use the volumes that hold them"
-        why = f"a VM keeps only {MAX_SNAPSHOTS} as snapshots" if len(usable) == MAX_SNAPSHOTS else why
+        why = f"the {config.type.noun} does not use the volumes that hold them"
+        why = (
+            f"a {config.type.noun} keeps only {MAX_SNAPSHOTS} as snapshots"
+            if len(usable) == MAX_SNAPSHOTS
+            else why
+        )
         log.warn(f"the restore points of job {job.id} with the ids {', '.join(lost)} are lost, because {why}")
     staying = [each.name for each in here if each.name in newest]
     return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1)

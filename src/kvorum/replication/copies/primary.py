@@ -165,12 +165,14 @@ def _write(edit: Edit, vmid: int, record: Record, owner: str | None) -> None:
 
 
 @contextlib.contextmanager
-def about(vmid: int) -> Iterator[None]:
+def about(store: Store, vmid: int) -> Iterator[None]:
     """Name the guest in a refusal."""
     try:
         yield
     except Refused as error:
-        raise Refused(str(error).replace("the VM", f"VM {vmid}")) from None
+        raise Refused(
+            str(error).replace("the VM", GuestType.of_id(store.guests(), vmid).label(vmid))
+        ) from None
 
 
 def apply(edit: Edit, vmid: int, step: Callable[[Record], Record]) -> Record | None:
@@ -180,7 +182,7 @@ def apply(edit: Edit, vmid: int, step: Callable[[Record], Record]) -> Record | N
     """
     if (record := _original(edit, vmid)) is None:
         return None
-    with about(vmid):
+    with about(edit.store, vmid):
         after = step(record)
     _write(edit, vmid, after, Registry(edit.store).owner(vmid))
     return after
@@ -326,7 +328,7 @@ def promote(edit: Edit, file: File, move: Move) -> None:
     assert before is not None, "the guest exists"
     has_record = read(store, vmid) is not None or move.failover is not None
     old = before.primary if has_record else file.path.split("/")[1]
-    with about(vmid):
+    with about(store, vmid):
         _write(edit, vmid, _promoted(store, before, move), node)
     if (target := GuestType.of_path(file.path).config_path(node, vmid)) != file.path:
         edit.add(*missing_folders(store, node), Rename(file.path, target))

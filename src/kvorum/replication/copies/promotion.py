@@ -172,7 +172,7 @@ class Promoter:
         assert replica.newest is not None
         if primary.is_promoted(self._store, replica):
             raise ReplicationError(
-                f"this restore point is inside the present disks of VM {replica.vmid}, and would overwrite "
+                f"this restore point is inside the present disks of {config.label}, and would overwrite "
                 f"them; 'pvesr copies {replica.vmid}' lists the other copies"
             )
         # The rollback comes first, so that no half-written volume has the name of a disk.
@@ -258,8 +258,8 @@ async def commit(store: Store, file: File, move: Move, who: str, offline: str = 
     def change(edit: Edit) -> None:
         if offline and store.membership.is_online(offline):
             raise ReplicationError(
-                f"node '{offline}' has come back and may have started VM {move.config.vmid}, so the VM "
-                "stays there"
+                f"node '{offline}' has come back and may have started {move.config.label}, so the "
+                f"{move.config.type.noun} stays there"
             )
         primary.promote(edit, file, move)
 
@@ -268,7 +268,7 @@ async def commit(store: Store, file: File, move: Move, who: str, offline: str = 
 
 def _check_in_sync(store: Store, copy: LocalCopy, record: Failover) -> None:
     """Raise ``KvorumError`` unless a copy whose promotion has begun has every flushed write."""
-    with primary.about(record.vmid):
+    with primary.about(store, record.vmid):
         (primary.stored(store, record.vmid) or Record("")).check_in_sync(
             store.node, copy.name, record.session
         )
@@ -294,7 +294,9 @@ def _earlier_disks(
         return [], None
     keys = sorted(needs.disks.keys() & copy.disks.keys() - held.keys())
     for key in keys:
-        log.warn(f"{key}: the replica has an earlier disk, which the VM keeps as an unused disk")
+        log.warn(
+            f"{key}: the replica has an earlier disk, which the {config.type.noun} keeps as an unused disk"
+        )
     lacks = any(disk_ids.of(needs.ids, needs.disks[key]).id for key in needs.disks.keys() - held.keys())
     return keys, Branch() if keys or lacks else Branch(point.state, point.at)
 

@@ -151,7 +151,7 @@ class Recoveries:
             copy = await self.find(vmid, copy.id)
             survey = await self.permit(vmid, copy, confirmed=confirmed)
             if file is None:
-                raise ReplicationError(f"VM {vmid} no longer exists")
+                raise ReplicationError(f"{survey.label} no longer exists")
             await self._manager.check_not_elsewhere(vmid)
             if survey.is_original(copy):
                 await self._move_here(file, vmid, who)
@@ -259,7 +259,8 @@ class Recoveries:
             for state in (each for each in await self._last_states.of(vmid) if each.snapshot == copy.id):
                 if lost := sorted(name for name in state.lost_snapshots if not name.startswith(PREFIX)):
                     log.warn(
-                        f"a last state does not bring the VM's earlier snapshots back: {', '.join(lost)}"
+                        f"a last state does not bring the {survey.type.noun}'s earlier snapshots back: "
+                        f"{', '.join(lost)}"
                     )
             await self._last_states.release_used(vmid, copy.id)
         if not source:

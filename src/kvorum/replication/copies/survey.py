@@ -198,9 +198,9 @@ class Survey:
         for key in sorted(copy.stamps.keys() & original.stamps.keys()):
             if copy.stamps[key].inode == original.stamps[key].inode:
                 return (
-                    f"'{copy.volumes[key][0]}' on node '{copy.node}' is no copy, but the disk that VM "
-                    f"{self.vmid} has on node '{original.node}': both nodes seem to use the same directory; "
-                    "if they do, mark the storage as shared"
+                    f"'{copy.volumes[key][0]}' on node '{copy.node}' is no copy, but the disk that "
+                    f"{self.label} has on node '{original.node}': both nodes seem to use the "
+                    "same directory; if they do, mark the storage as shared"
                 )
         return ""
 
@@ -263,15 +263,16 @@ class Survey:
         vmid, owner, label, command = self.vmid, self.owner, self.label, self.type.command
         clone = f"pvesr clone-copy {self.arguments(copy)} NEWID"
         if not owner:
-            return f"{label} no longer exists; make a new VM from the copy: {clone}"
+            return f"{label} no longer exists; make a new {self.type.noun} from the copy: {clone}"
         if refusal := self.shared_files(copy):
             return refusal
         if copy.is_foreign and self.type is GuestType.CONTAINER:
             return f"this copy is of an earlier guest with the id {vmid}; make a new guest from it: {clone}"
         if copy.is_foreign:
             return (
-                f"the replica of job {copy.job} is of another VM that had the id {vmid}, or the VM's SMBIOS "
-                f"UUID has changed; to use it anyway, make a new VM from it: {clone}"
+                f"the replica of job {copy.job} is of another {self.type.noun} that had the id {vmid}, or "
+                f"the {self.type.noun}'s SMBIOS UUID has changed; to use it anyway, make a new "
+                f"{self.type.noun} from it: {clone}"
             )
         if node := next((node for node, holding in self.holdings.items() if holding.runs), ""):
             move = f", or move it with its present disks ({command} migrate {vmid} {copy.node})"
@@ -309,9 +310,11 @@ class Survey:
             return ""
         best, sentences = copies[0], []
         if suspects := self._suspects():
-            sentences.append(f"The VM may still be running on {_nodes(suspects)}, so switch that off first.")
+            sentences.append(
+                f"The {self.type.noun} may still be running on {_nodes(suspects)}, so switch that off first."
+            )
         if self.is_original(best):
-            sentences.append(f"Node '{best.node}' has the VM's disks, and so its newest data.")
+            sentences.append(f"Node '{best.node}' has the {self.type.noun}'s disks, and so its newest data.")
             sentences.append(f"To use them, {self.command(best)}")
         other = next((copy for copy in copies if copy.kind != "disks"), None)
         if other is not None:
@@ -319,8 +322,8 @@ class Survey:
             sentences.append(f"To use {other.describe(self.now)}{without}, {self.command(other)}")
         for copy in (copy for copy in copies if copy.kind == "disks" and not self.is_original(copy)):
             sentences.append(
-                f"Node '{copy.node}' has volumes with the names of the VM's disks, but their age is unknown. "
-                f"To use them, {self.command(copy)}"
+                f"Node '{copy.node}' has volumes with the names of the {self.type.noun}'s disks, but their "
+                f"age is unknown. To use them, {self.command(copy)}"
             )
         return "\n".join([*sentences, f"To list all copies, run: pvesr copies {self.vmid}"])
 

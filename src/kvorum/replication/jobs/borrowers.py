@@ -50,7 +50,7 @@ class Borrowers(Participant):
             with contextlib.suppress(KvorumError):
                 disks += self._manager.registry.config(guest.vmid).disks.values()
             for owner, volume in self._borrowed(guest.vmid, disks).items():
-                found[owner] = f"VM {guest.vmid} is running and can write to '{volume}'"
+                found[owner] = f"{guest.config.label} is running and can write to '{volume}'"
         return found
 
     async def prepare(self, operation: Operation) -> None:
@@ -63,20 +63,24 @@ class Borrowers(Participant):
             self._operations[operation.vmid] = operation, frozenset(owners)
             for owner, volume in owners.items():
                 await self._marks.withdraw(owner)
-                await self._sessions.leave(owner, f"VM {operation.vmid} needs '{volume}'")
-                await self._points.interrupt(owner, f"VM {operation.vmid} needs '{volume}'")
+                await self._sessions.leave(owner, f"{self._manager.label(operation.vmid)} needs '{volume}'")
+                await self._points.interrupt(owner, f"{self._manager.label(operation.vmid)} needs '{volume}'")
                 for job in (job for job in jobs(self._manager.store).values() if job.vmid == owner):
                     await self._points.forget(owner, bitmap_prefix(job.id))
 
     def _check_no_writer(self, owner: int) -> None:
         if clause := self.running().get(owner):
+            other = self._manager.type_of(owner).other
             raise ReplicationError(
-                f"{clause}, and replication can't follow the writes of another VM; the job runs again when "
-                "that VM has stopped or detached the volume"
+                f"{clause}, and replication can't follow the writes of another {other}; the job runs again "
+                f"when that {other} has stopped or detached the volume"
             )
         for vmid, (operation, owners) in self._operations.items():
             if owner in owners and self._manager.gate.busy(vmid) is operation:
-                raise GuestLocked(f"VM {vmid} has a volume of VM {owner}, and is busy ({operation.purpose})")
+                raise GuestLocked(
+                    f"{self._manager.label(vmid)} has a volume of {self._manager.label(owner)}, and is busy "
+                    f"({operation.purpose})"
+                )
 
     def _borrowed(self, vmid: int, disks: Iterable[Disk]) -> dict[int, VolumeId]:
         """Returns those volumes of other guests that are writable and replicated, by owner."""

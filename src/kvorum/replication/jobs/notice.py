@@ -18,7 +18,7 @@ The first three failures only cause retries, after 5, 10 and 20 seconds.
 """
 
 
-def failed(job: Job, state: schedule.Job, node: str, point: float) -> Event | None:
+def failed(job: Job, guest: str, state: schedule.Job, node: str, point: float) -> Event | None:
     """Returns the event for a failed run, or ``None`` if no notification is due.
 
     ``point`` is the time of the newest restore point that the target announces, or 0.
@@ -33,7 +33,7 @@ def failed(job: Job, state: schedule.Job, node: str, point: float) -> Event | No
         {"hostname": node, "job-id": job.id},
         {"job": job.id, "vmid": job.vmid, "source": node, "target": job.target, "error": state.error,
          "last-sync": last, "guest-id": job.vmid, "job-target": job.target, "failure-count": state.failures,
-         "next-sync": state.due},
+         "next-sync": state.due, "guest": guest},
     )  # fmt: skip
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
+from kvorum.core.guest_types import GuestType, common_noun
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.guests.registry import owners
+from kvorum.guests.registry import containers, owners
 from kvorum.notifications import Event
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
@@ -26,7 +27,7 @@ async def find_problems(
     ``left_out`` are this node's replicas that it can't announce. They are problems too, as are the replicas
     that it can't remove.
     """
-    problems = unannounced(store.node, left_out)
+    problems = unannounced(store.node, left_out, containers(store.guests()))
     removed = (
         reader.of_job(job) for job in jobs(store).values() if job.removing and job.target == store.node
     )
@@ -41,16 +42,17 @@ async def find_problems(
     return problems
 
 
-def unannounced(node: str, copies: Sequence[Announced]) -> list[Problem]:
+def unannounced(node: str, copies: Sequence[Announced], container_ids: Collection[int]) -> list[Problem]:
     """Returns a problem for each replica on ``node`` that the announcement has no room for."""
     return [
         Problem(
             code="replica-unannounced",
             severity=Severity.WARNING,
             object=Object.guest(copy.vmid),
-            message=f"HA can't use the replica of VM {copy.vmid}, because node {node} has more replicas than "
-            "it can announce.",
-            remedy="Replicate some VMs to another node instead.",
+            message="HA can't use the replica of "
+            f"{GuestType.among(container_ids, copy.vmid).label(copy.vmid)}, because node {node} has more "
+            "replicas than it can announce.",
+            remedy=f"Replicate some {common_noun([copy.vmid], container_ids)}s to another node instead.",
             values={"vmid": copy.vmid, "job": copy.job, "target": node},
         )
         for copy in copies
@@ -82,11 +84,20 @@ class OutdatedReplicas:
         """Returns the event for newly affected jobs."""
         states = _enabled(self._store, self._reader, self._store.membership.nodes)
         rows = [
-            {"job": state.job, "vmid": state.vmid, "target": state.node, "state": state.text()}
+            {
+                "job": state.job,
+                "vmid": state.vmid,
+                "guest": state.label,
+                "target": state.node,
+                "state": state.text(),
+            }
             for state in states
             if state.job in ids
         ]
-        return Event("replica-outdated", "warning", {}, {"jobs": rows})
+        noun = common_noun(
+            (state.vmid for state in states if state.job in ids), containers(self._store.guests())
+        )
+        return Event("replica-outdated", "warning", {}, {"jobs": rows, "noun": noun})
 
 
 def _enabled(

@@ -18,6 +18,7 @@ from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.guest_errors import GuestLocked
+from kvorum.core.guest_types import GuestType
 from kvorum.core.waiting import until_first
 from kvorum.guests.registry import Registry, config_file
 from kvorum.operations.point_in_time import PointsInTime
@@ -236,7 +237,10 @@ class Runner:
         ended = await self._run_once(id, on_line, extra)
         # The scheduler lets a failing job run beside the guest's other jobs, but only one can read the disks.
         while ended.busy and ((others := self._other_runs(id)) or ended.error == _MADE_WAY):
-            on_line(f"{id}: waiting for another job of the VM")
+            on_line(
+                f"{id}: waiting for another job of the "
+                f"{GuestType.of_id(self._store.guests(), id.partition('-')[0]).noun}"
+            )
             await (asyncio.wait(others) if others else asyncio.sleep(schedule.FIRST_RETRY_S))
             ended = await self._run_once(id, on_line, extra)
         if ended.error:
@@ -302,8 +306,8 @@ class Runner:
             return KvorumError(primary.absence(store, job.vmid))
         if job is not None and (owner := Registry(store).owner(job.vmid)) not in (None, store.node):
             return KvorumError(
-                f"replication job '{id}' does not run on node '{store.node}', because its VM is on another "
-                f"node; run this on node '{owner}'"
+                f"replication job '{id}' does not run on node '{store.node}', because its "
+                f"{Registry(store).type_of(job.vmid).noun} is on another node; run this on node '{owner}'"
             )
         return KvorumError(
             f"replication job '{id}' does not run on node '{self._store.node}': it is disabled or being "
@@ -457,7 +461,8 @@ class Runner:
         if job is None or state is None or not ended.error or ended.busy:
             return
         replica = self._reader.of_job(job)
-        if (event := notice.failed(job, state, self._store.node, replica.at if replica else 0.0)) is not None:
+        label, point = Registry(self._store).label(job.vmid), replica.at if replica else 0.0
+        if (event := notice.failed(job, label, state, self._store.node, point)) is not None:
             await self._notify(event)
 
     async def _reconcile(self) -> None:

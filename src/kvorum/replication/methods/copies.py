@@ -19,7 +19,7 @@ from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind
-from kvorum.guests.registry import owners
+from kvorum.guests.registry import Registry, owners
 from kvorum.interface import (
     AnyOf,
     Boolean,
@@ -234,7 +234,7 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     elif copy.is_foreign:
         row |= {"remark": "foreign", "note": f"of an earlier {survey.type.noun} with this id"}
     elif not survey.owner:
-        row |= {"remark": "orphaned", "note": "the VM no longer exists"}
+        row |= {"remark": "orphaned", "note": f"the {survey.type.noun} no longer exists"}
     elif copy.reason in REASONS:
         row |= {"remark": cast(Remark, copy.reason), "note": f"kept, because {REASONS[copy.reason]}"}
     elif copy.is_spare:
@@ -359,8 +359,8 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         unseen = ", ".join(sorted({*survey.offline, *survey.silent}))
         where = f"any node that answers (no answer from {unseen})" if unseen else "any node"
         raise ReplicationError(
-            f"the copy '{p.copy_id}' of VM {p.vmid} does not exist on {where}; 'pvesr copies {p.vmid}' lists "
-            "the copies"
+            f"the copy '{p.copy_id}' of {Registry(ctx.store).label(p.vmid)} does not exist on {where}; "
+            f"'pvesr copies {p.vmid}' lists the copies"
         )
     return nodes[0]
 

@@ -507,7 +507,7 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> dict[Volu
     if not disks:
         raise KvorumError(
             f"{config.label} has no disk to replicate: all disks are on shared storages, have replicate=0, "
-            "or belong to another VM"
+            f"or belong to another {config.type.other}"
         ).because(ErrorCode.NOTHING_TO_REPLICATE, vmid=vmid)
     for key, disk in disks.items():
         assert disk.volume is not None

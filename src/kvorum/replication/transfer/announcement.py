@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import VALUE_BYTES, Store
 
@@ -99,8 +100,9 @@ def encode_refusals(reasons: Mapping[str, str]) -> bytes:
 
 def refusals(store: Store, vmid: int) -> dict[tuple[str, str], str]:
     """Returns why nodes can't start a guest from their replicas, as clauses by node and job."""
+    label = GuestType.of_id(store.guests(), vmid).label(vmid)
     return {
-        (node, job): f"node {node} could not start VM {vmid} from its replica: {reason}"
+        (node, job): f"node {node} could not start {label} from its replica: {reason}"
         for node, data in store.published(REFUSALS_KEY).items()
         for job, reason in _decode_refusals(data).get(str(vmid), {}).items()
     }

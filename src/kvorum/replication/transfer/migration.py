@@ -240,7 +240,7 @@ class ReplicaCopies(Copies):
         if job is None or job.removing or job.target not in (store.node, target):
             return f"job {left.job} no longer replicates to this node"
         if primary.node_of(store, vmid) == store.node:
-            return "this node has the VM's primary again"
+            return f"this node has the {self._manager.type_of(vmid).noun}'s primary again"
         if self._failures[left.point] >= INTERRUPTING_TRIES:
             begun = await self._receiver.replicas.current(job.id)
             if begun is not None and begun.volumes and not begun.points:

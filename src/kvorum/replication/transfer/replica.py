@@ -19,6 +19,7 @@ from typing import Protocol, TypeAlias
 
 import msgspec
 
+from kvorum.core.guest_types import GuestType
 from kvorum.replication.copies.states import State
 from kvorum.storage.model import Stamp
 
@@ -151,6 +152,11 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The id of a restore point that was recorded before its snapshots, because a guest was waiting."""
     draft: Draft | None = None
     """If there is one, it alone says what the volumes have."""
+
+    @property
+    def type(self) -> GuestType:
+        """The guest's type by its newest restore point. The guest itself may be gone."""
+        return GuestType.of_text(self.points[-1].config if self.points else "")
 
     @property
     def base(self) -> str:

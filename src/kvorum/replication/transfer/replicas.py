@@ -337,8 +337,8 @@ class Replicas:
             return stored
         if aside := await self.set_aside(job):
             self._warnings[job].append(
-                f"the target had restore points of another or earlier VM {blank.vmid}; they are kept as "
-                f"{aside} until you delete them, see 'pvesr copies {blank.vmid}'"
+                f"the target had restore points of another or earlier {stored.type.label(blank.vmid)}; they "
+                f"are kept as {aside} until you delete them, see 'pvesr copies {blank.vmid}'"
             )
         else:
             await self.remove(job)  # it has no restore point

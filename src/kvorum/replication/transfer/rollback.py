@@ -22,7 +22,6 @@ from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
-from kvorum.core.guest_types import GuestType
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
@@ -175,8 +174,9 @@ class Rollback:
             return (await self._sender.run(job, log, keep_point=id)).id
         except (StorageError, DiskDamaged) as error:
             raise ReplicationError(
-                f"{error}; a rollback needs the VM's present disks, so if they are damaged or missing, start "
-                f"the VM from the restore point instead: pvesr recover {job.vmid} {id}"
+                f"{error}; a rollback needs the {self._manager.type_of(job.vmid).noun}'s present disks, so "
+                f"if they are damaged or missing, start the {self._manager.type_of(job.vmid).noun} from the "
+                f"restore point instead: pvesr recover {job.vmid} {id}"
             ) from error
 
     def _is_interrupted(self, vmid: int) -> bool:
@@ -255,7 +255,7 @@ class Rollback:
         """
         disks, nodes = replicated(config, self._storages), {}
         for key in sorted(disks.keys() ^ keys):
-            side = "the VM" if key in keys else "the restore point"
+            side = f"the {config.type.noun}" if key in keys else "the restore point"
             log.warn(f"{key} is omitted, because {side} has no such disk")
         for key in sorted(disks.keys() & keys):
             if disks[key].flag("ro", False):
@@ -286,11 +286,11 @@ class Rollback:
         """
         current_size, point_size = await asyncio.to_thread(lambda: (size_of(local), size_of(remote)))
         if current_size < point_size:
-            is_vm = self._manager.type_of(job.vmid) is GuestType.VM
+            command = self._manager.type_of(job.vmid).disk_command
             raise ReplicationError(
                 f"{local.key} now has {render_size(current_size)}, but had {render_size(point_size)} in the "
                 "restore point; enlarge it first: "
-                f"'{'qm disk' if is_vm else 'pct'} resize {job.vmid} {local.key} {render_size(point_size)}'"
+                f"'{command} resize {job.vmid} {local.key} {render_size(point_size)}'"
             )
         return await self._sender.differences(job, local, point_size, suspects)
 

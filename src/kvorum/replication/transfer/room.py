@@ -14,7 +14,9 @@ import msgspec
 
 from kvorum.blocks.block_set import BLOCK_BYTES
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.guests.registry import Registry
 from kvorum.operations.point_in_time import Extent, NbdError, PointDisk
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer.target import Ready
@@ -30,9 +32,11 @@ SAMPLES = 256
 class Room:
     """The free space on the target during one run. A target of Kvorum 0.3 reports none."""
 
-    def __init__(self, job: Job, ready: Ready, call: Callable[[str], Awaitable[object]]) -> None:
+    def __init__(
+        self, job: Job, type: GuestType, ready: Ready, call: Callable[[str], Awaitable[object]]
+    ) -> None:
         """``call`` calls a method of the job's replica on the target."""
-        self._job, self._call, self._space = job, call, ready.space
+        self._job, self._type, self._call, self._space = job, type, call, ready.space
         self._storages = {
             key: VolumeId.parse(name).storage for key, (name, _) in ready.replica.volumes.items()
         }
@@ -96,7 +100,7 @@ class Room:
     def _error(self, reason: str) -> NoSpace:
         return NoSpace(
             f"the replica does not fit: {reason}; free some space there, or enlarge the storage; "
-            "'qm disk leftovers' there lists the kept copies"
+            f"'{self._type.disk_command} leftovers' there lists the kept copies"
         )
 
 
@@ -120,7 +124,7 @@ async def forecast(
                 used = {each.volid: each.used for each in await storages.content(record.storage, vmid)}
         if reason := check(sum(min(size, used.get(volume) or size) for volume, size in own.items())):
             condition = "" if all(map(used.get, own)) else " if its disks are full"
-            warnings.append(f"the replica of VM {vmid} will not fit{condition}: {reason}")
+            warnings.append(f"the replica of {Registry(store).label(vmid)} will not fit{condition}: {reason}")
     return warnings
 
 

@@ -192,13 +192,13 @@ class Sender:
             base = await self._base(job) or await self._origin(job)
         if not keep_point and self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
-                f"VM {job.vmid} is locked (rollback), so its disks may be only partly restored; the job "
-                "runs again when the rollback is complete"
+                f"{self._manager.label(job.vmid)} is locked (rollback), so its disks may be only partly "
+                "restored; the job runs again when the rollback is complete"
             )
         timeline = await self._numbering.begin(job.vmid)
         with contextlib.ExitStack() as stack:
             if not keep_point:  # a rollback gives its own advice
-                stack.enter_context(_advising_recovery(job.vmid))
+                stack.enter_context(_advising_recovery(job.vmid, self._manager.type_of(job.vmid)))
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
@@ -249,7 +249,7 @@ class Sender:
         if not disks:
             raise ReplicationError(
                 f"{config.label} has no disk to replicate: all disks are on shared storages, have "
-                "replicate=0, or belong to another VM"
+                f"replicate=0, or belong to another {config.type.other}"
             )
         for ref in volume_references(config):
             if ref.is_foreign and not ref.section and ref.key in _wanted(config, self._storages):
@@ -293,7 +293,7 @@ class Sender:
             await verified.ask(self._manager.store, job)
         for warning in ready.warnings:
             log.warn(warning)
-        room = Room(job, ready, partial(self.call, job))
+        room = Room(job, self._manager.type_of(job.vmid), ready, partial(self.call, job))
 
         async def changes(now: Ready, key: str) -> list[Extent] | None:
             return None if key in self._suspected.get(job.id, ()) else await _changes(point, base, now, key)
@@ -546,13 +546,13 @@ class Sender:
 
 
 @contextlib.contextmanager
-def _advising_recovery(vmid: int) -> Iterator[None]:
+def _advising_recovery(vmid: int, type: GuestType) -> Iterator[None]:
     try:
         yield
     except DiskDamaged as error:
         raise DiskDamaged(
-            f"{error}; 'pvesr copies {vmid}' lists the VM's copies, and 'pvesr recover {vmid} COPY' starts "
-            "the VM from one"
+            f"{error}; 'pvesr copies {vmid}' lists the {type.noun}'s copies, and 'pvesr recover {vmid} COPY' "
+            f"starts the {type.noun} from one"
         ) from error
 
 

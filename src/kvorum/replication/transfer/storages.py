@@ -55,7 +55,7 @@ class ReplicaClaims(RecordClaimant[Replica]):
         for name in record.all_volumes:
             yield Claim(
                 name=name, type=self.label, holder=record.job,
-                reason=f"it is a replica of VM {record.vmid} (job {record.job})",
+                reason=f"it is a replica of {record.type.label(record.vmid)} (job {record.job})",
                 remedy=f"if the job still exists, delete it instead (pvesr delete {record.job}), or else the "
                 f"replica (pvesr delete-copy {record.vmid} {record.job})",
             )  # fmt: skip

@@ -349,7 +349,7 @@ class Receiver:
         """Returns the guest's record. Raises ``KvorumError`` unless the run may go on."""
         store, job = self._store, jobs(self._store).get(request.job)
         if (record := primary.read(store, request.vmid)) is not None:
-            with primary.about(request.vmid):
+            with primary.about(store, request.vmid):
                 record.check_run(store.node, request.source, request.epoch)
         if record is None or job is None or job.removing or job.target != store.node:
             raise ReplicationError(f"replication job {request.job} was deleted, or has another target")
@@ -486,7 +486,7 @@ class Receiver:
             replica, restore_point = await asyncio.to_thread(self.replicas.point, job, point)
             if self.is_earlier(replica):
                 raise ReplicationError(
-                    f"restore point '{point}' is of an earlier VM with the id {replica.vmid}"
+                    f"restore point '{point}' is of an earlier {replica.type.noun} with the id {replica.vmid}"
                 )
             stack = self._server_stacks[job] = contextlib.AsyncExitStack()
             stack.enter_context(self.replicas.holding(job, restore_point.id))
@@ -738,8 +738,8 @@ class Receiver:
         replica = await self.replicas.current(job)
         if replica is not None and primary.is_promoted(self._store, replica):
             raise ReplicationError(
-                f"VM {replica.vmid} now runs from this replica on node '{self._store.node}', so the "
-                "replica is no longer updated"
+                f"{Registry(self._store).label(replica.vmid)} now runs from this replica on node "
+                f"'{self._store.node}', so the replica is no longer updated"
             )
         return replica
 

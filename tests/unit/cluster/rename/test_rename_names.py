@@ -133,7 +133,7 @@ def facts(**changed: object) -> Facts:
         (facts(folders=["n1", "n3", "hp"]), "hp", "'/etc/pve/nodes/hp' still exists"),
         (facts(hostname="other"), "hp", "host name of this node is 'other', not 'n3'"),
         (facts(online=["n3"]), "hp", "node n1 is off"),
-        (facts(migrating=["100"]), "hp", "VM 100 is being migrated"),
+        (facts(migrating=["VM 100"]), "hp", "VM 100 is being migrated"),
         (facts(running=["qmstart 100"]), "hp", "tasks are running on node 'n3'"),
     ],
 )

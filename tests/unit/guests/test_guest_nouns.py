@@ -1,0 +1,129 @@
+"""Tests that shared code takes its nouns and commands from the guest's type."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from kvorum.core.guest_types import GuestType
+from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
+from kvorum.ha.status import failures
+from kvorum.replication.copies import primary
+from kvorum.replication.copies.record import Refused
+from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.transfer.storages import ReplicaClaims
+from kvorum.store.memory import MemoryStore
+
+VM_WORDS = re.compile(r"\bVM [{%]|\b[Tt]he VM\b|\bqm [a-z]")
+VM_TYPES = re.compile(r"\b(VmConfig|RunningGuest)\b")
+EXCEPTIONS = {
+    "help texts, and the words themselves": """
+        cli/ lab/ core/error_codes core/guest_types operations/parameters operations/restoring""",
+    "programs parse these lines": "backup/vzdump/job backup/vzdump/targets node/methods/index",
+    "``Attachment.explaining`` or ``primary.about`` puts in the guest's name": """
+        qemu/ core/guest_errors container/volumes/attachment:explaining replication/copies/record
+        replication/copies/primary:about""",
+    "only VMs have synchronous replicas and boot tests": """
+        replication/sync/ replication/methods/jobs replication/copies/promotion:_check_in_sync
+        replication/copies/recovery:_switch_to replication/transfer/target:_check_run
+        replication/transfer/target:resume_session notifications/wording""",
+    "only VMs save or migrate their memory": """
+        operations/snapshots/memory operations/snapshots/snapshots:roll_back ha/requests/managed:check
+        operations/migration/departure operations/migration/outgoing:check_qemu_allows
+        operations/migration/request:problems operations/migration/source operations/migration/target
+        operations/volumes/unfinished:_keep_old_disks""",
+    "only VMs have CDs, TPMs, agents, mapped devices and imports": """
+        placement/rules ha/outlook/preconditions operations/clone/clone operations/disk_move/move:check
+        lifecycle/manager:agent lifecycle/manager:trim guests/obstacles problems/checks/packages
+        node/updates/problems storage/imports/ storage/kinds/esxi/ storage/kinds/iscsi/
+        operations/volumes/preconditions moving/before_move moving/methods""",
+    "containers take another branch": """
+        backup/restore/ backup/restore_test/boot guests/config/references:remedy operations/rights/settings
+        lifecycle/stale_locks:_explain operations/disk_move/reassign:check operations/disk_move/rescan
+        operations/container/new_volumes""",
+    "no guest has the id, or the message is about no single guest": """
+        operations/leftovers operations/methods/cluster_bulk protection/setup/planning:guest problems/cluster
+        replication/copies/guard:_disown_copies replication/jobs/checks""",
+    "only an id is known": """
+        storage/disks storage/renames storage/kinds/network/directory server/serve cluster/join/vmid_remap
+        cluster/methods/joining operations/methods/incoming:_request""",
+}
+"""The folders, modules and functions whose messages may have a VM's words, by the reason."""
+ROOT = "rootfs: local:200/vm-200-disk-0.raw\n"
+
+
+def vm_messages(node: ast.AST, place: str) -> Iterator[str]:
+    """Yields the place of each message with a VM's words. A function that takes a VM may have them."""
+    match node:
+        case ast.Expr(ast.Constant()) | ast.Call(ast.Name("Field" | "Command")):
+            return  # documentation
+        case ast.Constant(str()) | ast.JoinedStr():
+            yield from [place] if VM_WORDS.search(ast.unparse(node)) else []
+            return
+        case ast.FunctionDef() | ast.AsyncFunctionDef():
+            if VM_TYPES.search(ast.unparse(node.args)):
+                return
+            place = f"{place}:{node.name}"
+    for child in ast.iter_child_nodes(node):
+        yield from vm_messages(child, place)
+
+
+def places_with_vm_messages() -> Iterator[str]:
+    root = Path(kvorum.__file__).parent
+    for path in root.rglob("*.py"):
+        module = path.relative_to(root).with_suffix("")
+        if {"vm", "vm_config"}.isdisjoint(module.parts) and VM_WORDS.search(text := path.read_text()):
+            yield from vm_messages(ast.parse(text), str(module))
+
+
+def test_no_shared_message_has_the_words_of_a_vm() -> None:
+    allowed = tuple(" ".join(EXCEPTIONS.values()).split())
+    assert {place for place in places_with_vm_messages() if not place.startswith(allowed)} == set()
+
+
+def test_the_check_finds_messages_but_no_documentation() -> None:
+    source = """
+def shared(vmid):
+    "Start the VM."
+    return f"VM {vmid} is off", "run 'qm start'"
+def own(config: VmConfig):
+    return "the VM is off"
+"""
+    assert [*vm_messages(ast.parse(source), "a")] == ["a:shared", "a:shared"]
+
+
+def test_the_remedies_for_a_containers_volumes_name_pct() -> None:
+    config = parse_config(200, f"mp0: local:201/vm-201-disk-0.raw,mp=/a\n{ROOT}\n[one]\n{ROOT}")
+    first, *_, last = (each.remedy for each in volume_references(config))
+    assert first == "detach it (pct set 200 --delete mp0)"
+    assert last == "delete the snapshot (pct delsnapshot 200 one)"
+
+
+@pytest.mark.parametrize(("type", "label"), [(GuestType.VM, "VM 200"), (GuestType.CONTAINER, "CT 200")])
+async def test_a_refusal_about_copies_names_the_guest(type: GuestType, label: str) -> None:
+    store = MemoryStore("n1")
+    await store.write(type.config_path("n1", 200), "memory: 64\n")
+    with pytest.raises(Refused, match=f"^{label} has moved"), primary.about(store, 200):
+        raise Refused("the VM has moved")
+
+
+def test_a_replica_knows_that_it_is_of_a_container(tmp_path: Path) -> None:
+    point = Point(id="a", at=1, disks={}, config=ROOT)
+    replica = Replica(job="200-0", vmid=200, guest="", all_volumes=("local:a",), points=(point,))
+    (claim,) = ReplicaClaims(tmp_path).claims_of(replica)
+    assert claim.reason == "it is a replica of CT 200 (job 200-0)"
+
+
+@pytest.mark.parametrize(
+    ("guests", "text"),
+    [((200,), "CT 200 was"), ((100, 200), "VM 100 and CT 200 were"), ((100, 101), "VMs 100, 101 were")],
+)
+def test_the_history_of_failures_tells_containers_from_vms(guests: tuple[int, ...], text: str) -> None:
+    entry = failures.Entry(1, failures.LOST, "n1", guests)
+    assert entry.sentence({200}) == f"Node n1 was lost. {text} running there."
