@@ -184,3 +184,12 @@ async def running_world(root: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIte
         async with world.witness.watching():
             yield world
     shutil.rmtree(root)
+
+
+@pytest.fixture(name="world")
+async def world_fixture(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[World]:
+    """A running ``World``, for each test module that imports this fixture."""
+    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
+        yield world

@@ -16,7 +16,7 @@ import pytest
 from guest_copies import power
 from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
 from sync_world import JOB, World
-from system.together.test_dying_disks import fail_writes, problem, start_asynchronous, world  # noqa: F401
+from system.together.test_dying_disks import fail_writes, problem, start_asynchronous, world_fixture  # noqa: F401
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.guest_errors import GuestError

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from guest_copies import OFF, cloned, copies, power, recover
 from replica_bytes import image
-from system.together.test_tracked_changes import DATA_MIB, Disk, disk, world  # noqa: F401
+from system.together.test_tracked_changes import DATA_MIB, Disk, disk, world_fixture  # noqa: F401
 from three_nodes import until
 
 from kvorum.lifecycle.manager import GuestManager

@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 from large_disks import at_rest
-from sync_world import World, running_world, unanswered_store
+from sync_world import World, unanswered_store, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, until
 
 from kvorum.cli.output import ha as ha_output
@@ -22,14 +21,6 @@ from kvorum.replication.copies import failover
 from kvorum.replication.sync import problems, source
 from kvorum.replication.sync.reports import SyncState
 from kvorum.vm.synchronous import graph
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 async def outlook(world: World) -> str:

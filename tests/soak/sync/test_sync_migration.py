@@ -13,7 +13,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
-from sync_world import JOB, KEYS, World, running_world
+from sync_world import JOB, KEYS, World, world_fixture  # noqa: F401
 from three_nodes import TaskFailed, until
 
 from kvorum.core.guest_errors import GuestError
@@ -26,14 +26,6 @@ from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer.target import Receiver
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 async def migrate(world: World, target: str) -> str:

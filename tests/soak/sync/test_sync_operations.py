@@ -5,22 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
-from collections.abc import AsyncIterator
 
 import pytest
-from sync_world import JOB, KEYS, World, running_world
+from sync_world import JOB, KEYS, World, world_fixture  # noqa: F401
 
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.transfer.target import Receiver
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 async def test_a_trim_frees_space_on_both_nodes(world: World, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from collections.abc import AsyncIterator
 
 import msgspec
 import pytest
-from sync_world import JOB, World, running_world
+from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import until
 
 from kvorum.cluster.methods import votes
@@ -18,14 +17,6 @@ from kvorum.ha import closing
 from kvorum.replication.copies import primary
 from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.target import Receiver
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 async def edit_by_hand(world: World, key: str, value: str) -> None:

@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import AsyncIterator
 
 import msgspec
 import pytest
-from sync_world import JOB, KEYS, World, running_world, unanswered_store
+from sync_world import JOB, KEYS, World, unanswered_store, world_fixture  # noqa: F401
 from three_nodes import until
 
 from kvorum.core.errors import KvorumError, ParameterError
@@ -23,14 +22,6 @@ from kvorum.replication.sync import problems, source
 from kvorum.replication.sync.problems import GuestsAlone
 from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.target import Receiver
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 async def test_the_guest_outlives_its_replica_and_a_failover_loses_no_write(world: World) -> None:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
 from unittest.mock import AsyncMock
 
 import pytest
 from guest_copies import OFF, copies, power, recover
 from large_disks import SnapshotWork, at_rest, large_guest, points_in_disk
-from sync_world import JOB, World, running_world
+from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 from kvorum.interface import Identity
@@ -20,14 +19,6 @@ from kvorum.replication.transfer.target import Receiver
 from kvorum.replication.transfer.watch import ReplicaWatch
 from kvorum.storage import NoSpace, Storages
 from kvorum.storage.model import StorageStatus
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 async def test_a_guest_in_sync_waits_for_no_snapshot(world: World) -> None:

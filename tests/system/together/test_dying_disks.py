@@ -5,23 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import resource
-from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 from guest_copies import power
-from sync_world import JOB, World, running_world
+from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 from kvorum.lifecycle.manager import GuestManager
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 def fail_writes(cluster: ThreeNodes) -> None:

@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 import resource
-from collections.abc import AsyncIterator
 
 import msgspec
 import pytest
 from guest_copies import OFF, cloned, copies, delete, power, recover, replicated
-from sync_world import World, running_world
+from sync_world import World, world_fixture  # noqa: F401
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.guests import disk_ids
@@ -24,14 +23,6 @@ from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.source import Sender
 from kvorum.storage import Storages
 from kvorum.store import Delete, Write
-
-
-@pytest.fixture
-async def world(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 async def fail_over(cluster: ThreeNodes, lost: str, target: str) -> None:

@@ -6,12 +6,11 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import AsyncIterator
 
 import pytest
 from guest_copies import OFF, cloned, copies, power, recover
 from replica_bytes import MIB
-from sync_world import World, running_world
+from sync_world import World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.blocks import nbd
@@ -81,12 +80,6 @@ class Disk:
             subprocess.run(["qemu-img", "compare", "-q", "-U", self.image, copy], check=True)
         assert self.read_bytes <= most_mib * MIB
         self.read_bytes = 0
-
-
-@pytest.fixture
-async def world(tmp_path_factory, monkeypatch) -> AsyncIterator[World]:
-    async with running_world(tmp_path_factory.mktemp("c"), monkeypatch) as world:
-        yield world
 
 
 @pytest.fixture
