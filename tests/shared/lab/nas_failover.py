@@ -108,7 +108,7 @@ class Client(guests_world.Node):
 
     async def publish(self) -> None:
         record = features.own_advertised("0.4.0")
-        await self.store.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record))
+        await self.store.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record._asdict()))
         guests = statistics.encode_records(self.manager.records(), compressed=False)
         await self.store.publish(statistics.KEY, guests)
 
