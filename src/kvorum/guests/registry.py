@@ -5,11 +5,11 @@ A write fails if somebody else has changed the file since it was read.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
 from collections.abc import Collection, Mapping, Sequence
 
+from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
@@ -245,7 +245,7 @@ class Registry:
     async def read_all(self) -> None:
         """Parse every configuration on this node, to fill the cache. Skips broken configurations."""
         for vmid in self.vmids():
-            await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
+            await clock.pass_turn()  # there may be thousands of guests, so let other tasks run
             with contextlib.suppress(KvorumError):  # the next read of this configuration raises again
                 self.config(vmid)
 

@@ -16,7 +16,9 @@ import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+from kvorum.core import clock
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
+from kvorum.core.reconciler import until
 from kvorum.guests.gate import Origin
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.manager import GuestManager
@@ -124,7 +126,7 @@ class HostGuests:
             task_log.warn(f"{DELAY} '{text}' is ignored; set it to 0 to {LONGEST_DELAY_S} seconds")
         elif seconds := int(text):
             task_log.line(f"waiting {seconds} seconds ({DELAY})")
-            await asyncio.sleep(seconds)
+            await clock.sleep(seconds)
             await self._wait_for_quorum(task_log)  # quorum may have been lost during the sleep
 
     async def _wait_for_quorum(self, task_log: TaskLog) -> None:
@@ -132,15 +134,12 @@ class HostGuests:
         if membership.quorate:
             return
         task_log.line(f"waiting up to {QUORUM_DEADLINE_S / 60:g} minutes for quorum; {membership.reason}")
-        try:
+        store, node = self._manager.store, self._manager.store.node
+        with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(QUORUM_DEADLINE_S):
-                async for membership in self._manager.store.watch_membership():
-                    if membership.quorate:
-                        task_log.line("the cluster has quorum")
-                        return
-        except TimeoutError:
-            pass
-        node = self._manager.store.node
+                await until(lambda: store.membership.quorate, on=[store.watch_membership])
+            task_log.line("the cluster has quorum")
+            return
         raise NoQuorum(
             f"no quorum within {QUORUM_DEADLINE_S / 60:g} minutes, so the guests that start at boot were "
             f"not started; when the cluster has quorum, run: pvesh create /nodes/{node}/startall"

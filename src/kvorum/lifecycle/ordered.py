@@ -9,6 +9,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.guest_types import GuestType
@@ -103,7 +104,7 @@ async def walk_groups(
         await walk(group.vmids, workers, action, log, label)
         if group.pause_s and number + 1 < len(steps):
             log.line(f"waiting {group.pause_s} s before the next guests")
-            await asyncio.sleep(group.pause_s)
+            await clock.sleep(group.pause_s)
 
 
 async def walk(

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from kvorum.container import obstacles
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Object, Problem, Severity
@@ -58,7 +59,7 @@ async def find(manager: GuestManager) -> list[Problem]:
     of_files = await asyncio.to_thread(lambda: [list(each) for each in map(_missing_files, guests)])
     problems = []
     for config, guest, reasons in zip(configs, guests, of_files, strict=True):
-        await asyncio.sleep(0)  # there may be thousands of guests
+        await clock.pass_turn()  # there may be thousands of guests
         reasons += _misfits(manager.gate, guest, here)
         if isinstance(config, ContainerConfig):
             reasons = [*obstacles.refused_settings(config), *reasons]
@@ -84,7 +85,7 @@ def _is_current(manager: GuestManager, config: GuestConfig) -> bool:
 async def _stopped(manager: GuestManager) -> list[GuestConfig]:
     configs = []
     for vmid in manager.registry.vmids():
-        await asyncio.sleep(0)
+        await clock.pass_turn()
         with contextlib.suppress(KvorumError):  # the guest has just left
             if _is_idle(manager, vmid) and not (config := manager.registry.config(vmid)).template:
                 configs.append(config)

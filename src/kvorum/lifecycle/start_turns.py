@@ -7,14 +7,14 @@ second start finds the lock of the first.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import uuid
 from collections.abc import AsyncIterator
 
-from kvorum.core.background import cancelled_on_exit
+from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.guests.claims import check_luns, guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.qemu.disks import is_read_only
@@ -41,8 +41,15 @@ async def turn(store: Store, storages: Storages, config: GuestConfig) -> AsyncIt
         return
     owner = f"vm-{config.vmid}-{uuid.uuid4().hex}"
     await _acquire(store, owner, config)
+
+    async def renew() -> float:
+        await clock.sleep(LEASE_S / 3)
+        with contextlib.suppress(KvorumError):
+            await store.hold(LEASE, owner, LEASE_S)
+        return 0.0
+
     try:
-        async with cancelled_on_exit(asyncio.create_task(_renew(store, owner))):
+        async with running(Reconciler(LEASE, renew)):
             yield
     finally:
         with contextlib.suppress(KvorumError):  # the lease then expires
@@ -60,15 +67,8 @@ async def _acquire(store: Store, owner: str, config: GuestConfig) -> None:
         with contextlib.suppress(Conflict):
             await store.hold(LEASE, owner, LEASE_S)
             return
-        await asyncio.sleep(_RETRY_S)  # there is no event for leases
+        await clock.sleep(_RETRY_S)  # there is no event for leases
     raise GuestError(
         f"{config.label} has a disk that another {config.type.other} names too, and has waited {WAIT_S:g} s "
         f"for other such {config.type.other}s to start; try again"
     )
-
-
-async def _renew(store: Store, owner: str) -> None:
-    while True:
-        await asyncio.sleep(LEASE_S / 3)
-        with contextlib.suppress(KvorumError):
-            await store.hold(LEASE, owner, LEASE_S)

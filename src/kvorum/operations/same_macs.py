@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 
+from kvorum.core import clock
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import Nic
 from kvorum.interface import Context, TaskLog
@@ -15,7 +15,7 @@ async def same_macs(ctx: Context, vmid: int, cards: Mapping[str, Nic]) -> list[s
     macs = {key: card.mac for key, card in cards.items() if card.mac}
     sentences: list[str] = []
     for other, path in sorted(ctx.store.guests().items()) if macs else ():
-        await asyncio.sleep(0)  # there may be thousands of guests
+        await clock.pass_turn()  # there may be thousands of guests
         file, label = ctx.store.read(path), GuestType.of_path(path).label(other)
         if other != str(vmid) and file and ctx.allowed(f"/vms/{other}", "VM.Audit"):
             sentences += [

@@ -18,6 +18,7 @@ from typing import Generic, TypeVar
 from kvorum.backup.jobs import backup_jobs, coverage, overdue
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.cluster.quorum import Shape
+from kvorum.core import clock
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
@@ -96,7 +97,7 @@ class Verdicts:
         stock, vmids, found = self._read_stock(), list(self._owners()), dict[int, Verdict]()
         for start in range(0, len(vmids), _BATCH):
             found |= self._of_backups(vmids[start : start + _BATCH], stock)
-            await asyncio.sleep(0)
+            await clock.pass_turn()
         return found
 
     def _of_backups(self, vmids: Collection[int], stock: Stock) -> dict[int, Verdict]:
@@ -112,7 +113,7 @@ class Verdicts:
             started_s, vmids, facts = time.thread_time(), list(self._owners()), list[Facts]()
             for start in range(0, len(vmids), _BATCH):
                 facts += self._with_replicas(self._facts(vmids[start : start + _BATCH]))
-                await asyncio.sleep(0)
+                await clock.pass_turn()
             return self._all.put(key, self._judged(facts, voters), started_s)
 
     def _judged(self, facts: Sequence[Facts], voters: Shape | None) -> dict[int, Verdict]:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
 from kvorum.core.guest_errors import GuestError, QmpRefused
+from kvorum.core.reconciler import until
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.runtime import RunFiles
@@ -75,8 +75,17 @@ async def delete_exports(monitor: Monitor, exports: Collection[str]) -> None:
 async def end_exports(monitor: Monitor, exports: Collection[str]) -> None:
     """Delete exports, and wait until they are gone. Raises ``GuestError``."""
     await delete_exports(monitor, exports)
-    deadline = time.monotonic() + DISCONNECT_TIMEOUT_S
-    while any(each["id"] in exports for each in await monitor.execute("query-block-exports")):
-        if time.monotonic() > deadline:
-            raise GuestError(f"{monitor.name}: a reader is still connected to its disks")
-        await asyncio.sleep(DISCONNECT_POLL_S)
+
+    async def are_gone() -> bool:
+        return all(each["id"] not in exports for each in await monitor.execute("query-block-exports"))
+
+    await until_disconnected(are_gone, f"{monitor.name}: a reader is still connected to its disks")
+
+
+async def until_disconnected(is_free: Callable[[], Awaitable[bool]], message: str) -> None:
+    """Wait for the server's clients to leave. Raises ``GuestError`` with ``message`` if they don't."""
+    try:
+        async with asyncio.timeout(DISCONNECT_TIMEOUT_S):
+            await until(is_free, every_s=DISCONNECT_POLL_S)
+    except TimeoutError:
+        raise GuestError(message) from None

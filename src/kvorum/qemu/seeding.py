@@ -15,13 +15,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, TypeAlias
 
+from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError, QmpRefused
+from kvorum.core.reconciler import until
 from kvorum.interface import TaskLog
 from kvorum.qemu import nbd_server
 from kvorum.qemu.guest import RunningGuest
@@ -50,26 +51,35 @@ async def pause(monitor: Monitor, jobs: Mapping[str, str]) -> None:
     """Pause mirror jobs, and wait until they have no write in flight."""
     for job in jobs:
         await monitor.execute("block-job-pause", {"device": job})
-    deadline = time.monotonic() + PAUSE_S
-    while any(job["status"] not in ("paused", "standby") for job in await _query(monitor, jobs)):
-        if time.monotonic() > deadline:
-            raise GuestError(f"no disk data has reached the target for {PAUSE_S:g} s")
-        await asyncio.sleep(_POLL_S)
+
+    async def are_paused() -> bool:
+        return all(job["status"] in ("paused", "standby") for job in await _query(monitor, jobs))
+
+    try:
+        async with asyncio.timeout(PAUSE_S):
+            await until(are_paused, every_s=_POLL_S)
+    except TimeoutError:
+        raise GuestError(f"no disk data has reached the target for {PAUSE_S:g} s") from None
 
 
 async def catching_up(
     monitor: Monitor, jobs: Mapping[str, str], every_s: float
 ) -> AsyncIterator[list[dict[str, Any]]]:
     """Yields the states of resumed jobs at intervals, until they have copied the writes of their pause."""
-    reported_at = time.monotonic()
-    while jobs:
-        await asyncio.sleep(_POLL_S)  # a job counts its remaining work only after it has woken
+
+    async def have_caught_up() -> bool:
         states = await _query(monitor, jobs)
-        if all(job["status"] == "ready" and job["len"] - job["offset"] <= _CAUGHT_UP_BYTES for job in states):
+        return all(
+            job["status"] == "ready" and job["len"] - job["offset"] <= _CAUGHT_UP_BYTES for job in states
+        )
+
+    if jobs:
+        await clock.sleep(_POLL_S)  # a job counts its remaining work only after it has woken
+    while jobs:
+        with contextlib.suppress(TimeoutError):
+            await until(have_caught_up, every_s=_POLL_S, within_s=every_s)
             return
-        if time.monotonic() > reported_at + every_s:
-            yield states
-            reported_at = time.monotonic()
+        yield await _query(monitor, jobs)
 
 
 async def _query(monitor: Monitor, jobs: Mapping[str, str]) -> list[dict[str, Any]]:

@@ -19,7 +19,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coro
 from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeVar
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.core.waiting import until_first
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.model import StorageStatus
@@ -112,25 +114,25 @@ async def guarded(
     ``look`` returns the present space of the storages, and ``before`` is an earlier result. ``refusal`` makes
     the error to raise from a result of ``shortage``.
     """
+    last, pause_s, short = dict(before), MIN_WATCH_S, asyncio.Future[str]()
 
-    async def until_short(last: Statuses) -> str:
-        pause_s = MIN_WATCH_S
-        while True:
-            await asyncio.sleep(pause_s)
-            with contextlib.suppress(KvorumError, TimeoutError):  # the copy notices a storage that has failed
-                statuses = await look()
-                for name, now in statuses.items():
-                    reason = shortage(now, 0, storage=name, node=node, replaces=name in replacing)
-                    if reason and now.avail < last.get(name, now).avail:
-                        return reason
-                last = {**last, **statuses}
-            safe_s = [each.avail / _FASTEST_BYTES_S for each in last.values() if each.total]
-            pause_s = max(MIN_WATCH_S, min([WATCH_S, *safe_s]))
+    async def watch() -> float | None:
+        nonlocal pause_s
+        await clock.sleep(pause_s)
+        with contextlib.suppress(KvorumError, TimeoutError):  # the copy notices a storage that has failed
+            for name, now in (await look()).items():
+                reason = shortage(now, 0, storage=name, node=node, replaces=name in replacing)
+                if reason and now.avail < last.get(name, now).avail and not short.done():
+                    short.set_result(reason)
+                last[name] = now
+        safe_s = [each.avail / _FASTEST_BYTES_S for each in last.values() if each.total]
+        pause_s = max(MIN_WATCH_S, min([WATCH_S, *safe_s]))
+        return None if short.done() else 0.0
 
-    copying, watching = asyncio.create_task(work), asyncio.create_task(until_short(before))
-    await until_first(copying, watching)
-    if copying.cancelled() and not watching.cancelled():
-        raise refusal(watching.result())
+    async with running(Reconciler("free space", watch)):
+        await until_first(copying := asyncio.create_task(work), short)
+    if copying.cancelled() and not short.cancelled():
+        raise refusal(short.result())
     return copying.result()
 
 

@@ -22,7 +22,7 @@ LOGS, LOG_BYTES = 20, 2048
 LIMITS = {
     "access.audit.ROTATE_AT_BYTES": LOG_BYTES,
     "backup.vzdump.targets.KEPT_FAILURE_LOGS": 1,
-    "guests.vm.late_removals.RETRY_S": 0.1,
+    "operations.vm.late_removals.RETRY_S": 0.1,
     "node.stale_files.GUEST_LOG_S": 0.0,
     "node.stale_files.INTERVAL_S": 1.0,
     "notifications.waiting.MAX_QUEUED": 1,

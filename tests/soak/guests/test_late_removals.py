@@ -11,6 +11,7 @@ from pathlib import Path
 
 import guests_world
 import pytest
+from driven_clock import hurry
 from guests_world import MemoryStore, Node
 from skips import needs_qemu
 
@@ -171,9 +172,9 @@ async def test_a_device_that_has_gone_is_removed_at_once(guest: Guest) -> None:
 
 
 async def test_a_guest_that_is_still_another_nodes_is_followed_without_a_warning(
-    guest: Guest, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    guest: Guest, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("kvorum.operations.vm.late_removals.RETRY_S", 0.01)
+    hurry(3000)
     await guest.late_removals.close()
     with pytest.raises(ParameterError):
         await guest.change({}, "net0")

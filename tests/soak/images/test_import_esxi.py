@@ -13,6 +13,7 @@ from pathlib import Path
 import esxi_host
 import psutil
 import pytest
+from driven_clock import hurry
 from esxi_host import PASSWORD, Esxi
 from imports_world import World
 from sample_vmware import MIB, descriptor, drive, files_of, scattered, write_disk, write_snapshot, write_vm
@@ -48,8 +49,8 @@ def esxi(simulator: Esxi) -> Iterator[Esxi]:
 
 
 @pytest.fixture
-async def bare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    monkeypatch.setattr(transfer, "RETRY_S", 0.05)
+async def bare(tmp_path: Path) -> AsyncIterator[World]:
+    hurry(100)
     world = await World(tmp_path).setup()
     yield world
     await world.store.write("storage.cfg", "")

@@ -20,6 +20,7 @@ import guests_world
 import psutil
 import pytest
 from child_processes import children_with
+from driven_clock import hurry
 from file_server import FileServer
 from guests_world import QEMU, World
 from saved_guest import Saved
@@ -269,7 +270,7 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
     saved: Saved, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, server = saved.node, FileServer(saved.world.root)
-    monkeypatch.setattr(directory, "CHECK_EVERY_S", 0.01)
+    hurry(500)
     mounts = Mounts(saved.world.root / "notes", lambda storage: "", table=server.table, run=server.run)
     monkeypatch.setattr(node.storages, "_resources", replace(node.storages._resources, mounts=mounts))
     config = (saved.world.shared.read("storage.cfg") or pytest.fail("gone")).text

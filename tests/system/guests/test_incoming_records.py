@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from driven_clock import hurry
 from guests_world import World
 from skips import needs_qemu
 
@@ -72,10 +73,8 @@ async def test_the_copy_is_kept_if_the_guest_has_arrived(world: World) -> None:
     assert disks(world) == {"vm-100-disk-0.qcow2", "vm-100-disk-1.qcow2"}
 
 
-async def test_a_failure_is_retried_and_reported_once(
-    world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr(target, "RETRY_S", 0.01)
+async def test_a_failure_is_retried_and_reported_once(world: World, caplog: pytest.LogCaptureFixture) -> None:
+    hurry(6000)
     await world.shared.write(TARGET_PATH, CONFIG.replace("disk-0", "disk-1"))
     membership = world.shared.membership
     world.shared.set_membership(Membership(membership.cluster, membership.members, False, 2, "one of two"))

@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 import guests_world
 import msgspec
 import pytest
+from driven_clock import hurry
 from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 from skips import needs_qemu
@@ -346,7 +347,7 @@ async def test_the_next_daemon_ends_its_qemu_if_the_commit_lands_late(
 async def test_the_recovery_repeats_the_clean_up_until_the_guest_runs_unlocked(
     world: World, monkeypatch: pytest.MonkeyPatch, obstacle: str
 ) -> None:
-    monkeypatch.setattr("kvorum.core.recovery.MIN_PAUSE_S", 0.0)
+    hurry()
     await begin(world)
     await die_before_the_commit(world)
     node, membership = world.nodes["n1"], world.shared.membership

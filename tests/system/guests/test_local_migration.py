@@ -14,6 +14,7 @@ from typing import Any
 
 import guests_world
 import pytest
+from driven_clock import hurry
 from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 from skips import needs_qemu
@@ -92,7 +93,7 @@ async def test_the_target_takes_over_a_pending_thaw_that_the_source_cannot_do(
     world: World, monkeypatch: pytest.MonkeyPatch, paused: bool
 ) -> None:
     _, at_target = await begin_frozen(world, monkeypatch)
-    monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0.01)
+    hurry()
     at_target.absent = True
     if paused:
         await world.nodes["n1"].manager.suspend(100)

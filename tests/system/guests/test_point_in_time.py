@@ -18,6 +18,7 @@ from typing import IO
 
 import guests_world
 import pytest
+from driven_clock import hurry
 from guests_world import Lines, Node, World
 from skips import needs_qemu
 
@@ -314,7 +315,7 @@ async def test_a_scratch_that_would_fill_its_file_system_is_given_up(
     point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await point_guest.node.manager.start(100)
-    monkeypatch.setattr(points, "WATCH_S", 0.01)
+    hurry(100)
     monkeypatch.setattr(points, "MIN_FREE_FRACTION", 2.0)
     monkeypatch.setattr(points, "MIN_FREE_BYTES", 1 << 62)
     with pytest.raises(GuestError, match=r"free some space"):

@@ -20,6 +20,7 @@ from typing import Any
 import guests_world
 import msgspec
 import pytest
+from driven_clock import hurry
 from guests_world import Node, World
 from skips import needs_qemu
 from stand_ins import Everything, Lines
@@ -66,7 +67,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr(machine, "QUIT_DEADLINE_S", 0.3)
     monkeypatch.setattr(process_room, "TERM_DEADLINE_S", 0.3)
     monkeypatch.setattr(heartbeat, "UNRESPONSIVE_AFTER_S", 0.3)
-    monkeypatch.setattr(heartbeat, "ASK_EVERY_S", 0.05)
+    hurry(300)
     monkeypatch.setattr(stray_qemus, "PROPAGATION_S", 0.2)
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()

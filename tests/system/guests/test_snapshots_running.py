@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from driven_clock import hurry
 from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
 
@@ -370,10 +371,8 @@ async def test_a_failure_to_create_the_state_volume_is_reported_and_never_pauses
     world.assert_sound()
 
 
-async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0)
+async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(tmp_path: Path) -> None:
+    hurry()
     world = World(tmp_path, settings="agent: 1\n")
     await world.setup()
     world.manager._agents[100] = agent = Agent()  # type: ignore[assignment]
@@ -433,11 +432,11 @@ def restart(world: World, agent: Agent) -> Node:
 
 @pytest.mark.parametrize("clean_up", ["at the start", "with quorum"])
 async def test_after_a_failed_thaw_the_next_daemon_leaves_a_paused_guest_paused_and_thaws_it_later(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clean_up: str
+    tmp_path: Path, clean_up: str
 ) -> None:
     world, agent = await fail_to_thaw(tmp_path)
     await world.manager.suspend(100)
-    monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0)
+    hurry()
     node, before = restart(world, agent), set(quiesce._retry_tasks)
     if clean_up == "with quorum":
         await node.hibernator.finisher.finish(None)

@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from driven_clock import hurry
 
 from kvorum.core import sandbox_launcher
 from kvorum.storage.errors import StorageError
@@ -41,7 +42,7 @@ async def test_a_copy_ends_when_the_file_system_of_its_target_does_not_answer(
     hanging_program.write_text("#!/bin/sh\nexec sleep 60\n")
     hanging_program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    monkeypatch.setattr(silence, "CHECK_EVERY_S", 0.01)
+    hurry(1000)
     monkeypatch.setattr(silence, "UNRESPONSIVE_TIMEOUT_S", 0.05)
     monkeypatch.setattr(silence, "_answers", lambda path: path.name != "target.qcow2")
     source, target = tmp_path / "source.raw", tmp_path / "target.qcow2"

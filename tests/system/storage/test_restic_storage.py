@@ -7,6 +7,7 @@ import subprocess
 import threading
 
 import pytest
+from driven_clock import hurry
 from restic_repository import PASSWORD, create_repository, lock, needs_restic
 from storage_api import World
 
@@ -142,7 +143,7 @@ async def test_the_server_gets_the_login_and_no_error_shows_it(world, monkeypatc
 async def test_a_silent_server_is_reported_and_ends_the_work_on_it(world, monkeypatch):
     monkeypatch.setattr(reader, "DEADLINE_S", 0.2)
     monkeypatch.setattr(storage, "CONNECT_DEADLINE_S", 0.1)
-    monkeypatch.setattr(storage, "CHECK_EVERY_S", 0)
+    hurry(6000)
     with socket.create_server(("127.0.0.1", 0)) as server:
         await add(world, f"rest:http://127.0.0.1:{server.getsockname()[1]}/a", disable="1")
         await world.call("PUT", "/storage/vault", {"disable": "0"})

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from driven_clock import hurry
 from fake_qemu import Qemu
 from stream_server import ConnectionHandler, unix_server
 
@@ -283,8 +284,8 @@ async def test_files_are_read_in_pieces_and_written(tmp_path: Path) -> None:
         assert guest.files["/tmp/a"] == b"text"
 
 
-async def test_a_program_is_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.operations.vm.methods.agent._POLL_S", 0.01)
+async def test_a_program_is_waited_for(tmp_path: Path) -> None:
+    hurry()
     guest = Files()
     async with fake_agent(tmp_path / "qga", guest) as channel:
         ctx = context(channel)

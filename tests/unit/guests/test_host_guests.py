@@ -16,6 +16,7 @@ import pytest
 from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
 
+from kvorum.core import clock
 from kvorum.core.errors import NoQuorum
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -161,7 +162,7 @@ def delays(monkeypatch: pytest.MonkeyPatch) -> asyncio.Queue[tuple[float, asynci
         queue.put_nowait((seconds, delay_over))
         await delay_over.wait()
 
-    monkeypatch.setattr(asyncio, "sleep", sleep)
+    monkeypatch.setattr(clock, "sleep", sleep)
     return queue
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from driven_clock import hurry
 
 from kvorum.core.guest_errors import AgentAbsent, GuestError
 from kvorum.operations.vm.images import addresses, catalogue, plan, releases
@@ -121,11 +122,11 @@ async def test_an_ipv4_address_is_preferred_and_silence_ends_the_wait(
         assert await asyncio.wait_for(addresses.find(MAC, frames, None, lambda: False, 60), 30) == ""
 
 
-async def test_the_agent_counts_only_for_the_card(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_agent_counts_only_for_the_card() -> None:
     def card(mac: str, *texts: str) -> dict[str, Any]:
         return {"hardware-address": mac, "ip-addresses": [{"ip-address": text} for text in texts]}
 
-    monkeypatch.setattr(addresses, "ASK_EVERY_S", 0)
+    hurry()
     cards = [
         card("02:42:00:00:00:01", "172.17.0.1"),
         7,

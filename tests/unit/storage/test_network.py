@@ -9,6 +9,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+from driven_clock import hurry
 from file_server import FileServer
 from skips import needs_qemu
 
@@ -252,7 +253,7 @@ async def test_commands_fail_at_once_while_the_server_is_silent_and_go_on_after(
 async def test_work_is_ended_when_the_server_stops_answering(
     server: FileServer, opened: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network, "CHECK_EVERY_S", 0.01)
+    hurry(500)
     monkeypatch.setattr(network, "UNRESPONSIVE_TIMEOUT_S", 0.05)
     kind = opened()
     assert await kind.run_with_watchdog(asyncio.sleep(0.1, "done")) == "done"

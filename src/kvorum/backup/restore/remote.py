@@ -22,9 +22,11 @@ import msgspec
 from kvorum.backup.errors import BackupError
 from kvorum.backup.worker.jobs import Content
 from kvorum.blocks import storage_daemon
+from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, check_node
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.operations.migration import network
 from kvorum.operations.migration.transport import transport
@@ -72,17 +74,15 @@ class RemoteArchive:
         id = secrets.token_hex(6)
         path = f"{PATH.format(node=self.node)}/{id}"
 
-        async def keep_renewing() -> None:
-            while True:
-                await asyncio.sleep(LEASE_S / 6)
-                with contextlib.suppress(KvorumError):  # the reader notices an export that has ended
-                    await self.peers.call(self.node, "POST", f"{path}/renew")
+        async def renew() -> None:
+            with contextlib.suppress(KvorumError):  # the reader notices an export that has ended
+                await self.peers.call(self.node, "POST", f"{path}/renew")
 
         try:
             answer = await self.peers.call(self.node, "POST", path, self.request, timeout=_ANSWER_S)
             endpoint = msgspec.convert(answer, Endpoint)
             async with (
-                cancelled_on_exit(asyncio.create_task(keep_renewing())),
+                running(Reconciler("export of a backup", renew, every_s=LEASE_S / 6)),
                 connect_nbd(endpoint, self.folder, id, [EXPORT], read_only=True) as socket,
             ):
                 yield ServedFile(socket=str(socket), size_bytes=self.examined.content.file_bytes)
@@ -171,7 +171,7 @@ class Exports:
             endpoint = await serve(stack, address, nodes, tls=tls)
             task = asyncio.create_task(self._keep(id, stack.pop_all(), renewed), name=f"export {id}")
         self._exports[id] = _Export(task, renewed)
-        await asyncio.sleep(0)  # a task that is cancelled before its start would not close the server
+        await clock.pass_turn()  # a task that is cancelled before its start would not close the server
         return endpoint
 
     def renew(self, id: str) -> None:
@@ -188,8 +188,8 @@ class Exports:
     async def _keep(self, id: str, server: contextlib.AsyncExitStack, renewed: asyncio.Event) -> None:
         async with server:
             with contextlib.suppress(TimeoutError):
-                while True:
-                    async with asyncio.timeout(LEASE_S):
-                        await renewed.wait()
-                    renewed.clear()
+                async with asyncio.timeout(LEASE_S) as lease:
+                    while await renewed.wait():
+                        renewed.clear()
+                        lease.reschedule(asyncio.get_running_loop().time() + LEASE_S)
         self._exports.pop(id, None)

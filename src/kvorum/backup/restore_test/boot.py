@@ -21,6 +21,7 @@ from kvorum.core import durable
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import IntentLog
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog, Pending
 from kvorum.guests.gate import Origin
 from kvorum.interface import TaskLog
@@ -106,24 +107,29 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
     started_at = time.monotonic()
     if manager.type_of(vmid) is GuestType.CONTAINER:
         return await _keeps_running(manager, vmid)
+
+    async def has_read() -> bool:
+        if not (is_enough := await _read_bytes(manager, vmid) >= LEAST_READ_BYTES):
+            _check_reads(manager, vmid, started_at)
+        return is_enough
+
+    async def has_answered() -> bool:
+        if await _agent_answers(manager, vmid):
+            return True
+        await has_read()
+        if _check_running(manager, vmid, started_at) > AGENT_DEADLINE_S:
+            raise BackupError(
+                f"the VM started, but its guest agent did not answer within {AGENT_DEADLINE_S:g} s; "
+                "if the VM has no agent, set agent to 0"
+            )
+        return False
+
     if manager.require_qemu(vmid).config.agent.enabled:
-        while not await _agent_answers(manager, vmid):
-            if await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
-                _check_reads(manager, vmid, started_at)
-            if _check_running(manager, vmid, started_at) > AGENT_DEADLINE_S:
-                raise BackupError(
-                    f"the VM started, but its guest agent did not answer within {AGENT_DEADLINE_S:g} s; "
-                    "if the VM has no agent, set agent to 0"
-                )
-            await asyncio.sleep(_POLL_EVERY_S)
+        await until(has_answered, every_s=_POLL_EVERY_S)
         return f"the guest agent answered {time.monotonic() - started_at:.0f} s after the start"
-    while await _read_bytes(manager, vmid) < LEAST_READ_BYTES:
-        _check_reads(manager, vmid, started_at)
-        await asyncio.sleep(_POLL_EVERY_S)
-    settled_at = time.monotonic() + SETTLE_S
-    while time.monotonic() < settled_at:
-        _check_running(manager, vmid, started_at)
-        await asyncio.sleep(min(_POLL_EVERY_S, SETTLE_S))
+    await until(has_read, every_s=_POLL_EVERY_S)
+    settled_s = time.monotonic() - started_at + SETTLE_S
+    await until(lambda: _check_running(manager, vmid, started_at) >= settled_s, every_s=_POLL_EVERY_S)
     read_bytes, elapsed = await _read_bytes(manager, vmid), _check_running(manager, vmid, started_at)
     return (
         f"the VM read {read_bytes >> 20} MiB from its disks and was still running after {elapsed:.0f} s; "
@@ -134,13 +140,16 @@ async def wait_for_boot(manager: GuestManager, vmid: int) -> str:
 async def _keeps_running(manager: GuestManager, vmid: int) -> str:
     """A container counts as booted if its first process still runs after ``SETTLE_S``."""
     started_at = time.monotonic()
-    while True:
+
+    def result() -> str:
         elapsed, guest = time.monotonic() - started_at, manager.running(vmid)
         if guest is None or guest.status != "running":
             raise BackupError(f"the container stopped by itself {elapsed:.0f} s after its start")
         if elapsed >= SETTLE_S:
             return f"the container was still running {elapsed:.0f} s after its start"
-        await asyncio.sleep(min(_POLL_EVERY_S, SETTLE_S))
+        return ""
+
+    return await until(result, every_s=_POLL_EVERY_S)
 
 
 def _check_reads(manager: GuestManager, vmid: int, started_at: float) -> None:

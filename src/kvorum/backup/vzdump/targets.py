@@ -19,6 +19,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import until
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages, Verification
 from kvorum.storage.backups_only import BackupStorage
@@ -216,7 +217,12 @@ async def target_of(storages: Storages, type: GuestType, vmid: int, options: Bac
         if (place := target.name.rpartition(stem)[0] + stem) not in _recent:
             _recent.append(place)
             return target
-        await asyncio.sleep(1 - now % 1)  # or this backup would replace the previous one
+        await _until_second(int(now) + 1)  # or this backup would replace the previous one
+
+
+async def _until_second(second: float) -> None:
+    """Wait for a near Unix time. If the node's clock is set back meanwhile, the wait ends."""
+    await until(lambda: not 0 < second - time.time() <= MAX_CLOCK_WAIT_S, every_s=0.05)
 
 
 async def _named(stem: str, storages: Storages, type: GuestType, vmid: int, options: BackupOptions) -> Target:
@@ -276,13 +282,13 @@ async def _on_server(
     rows = list((await kind.rows(vmid, type.prefix)).values())
     previous = rows[-1] if rows else None
     # The server accepts only a backup that is newer than the guest's last one.
-    while previous is not None and (ahead_s := previous.backup_time + 1 - time.time()) > 0:
+    if previous is not None and (ahead_s := previous.backup_time + 1 - time.time()) > 0:
         if ahead_s > MAX_CLOCK_WAIT_S:
             raise BackupError(
                 f"the last backup '{kind.id}:{previous.name}' is from the future, so the server would refuse "
                 "a new one; correct this node's clock, or remove that backup"
             )
-        await asyncio.sleep(ahead_s)
+        await _until_second(previous.backup_time + 1)
     label = previous.label if previous is not None else None
     is_damaged = previous is not None and (
         (previous.result is not None and previous.result.state == "failed")

@@ -11,14 +11,15 @@ most I/O schedulers ignore priorities.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import signal
 import time
 from typing import NamedTuple
 
+from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.reconciler import until
 from kvorum.operations.point_in_time import PointInTime
 from kvorum.qemu.qmp import Monitor
 
@@ -110,8 +111,9 @@ async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: Poi
     ``worker`` is the id of the worker's process group. The function runs until it is cancelled, or until QEMU
     or the worker has exited.
     """
-    with contextlib.suppress(GuestError, ProcessLookupError):
-        while True:
+
+    async def has_ended() -> bool:
+        with contextlib.suppress(GuestError, ProcessLookupError):
             with_backup = await _measure_writes(monitor, WORK_S)
             if pause_s := throttle.pause_s(with_backup, point.scratch_bytes):
                 os.killpg(worker, signal.SIGSTOP)
@@ -119,11 +121,15 @@ async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: Poi
                     throttle.record_pause(with_backup, await _measure_writes(monitor, pause_s))
                 finally:
                     os.killpg(worker, signal.SIGCONT)
+            return False
+        return True
+
+    await until(has_ended, every_s=0.0)
 
 
 async def _measure_writes(monitor: Monitor, seconds: float) -> Writes:
     first = await _counters(monitor)
-    await asyncio.sleep(seconds)
+    await clock.sleep(seconds)
     last = await _counters(monitor)
     return Writes(last.seconds - first.seconds, last.size - first.size, last.busy_s - first.busy_s)
 

@@ -28,6 +28,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskLocked, GuestError, QmpRefused
 from kvorum.core.ids import VolumeId
 from kvorum.core.programs import not_installed
+from kvorum.core.reconciler import until
 from kvorum.guests.container_config import ROOT, ContainerConfig, Mount
 from kvorum.guests.running import LogLine
 from kvorum.qemu import descriptors
@@ -49,7 +50,7 @@ PATIENCE_S = 60.0
 LET_GO_S = 5.0
 """How long an idle file system may stay in use after it was unmounted."""
 _HELPER_DEADLINE_S = 30.0
-_POLL_S = 0.01
+_POLL_S = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -433,9 +434,11 @@ class Attachment:
 
     async def _until_let_go(self) -> None:
         """Wait until no mount namespace has a volume's file system any more. The kernel has no event."""
-        pause_s = _POLL_S
-        while await self._in_use(served=True):  # noqa: ASYNC110
-            await asyncio.sleep(pause_s := min(0.2, pause_s * 1.5))
+
+        async def is_free() -> bool:
+            return not await self._in_use(served=True)
+
+        await until(is_free, every_s=_POLL_S)
 
     async def _in_use(self, *, served: bool) -> list[str]:
         """Returns the keys of the file systems that live on. Served ones count only if ``served``."""

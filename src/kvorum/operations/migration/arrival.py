@@ -19,6 +19,7 @@ from enum import Enum, auto
 from kvorum.core import plain_text
 from kvorum.core.errors import DeadlineExceeded
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.reconciler import until
 from kvorum.guests.registry import lock_of, path_on
 from kvorum.lifecycle.stale_locks import was_fenced
 from kvorum.qemu.guest import RunningGuest
@@ -85,34 +86,28 @@ async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool)
     therefore reports a cancellation only after it has seen the lock appear and disappear. Set ``locked`` if
     the lock is known to have appeared already.
     """
-    source_path, changed = path_on(store, source, vmid), asyncio.Event()
+    source_path = path_on(store, source, vmid)
     detector = _CommitDetector(source_path, path_on(store, store.node, vmid))
-    streams = (_recorded(store.watch("nodes"), detector), store.watch_membership())
-    watchers = [asyncio.create_task(_signal_changes(changes, changed)) for changes in streams]
-    try:
-        while True:
-            changed.clear()
-            ending, file = ending_of(store, vmid), store.read(source_path)
-            lock = "" if file is None else lock_of(file.text)
-            if ending is Ending.MOVED and store.membership.is_online(source):
-                ending = None  # the source may still run the guest; wait until it calls or goes offline
-            elif ending is None and locked and lock != LOCK:
-                ending = Ending.GONE if file is None else Ending.CANCELLED
-            if ending in (Ending.UNLOCKED, Ending.GONE):
-                is_commit = ending is Ending.UNLOCKED and detector.is_commit
-                # Skipping the history keeps the pause of a normal migration short.
-                is_plain = is_commit and store.membership.is_online(source) and not was_fenced(store, vmid)
-                if not is_plain and await taken_at(store, vmid, source):
-                    return Ending.TAKEN
-                return Ending.COMMITTED if is_commit else ending
-            if ending is not None:
-                return ending
-            locked = locked or lock == LOCK
-            await changed.wait()
-    finally:
-        for task in watchers:
-            task.cancel()
-        await asyncio.gather(*watchers, return_exceptions=True)
+
+    async def find() -> Ending | None:
+        nonlocal locked
+        ending, file = ending_of(store, vmid), store.read(source_path)
+        lock = "" if file is None else lock_of(file.text)
+        if ending is Ending.MOVED and store.membership.is_online(source):
+            ending = None  # the source may still run the guest; wait until it calls or goes offline
+        elif ending is None and locked and lock != LOCK:
+            ending = Ending.GONE if file is None else Ending.CANCELLED
+        if ending in (Ending.UNLOCKED, Ending.GONE):
+            is_commit = ending is Ending.UNLOCKED and detector.is_commit
+            # Skipping the history keeps the pause of a normal migration short.
+            is_plain = is_commit and store.membership.is_online(source) and not was_fenced(store, vmid)
+            if not is_plain and await taken_at(store, vmid, source):
+                return Ending.TAKEN
+            return Ending.COMMITTED if is_commit else ending
+        locked = locked or lock == LOCK
+        return ending
+
+    return await until(find, on=[lambda: _recorded(store.watch("nodes"), detector), store.watch_membership])
 
 
 async def taken_at(store: Store, vmid: int, source: str) -> int:
@@ -163,11 +158,6 @@ async def _recorded(changes: AsyncIterator[Change], detector: _CommitDetector) -
     async for change in changes:
         detector.note(change)
         yield change
-
-
-async def _signal_changes(changes: AsyncIterator[object], changed: asyncio.Event) -> None:
-    async for _ in changes:
-        changed.set()
 
 
 async def is_memory_complete(guest: RunningGuest) -> bool:

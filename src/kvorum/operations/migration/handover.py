@@ -13,9 +13,11 @@ from collections.abc import Callable, Coroutine, Mapping
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.guest_errors import MigrationFailed
+from kvorum.core.reconciler import until
 from kvorum.core.waiting import until_first
 from kvorum.guests.registry import path_on
 from kvorum.interface import Peers
@@ -145,17 +147,14 @@ async def settle(manager: GuestManager, vmid: int, version: int, target: str) ->
     """
     store = manager.store
     path = path_on(store, store.node, vmid)
-    memberships = store.watch_membership()
-    async for membership in memberships:
-        if membership.quorate:
-            break
+    await until(lambda: store.membership.quorate, on=[store.watch_membership])
     file = store.read(path)
     with contextlib.suppress(Conflict):
         if file is not None and file.version == version:
             try:
                 await store.transact([Write(path, file.data)], [Expect(path, version)])
             except (NoQuorum, OutcomeUnknown) as error:
-                await asyncio.sleep(SETTLE_PAUSE_S)  # the membership is changing, so the caller must retry
+                await clock.sleep(SETTLE_PAUSE_S)  # the membership is changing, so the caller must retry
                 raise OutcomeUnknown(str(error)) from error
             raise MigrationFailed(f"the configuration of {manager.label(vmid)} was not moved to '{target}'")
     if store.read(path) is not None:

@@ -13,6 +13,7 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.intents import IntentLog
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog, Pending
 from kvorum.guests.gate import Origin
 from kvorum.interface import Peers, TaskLog
@@ -76,9 +77,7 @@ class Restarts:
     async def _finish(self, record: Record) -> None:
         with contextlib.suppress(TimeoutError):  # the shutdown may still be under way
             async with asyncio.timeout(SHUTDOWN_S):
-                async for _ in self._manager.changes():
-                    if self._manager.running(record.vmid) is None:
-                        break
+                await until(lambda: not self._manager.running(record.vmid), on=[self._manager.changes])
         self._manager.gate.check_quorum()
         try:
             await self._start(record.vmid, DaemonLog())

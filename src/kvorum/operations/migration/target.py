@@ -22,12 +22,13 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.guest_errors import GuestError, GuestLocked, QmpError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import RETRY_S, Finisher, Pending
 from kvorum.core.waiting import until_first
 from kvorum.guests.configs import parse_config
@@ -316,11 +317,13 @@ class Incoming:
         ``abort`` call ends the session first.
         """
         vmid = session.request.vmid
-        while True:
+
+        async def attempt() -> bool:
+            nonlocal locked
             try:
                 ending = await self._wait_for_ending(session, locked)
                 await self._resume_or_discard(session, ending)
-                return
+                return True
             except (KvorumError, OSError) as error:
                 if str(error) != self._errors.get(vmid):
                     log.error(
@@ -328,8 +331,10 @@ class Incoming:
                     )
                 if self._sessions.get(vmid) is session:
                     self._errors[vmid] = str(error)
-            await asyncio.sleep(RETRY_S)
-            locked = True  # by now, the source's lock has reached this node's copy of the store
+            locked = True  # by the next attempt, the source's lock has reached this node
+            return False
+
+        await until(attempt, every_s=RETRY_S)
 
     async def _wait_for_ending(self, session: Session, locked: bool) -> Ending:
         """Wait until the store shows how the migration has ended, and return that ending.
@@ -381,7 +386,7 @@ class Incoming:
         """
         store, request = self._manager.store, session.request
         if ending in (Ending.UNLOCKED, Ending.MOVED) or (ending is Ending.COMMITTED and not request.online):
-            await asyncio.sleep(STORE_GRACE_S)
+            await clock.sleep(STORE_GRACE_S)
         if session.resumed or session.done:
             return
         match ending:
@@ -408,15 +413,9 @@ class Incoming:
 
     async def _wait_for_call(self, session: Session) -> None:
         """Wait up to ``TURN_S`` until the source calls ``resume``, or goes offline."""
-
-        async def until_offline() -> None:
-            async for membership in self._manager.store.watch_membership():
-                if not membership.is_online(session.request.source):
-                    return
-
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(TURN_S):
-                await until_first(*map(asyncio.ensure_future, (session.called.wait(), until_offline())))
+        store, source = self._manager.store, session.request.source
+        offline = until(lambda: not store.membership.is_online(source), on=[store.watch_membership])
+        await until_first(*map(asyncio.ensure_future, (session.called.wait(), offline)), timeout_s=TURN_S)
 
     # Resuming the guest
 

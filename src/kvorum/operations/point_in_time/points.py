@@ -20,11 +20,12 @@ from kvorum.blocks.empty_images import with_bitmap
 from kvorum.blocks.nbd import ALLOCATION, NbdClient, NbdError
 from kvorum.container.volumes import freezing
 from kvorum.container.volumes.attachment import Attachment
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, GuestLocked, QmpLost
 from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.core.waiting import until_done
 from kvorum.guests.config import Disk, GuestConfig
@@ -606,18 +607,20 @@ class PointsInTime(Participant):
 
     async def _watch(self, active: _ActivePoint) -> None:
         """End the ``PointInTime`` if the file system that holds its scratch files is about to fill up."""
-        while active.scratch:
-            await asyncio.sleep(WATCH_S)
-            files = [file.fileno() for file in active.scratch]
+
+        async def is_over() -> bool:
+            if not (files := [file.fileno() for file in active.scratch]):
+                return True
             space, active.point.scratch_bytes = await asyncio.to_thread(_scratch_usage, files)
             free, total = space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize
-            if free < min(MIN_FREE_FRACTION * total, MIN_FREE_BYTES):
-                await asyncio.shield(
-                    self._close(
-                        active, failure.little_space(self._scratch, free, active.point.config.type.noun)
-                    )
-                )
-                return
+            if is_short := free < min(MIN_FREE_FRACTION * total, MIN_FREE_BYTES):
+                reason = failure.little_space(self._scratch, free, active.point.config.type.noun)
+                await asyncio.shield(self._close(active, reason))
+            return is_short
+
+        if active.scratch:
+            await clock.sleep(WATCH_S)
+            await until(is_over, every_s=WATCH_S)
 
     async def _failure_reason(self, active: _ActivePoint, error: NbdError) -> str:
         """Returns the reason why a disk can't be read any more."""

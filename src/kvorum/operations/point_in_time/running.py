@@ -24,7 +24,6 @@ import contextlib
 import os
 import shutil
 import tempfile
-import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -244,11 +243,10 @@ async def _end_exports(guest: DiskHost, layer: Layer, nodes: Collection[str], se
         # handshake. QEMU 10 doesn't have this bug. So refuse new clients, and wait until all are gone.
         await durable.in_thread(server.unlink, missing_ok=True)
         await nbd_server.delete_exports(monitor, exports)
-        deadline = time.monotonic() + nbd_server.DISCONNECT_TIMEOUT_S
-        while await asyncio.to_thread(_has_clients, server):
-            if time.monotonic() > deadline:
-                raise GuestError(f"a reader is still connected to '{server}'")
-            await asyncio.sleep(nbd_server.DISCONNECT_POLL_S)
+        await nbd_server.until_disconnected(
+            lambda: asyncio.to_thread(lambda: not _has_clients(server)),
+            f"a reader is still connected to '{server}'",
+        )
     with contextlib.suppress(QmpRefused):
         await monitor.execute("nbd-server-stop")  # this ends the exports, and waits for them
 

@@ -15,12 +15,15 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import AgentAbsent, QmpError, QmpLost
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
@@ -143,20 +146,35 @@ async def _resume_if_needed(manager: GuestManager, guest: RunningGuest) -> None:
     log.info("VM %d: resumed; an interrupted operation had paused it", guest.vmid)
 
 
-async def _retry_resume(manager: GuestManager, guest: RunningGuest) -> None:
-    """Try to resume a guest every ``RETRY_INTERVAL_S`` seconds, until this succeeds or QEMU has ended.
+async def _retry(
+    manager: GuestManager, guest: RunningGuest, purpose: str, is_needed: Callable[[], bool],
+    work: Callable[[], Awaitable[None]],
+) -> None:  # fmt: skip
+    """Try ``work`` every ``RETRY_INTERVAL_S`` seconds, while it is needed and QEMU runs.
 
-    Each attempt takes the guest's mutex, so it can't disturb another operation.
+    Each attempt takes the guest's mutex, so it can't undo what another operation has just paused or frozen.
     """
-    while manager.running(guest.vmid) is guest and guest.record.needs_resume:
-        await asyncio.sleep(RETRY_INTERVAL_S)
+
+    def is_over() -> bool:
+        return manager.running(guest.vmid) is not guest or not is_needed()
+
+    async def attempt() -> bool:
         try:
-            async with manager.gate.hold(Operation(Kind.UNFREEZE, guest.vmid, Origin.RECOVERY)):
-                await _resume_if_needed(manager, guest)
-        except QmpLost:
-            return
+            async with manager.gate.hold(Operation(Kind.UNFREEZE, guest.vmid, Origin.RECOVERY, purpose)):
+                if not is_over():
+                    await work()
         except KvorumError as error:
-            log.info("VM %d can't be resumed yet: %s", guest.vmid, error)
+            log.info("can't %s VM %d yet: %s", purpose, guest.vmid, error)
+        return is_over()
+
+    if not is_over():
+        await clock.sleep(RETRY_INTERVAL_S)
+        await until(attempt, every_s=RETRY_INTERVAL_S)
+
+
+async def _retry_resume(manager: GuestManager, guest: RunningGuest) -> None:
+    work = partial(_resume_if_needed, manager, guest)
+    await _retry(manager, guest, "resume", lambda: guest.record.needs_resume, work)
 
 
 async def _thaw_or_retry(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
@@ -174,16 +192,8 @@ def thaw_later(manager: GuestManager, guest: RunningGuest) -> None:
 
 
 async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
-    """Try to thaw a guest every ``RETRY_INTERVAL_S`` seconds, until this succeeds or QEMU has ended.
-
-    Each attempt takes the guest's mutex, so it can't thaw what another operation has just frozen.
-    """
-    while manager.running(guest.vmid) is guest and guest.record.needs_thaw:
-        await asyncio.sleep(RETRY_INTERVAL_S)
-        with contextlib.suppress(KvorumError):  # the guest is busy
-            async with manager.gate.hold(Operation(Kind.UNFREEZE, guest.vmid, Origin.RECOVERY, "thaw")):
-                if manager.running(guest.vmid) is guest and guest.record.needs_thaw:
-                    await thaw(manager, guest, DaemonLog())
+    work = partial(thaw, manager, guest, DaemonLog())
+    await _retry(manager, guest, "thaw", lambda: guest.record.needs_thaw, work)
 
 
 async def thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:

@@ -14,6 +14,7 @@ import logging
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import QmpLost
+from kvorum.core.reconciler import until
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.vm.change import Changes
 from kvorum.qemu.guest import RunningGuest
@@ -77,16 +78,17 @@ class LateRemovals:
 
     async def _catch_up(self, guest: RunningGuest) -> None:
         """Apply a guest's pending changes. Retries after errors, for example if the guest is locked."""
-        last_error = ""
-        while self._manager.qemu(guest.vmid) is guest:
-            async for membership in self._manager.store.watch_membership():
-                if membership.quorate:
-                    break
+        last_error, store = "", self._manager.store
+
+        async def attempt() -> bool:
+            nonlocal last_error
+            if self._manager.qemu(guest.vmid) is not guest:
+                return True
             try:
                 # The configuration is missing while the guest migrates to or from this node.
-                if self._manager.registry.exists(guest.vmid):
+                if store.membership.quorate and self._manager.registry.exists(guest.vmid):
                     await self._changes.catch_up(guest)
-                    return
+                    return True
             except QmpLost:
                 raise
             except KvorumError as error:
@@ -94,4 +96,6 @@ class LateRemovals:
                     log.warning(
                         "VM %d: can't complete the removal of a device: %s; trying again", guest.vmid, error
                     )
-            await asyncio.sleep(RETRY_S)
+            return False
+
+        await until(attempt, on=[store.watch_membership], every_s=RETRY_S)

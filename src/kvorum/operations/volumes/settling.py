@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
@@ -53,7 +54,7 @@ class MarkedGuests:
 
     async def _finish(self, retry: asyncio.Event, task_log: TaskLog | None) -> None:
         for vmid in self._vmids():
-            await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
+            await clock.pass_turn()  # there may be thousands of guests, so let other tasks run
             try:
                 if self.is_marked(vmid):
                     clean_up = Operation(
@@ -70,7 +71,7 @@ class MarkedGuests:
     async def _pending(self) -> list[Pending]:
         pending = []
         for vmid in self._vmids():
-            await asyncio.sleep(0)
+            await clock.pass_turn()
             with contextlib.suppress(KvorumError):  # the configuration is invalid, or has just been removed
                 if not self.manager.gate.busy(vmid) and self.is_marked(vmid):
                     label = self.manager.label(vmid)

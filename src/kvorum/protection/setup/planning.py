@@ -14,6 +14,7 @@ import msgspec
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.cluster.votes.current import present_shape
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.sections import Section
@@ -56,7 +57,7 @@ async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan
     reader, guests = _Reader(ctx), []
     for vmid in vmids:
         guests.append(reader.guest(vmid))
-        await asyncio.sleep(0)  # judging many guests against many nodes takes a while
+        await clock.pass_turn()  # judging many guests against many nodes takes a while
     cluster = reader.cluster
     needs_storage = choices.wanted.get("backup", True)
     storages = [backup_storage(guest, cluster, choices) if needs_storage else None for guest in guests]

@@ -6,16 +6,15 @@ request, and the audit log records the change.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from urllib.parse import quote
 
 import msgspec
 
 from kvorum.backup.jobs import backup_jobs
-from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import Cause
 from kvorum.core.errors import DeadlineExceeded, KvorumError
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.ha.model import sid_in
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
@@ -122,15 +121,15 @@ def _replicate(ctx: Context, vmid: int, job: str) -> Taken:
     ctx.require(f"/vms/{vmid}", "VM.Replicate")
     runner, sender = ctx.service(Runner), ctx.service(Sender)
 
-    async def keep_reporting(log: TaskLog) -> None:
+    async def run(log: TaskLog) -> None:
         highest = 0  # the job may need a second, short run
-        while True:
+
+        async def show() -> None:
+            nonlocal highest
             highest = max(highest, sender.progress[job].percent)
             log.progress(highest / 100)
-            await asyncio.sleep(REPORT_S / 2)
 
-    async def run(log: TaskLog) -> None:
-        async with cancelled_on_exit(asyncio.create_task(keep_reporting(log))):
+        async with running(Reconciler(f"progress of {job}", show, every_s=REPORT_S / 2)):
             await runner.run(job, log.line, announced=True)
 
     return Taken(upid=ctx.service(TaskRunner).start(Work("replicate", job, run), ctx.identity.name))

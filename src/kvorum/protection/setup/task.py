@@ -14,7 +14,10 @@ from dataclasses import replace
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
+from kvorum.core.reconciler import until
+from kvorum.ha.status.reports import CRM, LRM
 from kvorum.interface import Context, Peers, TaskLog, Work, on_behalf_of
 from kvorum.protection.setup.model import PARTS, Choices, GuestPlan, Part, Plan, Step
 from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old
@@ -182,7 +185,7 @@ class Protecting:
         for _ in range(MAX_FAILURES - 1):  # the node's daemon may be restarting
             with contextlib.suppress(KvorumError):
                 return await self._ask(node, upid)
-            await asyncio.sleep(RETRY_DELAY_S)
+            await clock.sleep(RETRY_DELAY_S)
         return await self._ask(node, upid)
 
     async def _ask(self, node: str, upid: str) -> Report:
@@ -197,10 +200,11 @@ class Protecting:
             raise KvorumError(too_old(node).message) from None
 
     async def _until_ha_runs(self) -> None:
+        store = self._ctx.store
+        changes = [store.on_published(LRM), store.on_published(CRM), store.watch_membership]
         try:
             async with asyncio.timeout(HA_REPORT_S):
-                while nodes_without_ha(self._ctx.store):  # noqa: ASYNC110  # no event announces a report
-                    await asyncio.sleep(0.5)
+                await until(lambda: not nodes_without_ha(store), on=changes)
         except TimeoutError:
             nodes = ", ".join(nodes_without_ha(self._ctx.store))
             raise KvorumError(f"the HA services on {nodes} don't report; read the system log there") from None

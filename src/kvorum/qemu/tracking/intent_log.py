@@ -21,7 +21,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from kvorum.blocks.block_set import BLOCK_BYTES
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.guest_errors import QmpError, QmpLate
 from kvorum.qemu import block_nodes, dirty_bitmaps
 from kvorum.qemu.block_nodes import LOG_FILTER
@@ -92,21 +92,28 @@ async def relieve(monitor: Monitor, path: Path) -> None:
 
 async def _catch_up(monitor: Monitor, path: Path, exempt: set[int]) -> int:
     """Follow a log until it has been quiet for a moment. Returns how much of its file is in use."""
-    pauses = list(_PAUSES_S)
-    while True:
-        entries = await asyncio.to_thread(log_file.read, path)
-        layout, logged = entries.layout, entries.written | entries.ahead
-        if new := logged - exempt:
-            ahead = log_file.likely_next(logged, new - entries.ahead, layout.l1_entries)
-            await durable.in_thread(log_file.log_ahead, path, layout, ahead)
-            whole = layout.size_bytes - layout.size_bytes % BLOCK_BYTES  # QEMU 7.2 crashes on a part
-            for offset, length in log_file.blocks_of(new | ahead).ranges(whole):
-                for at in range(offset, offset + length, _TRIM_BYTES):
-                    trim = f"discard -q {at} {min(_TRIM_BYTES, offset + length - at)}"
-                    line = f'qemu-io {_VIEW}{path.name} "{trim}"'
-                    await monitor.execute("human-monitor-command", {"command-line": line})
-            exempt |= new | ahead
-            pauses = list(_PAUSES_S)
-        if not pauses:
-            return entries.used_bytes
-        await asyncio.sleep(pauses.pop(0))
+    while new := _logged(entries := await _next_entries(path, exempt)) - exempt:
+        layout = entries.layout
+        ahead = log_file.likely_next(_logged(entries), new - entries.ahead, layout.l1_entries)
+        await durable.in_thread(log_file.log_ahead, path, layout, ahead)
+        whole = layout.size_bytes - layout.size_bytes % BLOCK_BYTES  # QEMU 7.2 crashes on a part
+        for offset, length in log_file.blocks_of(new | ahead).ranges(whole):
+            for at in range(offset, offset + length, _TRIM_BYTES):
+                trim = f"discard -q {at} {min(_TRIM_BYTES, offset + length - at)}"
+                line = f'qemu-io {_VIEW}{path.name} "{trim}"'
+                await monitor.execute("human-monitor-command", {"command-line": line})
+        exempt |= new | ahead
+    return entries.used_bytes
+
+
+async def _next_entries(path: Path, exempt: set[int]) -> log_file.Entries:
+    """Read a log after growing pauses, until it has a new entry or the pauses are used up."""
+    for pause_s in _PAUSES_S:
+        if _logged(entries := await asyncio.to_thread(log_file.read, path)) - exempt:
+            return entries
+        await clock.sleep(pause_s)
+    return await asyncio.to_thread(log_file.read, path)
+
+
+def _logged(entries: log_file.Entries) -> frozenset[int]:
+    return frozenset(entries.written | entries.ahead)

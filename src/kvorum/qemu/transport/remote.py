@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.blocks import storage_daemon
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.qemu import secret
 from kvorum.qemu.host_resources import PlainHostResources
@@ -134,6 +134,6 @@ class Connections:
             await connection.stack.aclose()
 
     async def _close_later(self, job: str) -> None:
-        await asyncio.sleep(KEEP_OPEN_S)
+        await clock.sleep(KEEP_OPEN_S)
         async with self._locks[job]:  # until the lock is acquired, a run may cancel this task
             await self._close(job)

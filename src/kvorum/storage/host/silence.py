@@ -8,6 +8,8 @@ from collections.abc import Coroutine, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+from kvorum.core import clock
+from kvorum.core.reconciler import until
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
@@ -45,13 +47,17 @@ async def wait_until_unresponsive(paths: Sequence[Path]) -> str:
     The function returns only when a file system has not answered for ``UNRESPONSIVE_TIMEOUT_S``.
     """
     last_answer_at = dict.fromkeys(paths, time.monotonic())
-    while True:
-        await asyncio.sleep(CHECK_EVERY_S)
+
+    async def failure() -> str:
         for path in paths:
             if await asyncio.to_thread(_answers, path):
                 last_answer_at[path] = time.monotonic()
             elif time.monotonic() - last_answer_at[path] > UNRESPONSIVE_TIMEOUT_S:
                 return f"the file system of '{path}' does not answer; check whether its server is on"
+        return ""
+
+    await clock.sleep(CHECK_EVERY_S)
+    return await until(failure, every_s=CHECK_EVERY_S)
 
 
 def _answers(path: Path) -> bool:

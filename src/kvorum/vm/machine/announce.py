@@ -8,13 +8,13 @@ With an early announcement, the frames queue up in the target node's tap until t
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import fcntl
 import os
 import struct
 from collections.abc import Mapping
 
+from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
 from kvorum.qemu.guest import RunningGuest
@@ -72,7 +72,7 @@ class Announcer:
 async def repeat(guest: RunningGuest) -> None:
     """Announce the MAC addresses again, in case QEMU's own announcements ended before the guest resumed."""
     if any(nic.bridge for nic in guest.config.nics.values()):
-        await asyncio.sleep(REPEAT_AFTER_S)
+        await clock.sleep(REPEAT_AFTER_S)
         with contextlib.suppress(GuestError):
             if guest.status == "running":
                 await guest.monitor.execute(

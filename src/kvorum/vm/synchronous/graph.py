@@ -18,9 +18,10 @@ from typing import Any
 
 import msgspec
 
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import GuestError, QmpLate, QmpLost, QmpRefused
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.core.waiting import until_done, until_first
 from kvorum.qemu import block_nodes, nbd_server, secret
 from kvorum.qemu import sync_nodes as nodes
@@ -326,7 +327,9 @@ class Graph:
         path = self._starter.files.path(self._guest.vmid, nbd_server.SOCKET)
         with contextlib.closing(Probe(path, Part.LINK + key)) as probe:
             was_inactive = False
-            while True:
+
+            async def failure() -> str:
+                nonlocal was_inactive
                 checking = asyncio.create_task(probe.check())
                 async with cancelled_on_exit(checking):
                     while not (await asyncio.wait({checking}, timeout=SILENCE_S))[0]:
@@ -343,7 +346,9 @@ class Graph:
                             if was_inactive or not isinstance(error, PermissionError):
                                 return f"the connection to the replica of {key} has failed: {error.strerror}"
                             was_inactive = True
-                await asyncio.sleep(PROBE_EVERY_S)
+                return ""
+
+            return await until(failure, every_s=PROBE_EVERY_S)
 
     async def _is_awake(self) -> bool:
         """Returns whether QEMU's process runs. If it is frozen, the replica is not to blame."""
@@ -392,10 +397,8 @@ class Graph:
         """Keep the connections closed. QEMU reconnects, and its next request could hang again."""
 
         async def repeat() -> None:
-            await asyncio.sleep(after_s)
-            while True:
-                await self.yank()
-                await asyncio.sleep(_YANK_EVERY_S)
+            await clock.sleep(after_s)
+            await Reconciler(f"release of VM {self._guest.vmid}", self.yank, every_s=_YANK_EVERY_S).run()
 
         async with cancelled_on_exit(asyncio.create_task(repeat())):
             yield

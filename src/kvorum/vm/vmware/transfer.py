@@ -14,6 +14,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
+from kvorum.core.reconciler import until
 from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.images import operations
 from kvorum.storage.imports.vmware import vmdk
@@ -78,9 +79,11 @@ class Transfer:
 
     async def run(self, target: OpenVolume, done: int = 0) -> None:
         """Copy the disk from the position ``done``. Raises ``StorageError``."""
-        part_bytes, away_since = FIRST_PART_BYTES, None
-        end = work_bytes(self.source, self.disk)
-        while done < end:
+        away_since: float | None = None
+        part_bytes, end = FIRST_PART_BYTES, work_bytes(self.source, self.disk)
+
+        async def attempt() -> bool:
+            nonlocal done, part_bytes, away_since
             try:
                 if away_since is not None:
                     await self._check()  # this also logs in again
@@ -100,12 +103,15 @@ class Transfer:
                 if time.monotonic() - away_since >= PATIENCE_S:
                     raise
                 part_bytes = next_part_bytes(part_bytes, 4 * PART_S)
-                await asyncio.sleep(RETRY_S)
             except (SourceChanged, NoSpace):
                 raise
             except StorageError:
                 await self._check()  # a VM that was started has locked its files
                 raise
+            return done >= end
+
+        if done < end:
+            await until(attempt, every_s=RETRY_S)
 
     def _copying(self, target: OpenVolume) -> contextlib.AbstractAsyncContextManager[from_host.CopyPart]:
         if isinstance(self.source, HostSource):

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.reconciler import until
 from kvorum.vm.machine.agent import AgentChannel
 
 Address = IPv4Address | IPv6Address
@@ -78,17 +79,21 @@ async def find(
         with contextlib.suppress(OSError):  # the tap has gone, which ``runs`` notices
             note(in_frame(frames.recv(_FRAME_BYTES), bytes.fromhex(mac.replace(":", ""))))
 
+    async def has_ended() -> bool:
+        if not runs():
+            return True
+        with contextlib.suppress(GuestError):
+            if agent is not None:
+                for address in of_agent(await agent.execute("guest-network-get-interfaces"), mac):
+                    note(address)
+        return False
+
     with contextlib.suppress(TimeoutError), contextlib.ExitStack() as stack:
         async with deadline:
             if frames is not None:
                 loop.add_reader(frames, read, frames)
                 stack.callback(loop.remove_reader, frames)
-            while runs():
-                with contextlib.suppress(GuestError):
-                    if agent is not None:
-                        for address in of_agent(await agent.execute("guest-network-get-interfaces"), mac):
-                            note(address)
-                await asyncio.sleep(ASK_EVERY_S)  # an agent reports no events
+            await until(has_ended, every_s=ASK_EVERY_S)  # an agent reports no events
     return str(seen[-1]) if seen else ""
 
 

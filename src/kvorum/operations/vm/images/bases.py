@@ -7,13 +7,12 @@ one. Only the complete copy gets the id 99.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
@@ -112,5 +111,5 @@ class ImageBases:
             with contextlib.suppress(Conflict):
                 await self._store.hold(name, owner, _LEASE_S)
                 return
-            await asyncio.sleep(_RETRY_S)  # no event signals a free lease
+            await clock.sleep(_RETRY_S)  # no event signals a free lease
         raise StorageError(f"other nodes keep changing the images on storage '{storage}'; try again later")

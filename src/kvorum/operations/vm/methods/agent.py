@@ -17,6 +17,7 @@ from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import AgentAbsent, GuestError
+from kvorum.core.reconciler import until
 from kvorum.core.waiting import until_first
 from kvorum.guests.gate import Origin
 from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, RootOnly, Where, method
@@ -236,13 +237,14 @@ async def run(ctx: Context, p: RunParameters) -> Answer:
     pid = await _start_program(ctx, p.vmid, p.command, p.input_data)
     if not p.synchronous:
         return {"pid": pid}
+
+    async def result() -> Answer | None:
+        status = await _status(ctx, p.vmid, pid)
+        return status if status.get("exited") else None
+
     try:
         async with asyncio.timeout(p.timeout or None):
-            while True:  # the agent does not report when a program ends
-                status = await _status(ctx, p.vmid, pid)
-                if status.get("exited"):
-                    return status
-                await asyncio.sleep(_POLL_S)
+            return await until(result, every_s=_POLL_S)  # the agent does not report when a program ends
     except TimeoutError:
         return {"pid": pid, "exited": False}
 

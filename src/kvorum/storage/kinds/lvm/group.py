@@ -19,7 +19,9 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
+from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import Leases
 from kvorum.storage.kinds.lvm import commands, suspended
@@ -160,28 +162,32 @@ class Group:
     @contextlib.asynccontextmanager
     async def _lease(self, cluster: Leases) -> AsyncIterator[threading.Event]:
         name, owner = f"lvm:{self.name}", f"{cluster.node}:{secrets.token_hex(4)}"
-        while True:
+
+        async def acquire() -> float | None:
             try:
-                until = await cluster.hold(name, owner, LEASE_S)
-                break
+                return await cluster.hold(name, owner, LEASE_S)
             except Conflict:
-                await asyncio.sleep(_RETRY_S)  # no event signals a free lease
+                return None
             except KvorumError as error:
                 raise StorageError(
                     f"the shared volume group '{self.name}' can't be changed: {error}"
                 ) from error
+
+        end = await until(acquire, every_s=_RETRY_S)  # no event signals a free lease
         abort = threading.Event()
 
-        async def renew(until: float) -> None:
-            pause_s = LEASE_S / 4
-            while (safe_s := until - LEASE_S / 4 - time.clock_gettime(time.CLOCK_BOOTTIME)) > 0:
-                with contextlib.suppress(KvorumError, TimeoutError):
-                    async with asyncio.timeout(safe_s):
-                        await asyncio.sleep(pause_s)
-                        until = await cluster.hold(name, owner, LEASE_S)
-            abort.set()
+        async def renew() -> float | None:
+            nonlocal end
+            if (safe_s := end - LEASE_S / 4 - time.clock_gettime(time.CLOCK_BOOTTIME)) <= 0:
+                abort.set()
+                return None
+            with contextlib.suppress(KvorumError, TimeoutError):
+                async with asyncio.timeout(safe_s):
+                    await clock.sleep(LEASE_S / 4)
+                    end = await cluster.hold(name, owner, LEASE_S)
+            return 0.0
 
-        renewal = asyncio.create_task(renew(until))
+        renewal = asyncio.create_task(Reconciler(f"lease {name}", renew).run())
         try:
             yield abort
         finally:

@@ -16,8 +16,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self, TypeVar, cast
 
+from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import until
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import silence
@@ -229,13 +231,16 @@ class NetworkStorage(DirectoryStorage):
         """Probe the server repeatedly. After ``UNRESPONSIVE_TIMEOUT_S`` of failures, return the error."""
         probe = Probe(f"storage '{self.id}'", lambda: self._mounts.probe(self.mount), self.timeout_message)
         last_answer_at = time.monotonic()
-        while True:
-            await asyncio.sleep(CHECK_EVERY_S)
+
+        async def failure() -> str:
+            nonlocal last_answer_at
             result = await probe.ask(CHECK_DEADLINE_S)
             if not result.error:
                 last_answer_at = time.monotonic()
-            elif time.monotonic() - last_answer_at > UNRESPONSIVE_TIMEOUT_S:
-                return result.error
+            return result.error if time.monotonic() - last_answer_at > UNRESPONSIVE_TIMEOUT_S else ""
+
+        await clock.sleep(CHECK_EVERY_S)
+        return await until(failure, every_s=CHECK_EVERY_S)
 
 
 def _run_blocking(work: Coroutine[Any, Any, T]) -> T:

@@ -10,7 +10,9 @@ from typing import Any, Self, TypeVar
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import until
 from kvorum.storage import prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
@@ -289,13 +291,17 @@ class ResticStorage(BackupStorage[Snapshot]):
         """Add a record to the repository. If a prune has locked the repository, wait at most ``wait_s``."""
         arguments = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "kvorum-record")
         deadline = time.monotonic() + wait_s
-        while True:
+
+        async def is_added() -> bool:
             try:
-                return await self._run(*arguments, "--tag", record.tag, stdin="The tag is the record.\n")
+                await self._run(*arguments, "--tag", record.tag, stdin="The tag is the record.\n")
             except RepositoryLocked:
                 if time.monotonic() >= deadline:
                     raise
-            await asyncio.sleep(LOCK_RETRY_S)
+                return False
+            return True
+
+        await until(is_added, every_s=LOCK_RETRY_S)
 
     async def _run(self, *arguments: str, stdin: str = "") -> None:
         """Run a command that needs a lock. If the repository is locked, remove stale locks and retry."""
@@ -308,13 +314,18 @@ class ResticStorage(BackupStorage[Snapshot]):
     async def _wait_until_unresponsive(self) -> str:
         """Waits until the server stops answering, then returns the error message."""
         failures = 0
-        while failures < FAILED_CHECKS:
-            await asyncio.sleep(CHECK_EVERY_S)
+
+        async def is_silent() -> bool:
+            nonlocal failures
             try:
                 await self.connect(create=False)
                 failures = 0
             except StorageError:
                 failures += 1
+            return failures >= FAILED_CHECKS
+
+        await clock.sleep(CHECK_EVERY_S)
+        await until(is_silent, every_s=CHECK_EVERY_S)
         return self.timeout_message
 
 
