@@ -17,7 +17,7 @@ import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, field
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias, TypeVar, overload
 
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
@@ -112,6 +112,16 @@ async def running(*reconcilers: Reconciler) -> AsyncIterator[None]:
         yield
 
 
+@overload
+async def until(
+    condition: Callable[[], Awaitable[T | None]], *, on: Iterable[Source] = (), every_s: float = ...,
+    within_s: float = ...,
+) -> T: ...  # fmt: skip
+@overload
+async def until(
+    condition: Callable[[], T | None], *, on: Iterable[Source] = (), every_s: float = ...,
+    within_s: float = ...,
+) -> T: ...  # fmt: skip
 async def until(
     condition: Callable[[], Awaitable[T | None] | T | None],
     *,
