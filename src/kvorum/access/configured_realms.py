@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from kvorum.access.changes import read_realms
-from kvorum.access.directory.realm import DirectoryRealm
 from kvorum.access.realm_secrets import secret_of
 from kvorum.core.errors import KvorumError
 from kvorum.store import Store
+
+if TYPE_CHECKING:
+    from kvorum.access.directory.realm import DirectoryRealm
 
 DIRECTORIES = ("ldap", "ad")
 
 
 def directory_realm(store: Store, name: str) -> DirectoryRealm:
     """Returns the LDAP or Active Directory realm ``name``. Raises ``KvorumError`` if there is none."""
+    from kvorum.access.directory.realm import DirectoryRealm
+
     entry = read_realms(store).get(name)
     if entry.type not in DIRECTORIES:
         raise KvorumError(

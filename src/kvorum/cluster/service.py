@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import asdict
+from typing import TYPE_CHECKING
 
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import Cluster, recover
@@ -14,10 +15,7 @@ from kvorum.cluster.join.withdrawal import Withdrawal
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.returned import watch_for_removal
 from kvorum.cluster.leave.steps import recover_leave
-from kvorum.cluster.links.changer import Relinker
-from kvorum.cluster.qdevice.changer import Changer
 from kvorum.cluster.qdevice.follower import DeviceFollower
-from kvorum.cluster.qdevice.recovery import recover as recover_device
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
@@ -30,6 +28,9 @@ from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import Finisher, Pending
 from kvorum.store import Store
+
+if TYPE_CHECKING:
+    from kvorum.cluster.qdevice.changer import Changer
 
 RENEW_EVERY_S = 43_200.0
 RETRY_S = 10.0
@@ -58,8 +59,8 @@ async def running(
         yield
 
 
-def finishers(renaming: Renaming, changer: Changer, relinker: Relinker) -> list[Finisher]:
-    """Returns the finishers for the changes of the cluster, of its QDevice and of its links."""
+def finisher(renaming: Renaming) -> Finisher:
+    """Returns the finisher for a create, join, leave or rename."""
     cluster = renaming.cluster
 
     async def finish_changes(task_log: object) -> None:
@@ -73,11 +74,10 @@ def finishers(renaming: Renaming, changer: Changer, relinker: Relinker) -> list[
             for withdrawal in await asyncio.to_thread(cluster.withdrawals.read)
         ]
 
-    changes = Finisher(
+    return Finisher(
         "changes of the cluster", finish_changes, pending_changes, cluster.change_ended,
         needs_quorum=False, retry_s=RETRY_S,
     )  # fmt: skip
-    return [changes, device_finisher(changer), relinker.finisher(_warn)]
 
 
 def device_finisher(changer: Changer) -> Finisher:
@@ -174,6 +174,8 @@ async def renew(store: Store, paths: Paths) -> None:
 
 async def finish_device(changer: Changer) -> None:
     """Finish or undo an interrupted change of the QDevice. Raises ``KvorumError`` if it must be retried."""
+    from kvorum.cluster.qdevice.recovery import recover as recover_device
+
     try:
         await recover_device(changer, _warn)
     except SequenceFailed as error:  # the change was undone, so nothing is left to do

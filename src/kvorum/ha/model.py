@@ -405,3 +405,25 @@ class Event:
 
     kind: str
     facts: Mapping[str, object] = field(default_factory=dict)
+
+
+def shown_state(resource: Resource | None, status: Status | None) -> str:
+    """Returns a resource's state in one word, such as ``starting``.
+
+    The word depends on the requested state (in ``resource``) and on the current state (in ``status``).
+    """
+    if resource is None:
+        return "deleting"
+    if resource.request is Request.IGNORED:
+        return "ignored"
+    if status is None:
+        return "queued"
+    if status.state is State.STARTED:
+        if resource.request is not Request.STARTED:
+            return "stopping"
+        return "started" if status.running else "starting"
+    if status.state is State.REQUEST_STOP and status.damaged:
+        return str(State.RECOVERY)
+    if status.state is State.STOPPED and resource.request is Request.DISABLED:
+        return "disabled"
+    return str(status.state)

@@ -50,7 +50,7 @@ def mark(checks: FileChecks, ctx: Context, api_path: str, result: object) -> obj
     An error in an entry that no list can show becomes a warning of the answer. The messages quote the file,
     so they need ``Sys.Audit`` on ``/``, unless the list has a field for errors.
     """
-    for template, listed in checks.files.listed_by(api_path):
+    for template, listed in checks.files.listed_by(api_path, ctx.store):
         path = template.format(node=ctx.store.node)  # the method of a node's file runs on that node
         if not (problems := checks.problems(path)):
             continue

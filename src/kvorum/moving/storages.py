@@ -13,7 +13,7 @@ from kvorum.storage.config import FILE, parse_sections
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.settings import KEY
 from kvorum.storage.kinds.rbd import settings as ceph
-from kvorum.storage.kinds.rbd.storage import CLUSTER_CONF, OWN_CONF
+from kvorum.storage.kinds.rbd.settings import CLUSTER_CONF, OWN_CONF
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.passwords import PASSWORD_FILES
 

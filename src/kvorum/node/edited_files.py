@@ -32,7 +32,7 @@ async def watch(store: Store, checks: FileChecks, on_new_error: Callable[[str], 
         for message in _new_messages(path, (), problems):
             log.warning("%s", message)
     async for change in store.watch():
-        declared = None if change.directory else checks.files.find(change.path)
+        declared = None if change.directory else checks.find(change.path)
         if declared is None or declared.check is None or not declared.is_checked_here(change.path, store):
             continue
         if declared.defines:  # entries of other files may name what this file defines
@@ -73,7 +73,7 @@ def _new_messages(path: str, old: Sequence[sections.Problem], now: Sequence[sect
 
 
 def _object(checks: FileChecks, path: str) -> Object:
-    declared = checks.files.find(path)
+    declared = checks.find(path)
     parts = declared.parts(path) if declared else {}
     if parts.get("vmid", "").isdecimal():
         return Object.guest(int(parts["vmid"]))

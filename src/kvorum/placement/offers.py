@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import zlib
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -16,10 +17,12 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.fit import Offer
 from kvorum.guests.vm_config import cpu_models
-from kvorum.storage import Storages
 from kvorum.store import VALUE_BYTES, Store
 from kvorum.vm.machine.machine_versions import common_types
-from kvorum.vm.machine.starter import QemuStarter
+
+if TYPE_CHECKING:
+    from kvorum.storage import Storages
+    from kvorum.vm.machine.starter import QemuStarter
 
 KEY = "offer"
 TTL_S = 90.0

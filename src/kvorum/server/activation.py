@@ -17,6 +17,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler, Signal, running
 from kvorum.guests.gate import Participant
@@ -66,10 +67,12 @@ class Component:
     """The modules and packages that define its services. ``services.get`` of such a type is a trigger."""
     files: Sequence[str] = ()
     """Files and folders in the store. ``{node}`` stands for this node."""
+    storages: Sequence[str] = ()
+    """Types of storage in storage.cfg."""
     published: Sequence[str] = ()
     """Keys under which any node may publish."""
     records: Sequence[str] = ()
-    """Files and folders that an earlier daemon may have left in ``{state}`` or ``{run}``."""
+    """Files and folders that an earlier daemon may have left in ``{state}``, ``{run}`` or ``{guests}``."""
 
 
 class Components:
@@ -92,8 +95,9 @@ class Components:
     def resume(self) -> None:
         """Build the components that the node needs at the daemon's start. Blocks on the disk."""
         paths = self._base.paths
+        folders = {"state": paths.state, "run": paths.run, "guests": paths.guests_run}
         for name, component in self._declared.items():
-            records = (each.format(state=paths.state, run=paths.run) for each in component.records)
+            records = (each.format_map(folders) for each in component.records)
             if not self.is_needed(name) and any(_has_content(Path(record)) for record in records):
                 self.activate(name)
 
@@ -103,7 +107,7 @@ class Components:
             return True
         store, keys = self._store, self._declared[name].published
         has_file = any(store.read(path) or store.names(path) for path in self._files(name))
-        if has_file or any(map(store.published, keys)):
+        if has_file or any(map(store.published, keys)) or self._has_storage(self._declared[name].storages):
             self.activate(name)
         elif store.membership.quorate:
             self.seen_unused.add(name)
@@ -121,7 +125,7 @@ class Components:
 
         async with AsyncExitStack() as parts:
             await start()
-            files = store.on_files(*(path for name in waiting for path in self._files(name)))
+            files = store.on_files("storage.cfg", *(path for name in waiting for path in self._files(name)))
             keys = (store.on_published(key) for name in waiting for key in self._declared[name].published)
             sources = [self._activated.watch, store.watch_membership, files, *keys] if waiting else []
             async with running(Reconciler(f"activation of {', '.join(names)}", start, on=sources)):
@@ -129,6 +133,12 @@ class Components:
 
     def _files(self, name: str) -> list[str]:
         return [path.format(node=self._store.node) for path in self._declared[name].files]
+
+    def _has_storage(self, types: Sequence[str]) -> bool:
+        try:
+            return bool(types) and any(each.type in types for each in self._base.storages.config().entries)
+        except KvorumError:
+            return False
 
     def _provide(self, kind: type[object]) -> None:
         for name, component in self._declared.items():

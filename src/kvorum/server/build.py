@@ -33,19 +33,14 @@ from kvorum.access import (
     find_realm,
 )
 from kvorum.cluster import service as cluster_service
-from kvorum.cluster.config.followed import wait_until_applied
 from kvorum.cluster.config.local_corosync import running_version
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.fencing import Fencing
 from kvorum.cluster.join.create_join import Cluster, cluster_on
-from kvorum.cluster.links.changer import Relinker
-from kvorum.cluster.qdevice.changer import Changer
-from kvorum.cluster.qdevice.corosync import CorosyncVote
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.steps import Renaming
-from kvorum.cluster.saga import Journal
 from kvorum.cluster.votes import set_aside_files
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.watch.watcher import Watcher
@@ -130,8 +125,7 @@ from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.protection.backup_lister import BackupLister
 from kvorum.qemu.runtime import RunFiles
 from kvorum.qemu.tracking.tracker import Tracker
-from kvorum.replication.copies.last_state import FailoverClaims
-from kvorum.replication.copies.primary import PrimaryClaims
+from kvorum.replication.copies.primary import FailoverClaims, PrimaryClaims
 from kvorum.replication.jobs.config import jobs_of, sync_job
 from kvorum.server import components as late
 from kvorum.server.activation import Base, Components, Part, together
@@ -142,7 +136,6 @@ from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
 from kvorum.storage.claims import Claimant
-from kvorum.storage.problems import ceph_pools, missing_keys, unsafe_mounts, volume_groups
 from kvorum.storage.renames import RenameClaims, Renames
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
@@ -241,10 +234,6 @@ def build(
     services.add(HostGuests, host)
     lister = BackupLister(store, storages, partial(services.checks.run_soon, "backups"))
 
-    services.checks.add("ceph-pools", lambda: ceph_pools(storages, store.node), every_s=120.0)
-    services.checks.add("backup-keys", lambda: missing_keys(storages, store.node), every_s=900.0)
-    services.checks.add("thin-pools", lambda: volume_groups(storages, store.node))
-    services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
     parts = {
         "tasks": tasks_part,
         "storage": storage_service.running(storages, store),
@@ -264,7 +253,7 @@ def build(
         "node": node.part,
         "updates": _updates(base, machine, manager, services.get(Notifier)),
         "lists of backups": lister.running(),
-        "components": components.running("rolling", "verdicts", "metrics", "acme"),
+        "components": components.running("storage_checks", "links", "rolling", "verdicts", "metrics", "acme"),
         "problems": _problems(base, machine, services.checks, manager, device),
     }
     components.resume()
@@ -470,8 +459,6 @@ def _cluster(base: Base, authentication: Authentication, device: LocalDevice) ->
     add, store, paths, peers = base.services.add, base.store, base.paths, base.peers
     cluster = add(Cluster, cluster_on(store, paths, CLUSTER_FILES, authentication.keep_root_logout))
     follower = CorosyncConfiguration.of(cluster, peers, lambda reason: base.warn(f"corosync.conf: {reason}"))
-    applied = partial(wait_until_applied, store)
-    changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), CorosyncVote(applied))
     part = cluster_service.running(
         cluster,
         add(CorosyncConfiguration, follower),
@@ -479,12 +466,8 @@ def _cluster(base: Base, authentication: Authentication, device: LocalDevice) ->
         Watcher(store, base.warn),
         add(BorrowedVotes, BorrowedVotes(store.node, paths, device)),
     )
-    finishers = cluster_service.finishers(
-        add(Renaming, Renaming(cluster, LocalName(paths, cluster.host), peers)),
-        add(Changer, changer),
-        add(Relinker, Relinker(store, peers, applied)),
-    )
-    return _Package(finishers, part)
+    renaming = add(Renaming, Renaming(cluster, LocalName(paths, cluster.host), peers))
+    return _Package([cluster_service.finisher(renaming)], part)
 
 
 def _node(

@@ -1,7 +1,7 @@
 """Declares the components of pvedaemon with their triggers (see ``activation.py``).
 
 The triggers are plain text, because importing a feature's constants would load the feature. A component with
-``files`` or background work also needs a place among the parts in ``build.py``.
+triggers in the store, or with background work, also needs a place among the parts in ``build.py``.
 """
 
 from __future__ import annotations
@@ -10,10 +10,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.saga import Journal
+from kvorum.cluster.service import device_finisher
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Problem
-from kvorum.core.recovery import Recovery
+from kvorum.core.recovery import DaemonLog, Recovery
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Operation, Participant
 from kvorum.ha.closing import Closing
@@ -36,6 +39,7 @@ from kvorum.operations.vm.importing.partial import PartialCopies
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.server.activation import Base, Component, Components, Part, together
 from kvorum.storage import IncompleteVolumes
+from kvorum.storage.kinds.registry import KINDS
 
 if TYPE_CHECKING:
     from kvorum.firewall.loader import Loader
@@ -161,7 +165,7 @@ def replication(base: Base) -> Part:
 @component(
     "ha.daemons", "server.ha_guests",
     files=["ha", "replication.cfg", "copies", "replicated", "verified"],
-    published=["ha-beat", "ha-crm"],
+    published=["ha-lrm-socket", "ha-beat", "ha-crm"],
     records=["{run}/ha-lrm.sock"],
 )  # fmt: skip
 def ha(base: Base) -> Part:
@@ -180,6 +184,40 @@ def migrations(base: Base) -> None:
     get = base.services.get
     used = MigrationServices(get(GuestManager), base.storages, base.peers, get(Unfinished), get(Copies))
     base.services.add(Migrations, Migrations(used, get(Restarts)))
+
+
+@component(storages=["cifs", "lvm", "lvmthin", "nfs", "pbs", "rbd"])
+def storage_checks(base: Base) -> None:
+    from kvorum.storage.problems import ceph_pools, missing_keys, unsafe_mounts, volume_groups
+
+    services, store, storages = base.services, base.store, base.storages
+    services.checks.add("ceph-pools", lambda: ceph_pools(storages, store.node), every_s=120.0)
+    services.checks.add("backup-keys", lambda: missing_keys(storages, store.node), every_s=900.0)
+    services.checks.add("thin-pools", lambda: volume_groups(storages, store.node))
+    services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
+
+
+@component(records=["{guests}/ceph"])
+def ceph_files(base: Base) -> None:
+    KINDS.get("rbd")  # only a loaded kind removes the files of a storage that is gone
+
+
+@component("cluster.qdevice.changer", records=["{state}/qdevice-change.json"])
+def qdevice(base: Base) -> None:
+    from kvorum.cluster.qdevice.changer import Changer
+    from kvorum.cluster.qdevice.corosync import CorosyncVote
+
+    vote = CorosyncVote(partial(wait_until_applied, base.store))
+    changer = Changer(base.store, base.peers, Journal(base.paths.state / "qdevice-change.json"), vote)
+    base.services.get(Recovery).add(device_finisher(base.services.add(Changer, changer)))
+
+
+@component("cluster.links", files=["link-change.json"])
+def links(base: Base) -> None:
+    from kvorum.cluster.links.changer import Relinker
+
+    relinker = Relinker(base.store, base.peers, partial(wait_until_applied, base.store))
+    base.services.get(Recovery).add(base.services.add(Relinker, relinker).finisher(DaemonLog().warn))
 
 
 @component("rolling", files=["cluster-update.json"], records=["{state}/updates/package"])
@@ -308,7 +346,7 @@ def protect(base: Base) -> None:
 
 @component("access.openid")
 def openid(base: Base) -> None:
-    from kvorum.access import Providers
+    from kvorum.access.openid.provider import Providers
 
     base.services.add(Providers, Providers())
 

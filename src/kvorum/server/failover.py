@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
 
+from kvorum.core.loading import load
 from kvorum.core.recovery import Recovery
 from kvorum.ha import service as ha_service
 from kvorum.ha.closing import waits_to_go_off
@@ -20,7 +23,7 @@ from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.status import notices as ha_notices
 from kvorum.ha.status import problems as ha_problems
 from kvorum.ha.status.failures import FailureHistory
-from kvorum.interface import ROOT
+from kvorum.interface import ROOT, Router
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
@@ -64,7 +67,7 @@ from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.storages import ReplicaClaims, StorageVolumes
 from kvorum.replication.transfer.target import Receiver
-from kvorum.server.activation import Base, Part
+from kvorum.server.activation import Base, Part, together
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.storage.renames import Renames
 from kvorum.store import Severity
@@ -220,4 +223,12 @@ def ha(base: Base) -> Part:
         cluster_log=log_event,
     )
     base.participants.insert(0, services.add(GuestAgent, agent))
-    return ha_service.running(agent, gaps)
+    return together(ha_service.running(agent, gaps), _loaded(get(Router)))
+
+
+@asynccontextmanager
+async def _loaded(router: Router) -> AsyncIterator[None]:
+    """Imports the rest of what a failover runs, because the node's disk may have failed by then."""
+    await router.preload("replication", "operations")
+    await load(*(f"kvorum.{name}.cluster_files" for name in ("ha", "operations", "replication", "storage")))
+    yield

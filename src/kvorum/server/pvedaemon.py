@@ -10,6 +10,7 @@ import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
+import kvorum.core.lean_aiohttp  # noqa: F401
 from kvorum.access import (
     AccessAuthority,
     Authentication,

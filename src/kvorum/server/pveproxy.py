@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
+import kvorum.core.lean_aiohttp  # noqa: F401
 from kvorum.access import AccessAuthority, Authentication, Keys, PamRealm, PveRealm, Realm, Realms
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import KvorumError

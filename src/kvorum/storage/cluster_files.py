@@ -15,7 +15,7 @@ from kvorum.storage import prune
 from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.pbs import keyring
-from kvorum.storage.kinds.rbd.storage import CLUSTER_CONF, OWN_CONF
+from kvorum.storage.kinds.rbd.settings import CLUSTER_CONF, OWN_CONF
 from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.passwords import PASSWORD_FILES, SECRETS, drop_passwords, password_of
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedNode

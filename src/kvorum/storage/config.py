@@ -12,7 +12,7 @@ from __future__ import annotations
 import bisect
 import difflib
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from kvorum.core import ids, property_string, sections
@@ -22,56 +22,31 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.storage import bandwidth
 from kvorum.storage.entry import StorageEntry, flag, words
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.kinds.registry import KINDS, entry_of
+from kvorum.storage.kinds.registry import KINDS, all_settings, entry_of
+from kvorum.storage.model import Setting
 
 FILE = "storage.cfg"
 CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "import", "none")
 
-_COMMON_KEYS = ("content", "nodes", "disable", "bwlimit")
+COMMON_KEYS = ("content", "nodes", "disable", "bwlimit")
 """The settings that every kind of storage accepts."""
-_SETTINGS = [setting for kind in KINDS.values() for setting in kind.settings]
-BOOLEANS = frozenset({"disable"}).union(setting.key for setting in _SETTINGS if setting.type is bool)
-OTHER_BOOLEANS = ("fuse", "krbd", "nowritecache")
-"""The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
-NUMBERS = frozenset({"port"}).union(setting.key for setting in _SETTINGS if setting.type is int)
-"""The settings that the API returns as integers."""
-API_TYPES: Mapping[str, object] = {
-    **dict.fromkeys((*_COMMON_KEYS, *(setting.key for setting in _SETTINGS)), str),
-    **dict.fromkeys(sorted({*BOOLEANS, *OTHER_BOOLEANS}), bool),
-    **dict.fromkeys(sorted(NUMBERS), int | str),
-}
-"""The type with which the API returns each setting."""
-_IGNORED_SETTINGS = {setting.key: setting.ignored for setting in _SETTINGS if setting.ignored}
-"""Kvorum ignores these settings from other products. Each has a hint for the administrator."""
-_VALUE_PARSERS: Mapping[str, tuple[Callable[[str], object], str]] = {
-    **dict.fromkeys(BOOLEANS, (flag, "1, 0, or only the key, which means 1")),
-    "bwlimit": (
-        bandwidth.check,
-        f"numbers of KiB/s such as clone=1000, for {', '.join(bandwidth.OPERATIONS)}",
-    ),
-}
-"""Maps a setting's name to its parser and a description of its allowed values.
-
-Only settings that have the same syntax in every kind of storage are listed.
-"""
-
-
-TYPES = frozenset(KINDS) | {
-    "cephfs", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin", "pbs", "rbd", "zfs",
-}  # fmt: skip
+TYPES = frozenset(KINDS) | {"cephfs", "glusterfs", "iscsidirect", "zfs"}
 """The storage types that may appear in storage.cfg, including those that Kvorum does not support."""
-_FOREIGN_KEYS = frozenset({
-    "authsupported", "base", "comstar_hg", "comstar_tg", "data-pool", "datastore", "encryption-key",
-    "fingerprint", "fs-name", "fuse", "iscsiprovider", "keyring", "krbd", "lio_tpg", "master-pubkey",
-    "monhost", "namespace", "nowritecache", "password", "port", "portal", "saferemove",
-    "saferemove-stepsize", "saferemove_throughput", "skip-cert-verification", "tagged_only", "target",
-    "thinpool", "vgname", "zfs-base-path",
+KEYS = frozenset({
+    *COMMON_KEYS, "authsupported", "base", "blocksize", "comstar_hg", "comstar_tg", "content-dirs",
+    "create-base-path", "create-subdirs", "data-pool", "datastore", "discard", "domain", "encryption-key",
+    "export", "fingerprint", "format", "fs-name", "fuse", "is_mountpoint", "iscsiprovider", "keyring",
+    "krbd", "lio_tpg", "master-pubkey", "max-protected-backups", "maxfiles", "mkdir", "monhost",
+    "mountpoint", "namespace", "nocow", "nowritecache", "options", "password", "path", "pool", "port",
+    "portal", "preallocation", "prune-backups", "repository", "saferemove", "saferemove-stepsize",
+    "saferemove_throughput", "server", "share", "shared", "skip-cert-verification", "smbversion",
+    "snapshot-as-volume-chain", "sparse", "subdir", "tagged_only", "target", "thinpool", "username",
+    "vgname", "zfs-base-path",
 })  # fmt: skip
-"""The settings in storage.cfg that only other products use."""
-KEYS = _FOREIGN_KEYS.union(_COMMON_KEYS, (setting.key for setting in _SETTINGS))
 """The names of all known storage settings, including those of unsupported storage types.
 
-A line that begins with one of these names is never read as a section header.
+A line that begins with one of these names is never read as a section header. The list repeats the kinds'
+settings, so that reading the file loads only the kinds in it.
 """
 
 
@@ -193,17 +168,22 @@ def _entry(section: Section) -> StorageEntry:
         return replace(entry, error=str(error))
     notices = [
         f"{FILE} line {section.line_of(key)}: {message}"
-        for key, message in ignored_settings(section.options).items()
+        for key, message in ignored_settings(section.options, _settings(entry)).items()
     ]
     return replace(entry, notice="; ".join(notices))
 
 
-def ignored_settings(options: Mapping[str, str]) -> dict[str, str]:
+def _settings(entry: StorageEntry) -> Sequence[Setting]:
+    """An entry of an unsupported type may have any setting."""
+    return entry.kind.settings if entry.type in KINDS else all_settings()
+
+
+def ignored_settings(options: Mapping[str, str], settings: Sequence[Setting]) -> dict[str, str]:
     """Returns a message for each of these settings that has no effect, by its key."""
     return {
-        key: f"'{key}' is ignored; {hint}"
-        for key, hint in _IGNORED_SETTINGS.items()
-        if property_string.flag(options.get(key), False, invalid=True)
+        each.key: f"'{each.key}' is ignored; {each.ignored}"
+        for each in settings
+        if each.ignored and property_string.flag(options.get(each.key), False, invalid=True)
     }
 
 
@@ -221,7 +201,7 @@ def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int
     except ValueError as error:
         raise setting_error("id", str(error), "letters, digits, '-', '_', '.'") from None
     kind = KINDS.get(entry.type)
-    known_keys = (*(each.key for each in kind.settings), *_COMMON_KEYS) if kind else tuple(entry.options)
+    known_keys = (*(each.key for each in kind.settings), *COMMON_KEYS) if kind else tuple(entry.options)
     for key in entry.options:
         if key not in known_keys:
             similar = difflib.get_close_matches(key, known_keys, 1)
@@ -243,8 +223,14 @@ def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int
             ids.node_name(word)
         except ValueError as error:
             raise setting_error("nodes", str(error), "node names, separated by commas") from None
-    for key in _VALUE_PARSERS.keys() & entry.options.keys():
-        parse, allowed = _VALUE_PARSERS[key]
+    booleans = ("disable", *(each.key for each in _settings(entry) if each.type is bool))
+    rates = f"numbers of KiB/s such as clone=1000, for {', '.join(bandwidth.OPERATIONS)}"
+    parsers: Mapping[str, tuple[Callable[[str], object], str]] = {
+        **dict.fromkeys(booleans, (flag, "1, 0, or only the key, which means 1")),
+        "bwlimit": (bandwidth.check, rates),
+    }
+    for key in parsers.keys() & entry.options.keys():
+        parse, allowed = parsers[key]
         try:
             parse(entry.options[key])
         except ValueError as error:

@@ -23,10 +23,9 @@ from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageConfigError, StorageError
 from kvorum.storage.host import guest_devices
 from kvorum.storage.host.probe import Probe, ProbeResult
-from kvorum.storage.imports import ova
 from kvorum.storage.imports.same_file import same_file
 from kvorum.storage.kind import NodeResources, StorageKind
-from kvorum.storage.kinds.registry import KINDS, entry_of
+from kvorum.storage.kinds.registry import KINDS, entry_of, loaded_kinds
 from kvorum.storage.model import Part, StorageStatus, Volume
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.passwords import password_of
@@ -215,6 +214,8 @@ class Storages:
         folder, _, rest = volume.name.partition("/")
         archive, slash, name = rest.partition("/")
         if folder == "import" and slash and archive.lower().endswith(".ova"):
+            from kvorum.storage.imports import ova
+
             file = self.of(volume).file(VolumeId(volume.storage, f"import/{archive}"))
             async with same_file(file):
                 yield await asyncio.to_thread(ova.part, file, name)
@@ -327,9 +328,9 @@ class Storages:
         known = (*self._in_test, *self.config().entries)
         entries = [entry for entry in known if entry.available_on(self._store.node)]
         self._resources.mounts.release({(entry.id, entry.path) for entry in entries})
-        for type, kind in KINDS.items():
+        for kind in loaded_kinds():
             kind.release_others(
-                [each for each in entries if each.type == type and not each.error], self._resources
+                [each for each in entries if each.type == kind.type and not each.error], self._resources
             )
 
     async def change(

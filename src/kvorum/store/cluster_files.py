@@ -16,8 +16,9 @@ from __future__ import annotations
 import functools
 import json
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from importlib import import_module
 
 from kvorum.core.entry_checks import Known, Named
 from kvorum.core.guest_types import GuestType
@@ -134,16 +135,43 @@ class ClusterFile:
 class ClusterFiles:
     """All files that Kvorum keeps in /etc/pve."""
 
-    def __init__(self, files: Iterable[ClusterFile]) -> None:
-        self.declared = tuple(files)
-        self._lists: dict[str, list[tuple[str, Listed]]] = {}
-        for file in self.declared:
-            for listed in file.lists:
-                self._lists.setdefault(listed.path, []).append((file.path, listed))
+    def __init__(self, packages: Mapping[str, Sequence[str]]) -> None:
+        """``packages`` has the files and folders that each package checks. Only their use loads it."""
+        self.packages = packages
+        self._loaded: dict[str, Sequence[ClusterFile]] = {}
 
-    def listed_by(self, api_path: str) -> Iterable[tuple[str, Listed]]:
+    @functools.cached_property
+    def declared(self) -> tuple[ClusterFile, ...]:
+        """The files of all packages."""
+        return tuple(file for package in self.packages for file in self.of(package))
+
+    def of(self, package: str) -> Sequence[ClusterFile]:
+        """Returns the files of one package."""
+        if package not in self._loaded:
+            self._loaded[package] = import_module(f"kvorum.{package}.cluster_files").FILES
+        return self._loaded[package]
+
+    def _checked(self, store: Store) -> Iterator[ClusterFile]:
+        """Yields the declarations with a ``check``, of the packages that have had a file to check."""
+        for package, templates in self.packages.items():
+            paths = (template.format(node=store.node) for template in templates)
+            if package in self._loaded or any(store.read(path) or store.names(path) for path in paths):
+                yield from (file for file in self.of(package) if file.check)
+
+    def find_checked(self, path: str, store: Store) -> ClusterFile | None:
+        """Like ``find``, for a file that this node may check. Loads no unused package."""
+        return next((file for file in self._checked(store) if file.matches(path)), None)
+
+    def definer(self, kind: Named) -> ClusterFile:
+        """Returns the file that ``defines`` a kind of names."""
+        packages = (*self._loaded, *self.packages)
+        return next(file for package in packages for file in self.of(package) if kind in file.defines)
+
+    def listed_by(self, api_path: str, store: Store) -> Iterable[tuple[str, Listed]]:
         """Returns the paths of the files whose entries an API method lists."""
-        return self._lists.get(api_path, ())
+        return [
+            (file.path, each) for file in self._checked(store) for each in file.lists if each.path == api_path
+        ]
 
     def find(self, path: str) -> ClusterFile | None:
         """Returns the declaration of a path, or ``None`` if it has none."""
@@ -153,8 +181,7 @@ class ClusterFiles:
         """Returns the paths of the existing files that have a ``check``, and that this node checks."""
         return [
             path
-            for file in self.declared
-            if file.check
+            for file in self._checked(store)
             for path in _existing(store, file.path.replace("{node}", store.node))
             if file.is_checked_here(path, store)
         ]

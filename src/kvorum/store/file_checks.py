@@ -10,6 +10,7 @@ error also appears and vanishes when a node, a guest or another file changes.
 from __future__ import annotations
 
 import datetime
+import functools
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar, cast
@@ -19,7 +20,7 @@ from kvorum.core.memo import MemoEach
 from kvorum.core.plain_text import lines, readable, stripped
 from kvorum.core.sections import Problem
 from kvorum.store.api import File, Store
-from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.cluster_files import ClusterFile, ClusterFiles
 
 SHOWN = 20
 """The most errors of one file that are logged or listed."""
@@ -76,17 +77,21 @@ class FileChecks:
     def __init__(self, store: Store, files: ClusterFiles) -> None:
         self.files, self._store = files, store
         self._results: dict[str, _Result] = {}
-        self._definers = {kind: file for file in files.declared for kind in file.defines}
+        self._definer = functools.cache(files.definer)
         self._defined: MemoEach[Named, File | None, frozenset[str]] = MemoEach(
-            lambda kind, file: frozenset(self._definers[kind].defines[kind](file.text if file else None))
+            lambda kind, file: frozenset(self._definer(kind).defines[kind](file.text if file else None))
         )
+
+    def find(self, path: str) -> ClusterFile | None:
+        """Returns the declaration of a file that has a check."""
+        return self.files.find_checked(path, self._store)
 
     def problems(self, path: str) -> tuple[Problem, ...]:
         """Returns the errors in a file, in the order of their lines. A missing file has none."""
         file, last = self._store.read(path), self._results.get(path)
         if last is not None and last.file == file and last.questions.are_current():
             return last.problems
-        if file is None or (declared := self.files.find(path)) is None or declared.check is None:
+        if file is None or (declared := self.find(path)) is None or declared.check is None:
             self._results.pop(path, None)
             return ()
         questions, text = _Questions(path, self._store, self._names), file.text
@@ -117,4 +122,4 @@ class FileChecks:
             return frozenset(
                 path.rpartition("/")[2].partition(".")[0] for path in self._store.guests().values()
             )
-        return self._defined.of(kind, self._store.read(self._definers[kind].path))
+        return self._defined.of(kind, self._store.read(self._definer(kind).path))

@@ -8,8 +8,8 @@ from kvorum.guests.fit import Code, Findings, Needs, Offer, Run
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models, layout
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY, custom
+from kvorum.vm.device_needs import NEEDS, device_settings, family
 from kvorum.vm.machine import cpu, spice
-from kvorum.vm.machine.devices import devices_of
 from kvorum.vm.passthrough.mappings import Kind
 from kvorum.vm.passthrough.model import no_entry
 
@@ -22,7 +22,9 @@ class VmNeeds(Needs):
     """The needs of one VM."""
 
     def __init__(self, config: VmConfig) -> None:
-        super().__init__(config, {device.key: device.needs() for device in devices_of(config)})
+        super().__init__(
+            config, {key: NEEDS[family(key)](value) for key, value in device_settings(config).items()}
+        )
         self._config, self._cpu = config, config.cpu
         if "cicustom" in config.settings and any(map(is_cloudinit, config.disks.values())):
             self.snippets[:0] = [("cicustom", volume) for volume in custom(config.text("cicustom")).values()]

@@ -9,8 +9,9 @@ import pytest
 
 from kvorum.guests import disk_ids
 from kvorum.replication.copies import failover, legacy, primary
-from kvorum.replication.copies.last_state import FailoverClaims, LastState
+from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.copies.numbering import Numbering
+from kvorum.replication.copies.primary import FailoverClaims
 from kvorum.replication.copies.problems import find_problems
 from kvorum.replication.copies.record import Copy, Record, Role, Sync
 from kvorum.replication.copies.states import MAX_TIMELINES, History, Relation, relation

@@ -9,6 +9,7 @@ from storage_api import World
 
 from kvorum.core.errors import ParameterError
 from kvorum.storage import StorageError
+from kvorum.storage.config import KEYS
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.model import Secret, Setting, StorageStatus
@@ -82,9 +83,10 @@ async def test_the_api_follows_the_rules_of_a_new_kind(world: World, change: dic
 @pytest.mark.parametrize("name", sorted(KINDS))
 def test_a_kind_declares_facts_only_about_its_own_settings(name: str) -> None:
     kind = KINDS[name]
+    assert kind.type == name
     required_keys = [key for secret in kind.secrets for key in secret.needs]
     keys = [setting.key for setting in kind.settings]
-    assert set(required_keys) <= set(keys) and len(keys) == len(set(keys))
+    assert set(required_keys) <= set(keys) <= KEYS and len(keys) == len(set(keys))
     assert {secret.key for secret in kind.secrets} <= set(SECRETS)
     assert set(kind.default_content.split(",")) <= set(kind.supported_content)
 

@@ -10,11 +10,14 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from kvorum.backup.restore.plan import Plan
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.vm_config.machine import boot_order
 from kvorum.storage import Volume, prune
+
+if TYPE_CHECKING:
+    from kvorum.backup.restore.plan import Plan
 
 FIRST_ID, IDS = 999_990_000, 10_000
 """The range of VM ids for test VMs, as its first id and its length. Users rarely choose ids this high."""

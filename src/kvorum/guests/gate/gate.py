@@ -7,6 +7,7 @@ import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError, NoQuorum
@@ -18,7 +19,9 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation, Origin
 from kvorum.guests.registry import MOUNTED, SUSPENDED, Registry
-from kvorum.interface import TaskLog, Work
+
+if TYPE_CHECKING:
+    from kvorum.interface import TaskLog, Work
 
 BUSY_WAIT_S = 10.0
 """How long an operation waits for the guest's mutex."""

@@ -34,6 +34,7 @@ from kvorum.ha.model import (
     Stop,
     label_of,
     names_other_type,
+    shown_state,
     sid_in,
     sid_of,
     vmid_of,
@@ -53,7 +54,6 @@ from kvorum.ha.settings.changes import (
     require_armed,
 )
 from kvorum.ha.settings.config import RESOURCES, HaFile
-from kvorum.ha.status.overview import shown_state
 from kvorum.ha.status.reports import CRM, LRM, TTL_S, crm_reports, daemons_run, lrm_reports
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.hooks import running as running_hooks

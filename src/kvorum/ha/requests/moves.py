@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.manager.orders import ResourceOrder
 from kvorum.ha.model import ManagerStatus, Move, NodeState, Request, State, vmid_of
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import COMMANDS, Draft, queue_order, read, read_status
 from kvorum.placement.affinity import Constraints, obey_group
 from kvorum.store import Store
+
+if TYPE_CHECKING:
+    from kvorum.ha.daemons.facts import GuestFacts
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,8 @@ async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affect
     Returns the other resources that the move affects. Raises ``KvorumError`` if the move is certain to fail,
     and the errors of ``Store.transact``.
     """
+    from kvorum.ha.daemons.facts import GuestFacts
+
     files, record, facts = read(store), read_status(store), GuestFacts(store)
     rules = files.constraints(store.membership.nodes)
     affected = affected_by_move(sid, move.target, rules, record)

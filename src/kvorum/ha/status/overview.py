@@ -15,7 +15,17 @@ from typing import Literal, NotRequired, TypedDict
 from kvorum.core.findings import Finding
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.waits import Cause
-from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status
+from kvorum.ha.model import (
+    Disarm,
+    ManagerStatus,
+    Mode,
+    NodeState,
+    Request,
+    Resource,
+    State,
+    Status,
+    shown_state,
+)
 from kvorum.ha.outlook.protection import Gap, Kind
 from kvorum.ha.status.reports import ENABLE, CrmReport, LateReset, LrmReport, Waiver
 from kvorum.interface import Opaque
@@ -356,28 +366,6 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
         fencing["left"] = max(0, int(lost.stopped_by - now))
     if fencing:
         row["kvorum-fencing"] = fencing
-
-
-def shown_state(resource: Resource | None, status: Status | None) -> str:
-    """Returns a resource's state in one word, such as ``starting``.
-
-    The word depends on the requested state (in ``resource``) and on the current state (in ``status``).
-    """
-    if resource is None:
-        return "deleting"
-    if resource.request is Request.IGNORED:
-        return "ignored"
-    if status is None:
-        return "queued"
-    if status.state is State.STARTED:
-        if resource.request is not Request.STARTED:
-            return "stopping"
-        return "started" if status.running else "starting"
-    if status.state is State.REQUEST_STOP and status.damaged:
-        return str(State.RECOVERY)
-    if status.state is State.STOPPED and resource.request is Request.DISABLED:
-        return "disabled"
-    return str(status.state)
 
 
 def _sort_key(sid: str) -> tuple[str, int, str]:

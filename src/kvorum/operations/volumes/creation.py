@@ -27,10 +27,9 @@ from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.operations.volumes.copying import fill
 from kvorum.operations.volumes.unfinished import VolumeOperation
-from kvorum.storage import Part, StorageKind, Storages, check_importable, convert, names, part
+from kvorum.storage import Part, StorageKind, Storages, check_importable, convert, names
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.operations import Progress
-from kvorum.storage.imports.vmware.sources import open_disk
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need, Room
@@ -39,7 +38,6 @@ from kvorum.vm.cloudinit.drive import new_drive_storage
 from kvorum.vm.machine.firmware import VARIABLES_BYTES, Uefi
 from kvorum.vm.machine.secure_boot import with_new_certificates
 from kvorum.vm.machine.tpm_setup import endorse
-from kvorum.vm.vmware.transfer import copy_disk
 
 _SIZE_DEADLINE_S = 20.0
 MAC_PREFIX = "BC:24:11"
@@ -194,6 +192,8 @@ class VolumeCreator:
             return await room.guard(self._import(name, kind, format, rate_bytes_s, progress))
 
     async def _need(self, name: str, kind: StorageKind, format: str | None) -> Need:
+        from kvorum.storage.imports.vmware.sources import open_disk
+
         new_format = Allocation.of(kind).check_new(format)
         if (raw := _raw_disk(self._storages, name)) is not None:
             size = await self._storages.of(raw).size(raw)
@@ -215,6 +215,9 @@ class VolumeCreator:
         rate_bytes_s: int,
         progress: Progress = lambda fraction: None,
     ) -> VolumeId:
+        from kvorum.storage.imports.vmware.sources import open_disk
+        from kvorum.vm.vmware.transfer import copy_disk
+
         on_reserve = self._operation.record_volume
         if (raw := _raw_disk(self._storages, name)) is not None:
             size = await self._storages.of(raw).size(raw)
@@ -304,6 +307,8 @@ async def new_variables(disk: Disk) -> bytes:
 
 async def check_image(storages: Storages, name: str, format: str | None) -> None:
     """Check that ``VolumeCreator.import_image`` can read an image. Raises ``StorageError``."""
+    from kvorum.storage.imports.vmware.sources import open_disk
+
     if (raw := _raw_disk(storages, name)) is not None:
         await storages.of(raw).size(raw)
     elif (source := await open_disk(name, storages.get)) is not None:
@@ -329,6 +334,8 @@ async def source_of(storages: Storages, text: str) -> AsyncIterator[Path | Part]
 
     ``text`` is a volume id or an absolute path. It may also point to a disk inside an OVA archive.
     """
+    from kvorum.storage import part
+
     if not text.startswith("/"):
         async with storages.import_source(VolumeId.parse(text)) as source:
             yield source

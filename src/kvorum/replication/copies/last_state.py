@@ -19,7 +19,7 @@ import calendar
 import contextlib
 import itertools
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -42,6 +42,7 @@ from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.operations.volumes.copying import fill
 from kvorum.replication.copies import differences, failover, legacy, primary
+from kvorum.replication.copies.primary import FailoverClaims
 from kvorum.replication.copies.record import LAST_STATE_NAME, Failover, Role, last_state_name
 from kvorum.replication.copies.states import Relation, State, relation
 from kvorum.replication.copies.survey import Reason
@@ -54,12 +55,11 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, UnreadableImage, names
-from kvorum.storage.claims import Claim, Claimant, RecordClaimant, VolumeNeeded, names_in
+from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded, names_in
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.storage.storages import CONTENT_DEADLINE_S
-from kvorum.store import Store
 
 CONVERT_WAIT_S = 60.0
 """How long a replication run waits for this node to turn a failed-over VM's old disks into a replica.
@@ -118,7 +118,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def id(self) -> str:
         """The name of the record, which is also the holder of its claims."""
-        return f"{self.vmid}-{self.snapshot}"
+        return primary.last_state_id(self.vmid, self.snapshot)
 
 
 class LastStateClaims(RecordClaimant[LastState]):
@@ -137,33 +137,6 @@ class LastStateClaims(RecordClaimant[LastState]):
                 f"{GuestType.of_text(record.config).label(record.vmid)} before its failover",
                 remedy=f"delete that copy instead (pvesr delete-copy {record.vmid} {record.snapshot})",
             )  # fmt: skip
-
-
-class FailoverClaims(Claimant):
-    """The claims on the disks that VMs have left on this node at a failover.
-
-    They last until this node has made a ``LastState`` with the same holder, and has removed the record.
-    """
-
-    label = "failover"
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-
-    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
-        return [
-            Claim(
-                name=name, type=self.label, holder=_last_state(record, {}, {}).id,
-                reason=f"{type.label(record.vmid)} had it as {key} before its failover, so it may have data "
-                "that was not replicated",
-                remedy=f"see 'pvesr copies {record.vmid}'; once the {type.noun} is replicated here again, "
-                f"'{type.disk_command} leftovers' says how to use the volume",
-            )
-            for record in failover.read_chains(self._store)
-            if record.source == self._store.node
-            for type in [GuestType.of_id(self._store.guests(), record.vmid)]
-            for key, name in record.volumes.items()
-        ]  # fmt: skip
 
 
 class LastStates(Keeper):

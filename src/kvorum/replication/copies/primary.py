@@ -362,6 +362,38 @@ def _promoted(store: Store, record: Record, move: Move) -> Record:
     return record.promoted(node, epoch, entries)
 
 
+def last_state_id(vmid: int, snapshot: str) -> str:
+    """Returns the name of a last state's record."""
+    return f"{vmid}-{snapshot}"
+
+
+class FailoverClaims(Claimant):
+    """The claims on the disks that VMs have left on this node at a failover.
+
+    They last until this node has made a ``LastState`` with the same holder, and has removed the record.
+    """
+
+    label = "failover"
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
+        return [
+            Claim(
+                name=name, type=self.label, holder=last_state_id(record.vmid, record.last_state),
+                reason=f"{type.label(record.vmid)} had it as {key} before its failover, so it may have data "
+                "that was not replicated",
+                remedy=f"see 'pvesr copies {record.vmid}'; once the {type.noun} is replicated here again, "
+                f"'{type.disk_command} leftovers' says how to use the volume",
+            )
+            for record in failover.read_chains(self._store)
+            if record.source == self._store.node
+            for type in [GuestType.of_id(self._store.guests(), record.vmid)]
+            for key, name in record.volumes.items()
+        ]  # fmt: skip
+
+
 class PrimaryClaims(Claimant):
     """The claims of the primaries on this node whose configurations lie on other nodes."""
 

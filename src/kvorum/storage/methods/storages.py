@@ -35,19 +35,16 @@ from kvorum.interface import (
 )
 from kvorum.interface.result_schema import Marked
 from kvorum.storage.config import (
-    API_TYPES,
-    BOOLEANS,
+    COMMON_KEYS,
     CONTENT_TYPES,
     FILE,
-    NUMBERS,
-    OTHER_BOOLEANS,
     StorageConfig,
     ignored_settings,
 )
 from kvorum.storage.descriptions import option_groups
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kinds.registry import KINDS, entry_of
+from kvorum.storage.kinds.registry import KINDS, all_settings, entry_of
 from kvorum.storage.methods.encryption import KEYS, KeyChange, key_in_place, plain_again
 from kvorum.storage.methods.models import (
     AUDIT,
@@ -73,6 +70,18 @@ _FIXED = frozenset({"path", "type"})
 
 Each kind of storage can declare further such settings (``Setting.fixed``).
 """
+_SETTINGS = all_settings()
+BOOLEANS = frozenset({"disable"}).union(setting.key for setting in _SETTINGS if setting.type is bool)
+OTHER_BOOLEANS = ("fuse", "krbd", "nowritecache")
+"""The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
+NUMBERS = frozenset({"port"}).union(setting.key for setting in _SETTINGS if setting.type is int)
+"""The settings that the API returns as integers."""
+API_TYPES: Mapping[str, object] = {
+    **dict.fromkeys((*COMMON_KEYS, *(setting.key for setting in _SETTINGS)), str),
+    **dict.fromkeys(sorted({*BOOLEANS, *OTHER_BOOLEANS}), bool),
+    **dict.fromkeys(sorted(NUMBERS), int | str),
+}
+"""The type with which the API returns each setting."""
 
 
 class IndexParameters(Parameters):
@@ -316,7 +325,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
         ctx.warnings.append(CodedWarning(f"storage '{entry.id}' was not tested, because {why}", cause))
     objects.warn_of_existing(ctx, f"/storage/{p.storage}")
     _warn_of_guests(ctx, p.storage, "they now get the volumes with those names from the new storage")
-    ctx.warnings.extend((*ignored_settings(options).values(), *keys.warnings))
+    ctx.warnings.extend((*ignored_settings(options, _SETTINGS).values(), *keys.warnings))
     ctx.warnings.extend(plain_again(ctx.store, entry))
     return _stored(entry, keys)
 
@@ -381,7 +390,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         extra_operations=lambda: [*drop_passwords(ctx.store, p.storage, *dropped_secrets), *new_secrets],
         extra_edit=keys.apply,
     )
-    ctx.warnings.extend((*ignored_settings(changes).values(), *keys.warnings))
+    ctx.warnings.extend((*ignored_settings(changes, _SETTINGS).values(), *keys.warnings))
     return _stored(entry, keys)
 
 

@@ -70,7 +70,9 @@ PRUNE_BACKUPS = Setting(
 MAX_PROTECTED_BACKUPS = Setting(
     "max-protected-backups", int, ignored="the number of protected backups is not limited"
 )
-VOLUME_CHAIN = Setting("snapshot-as-volume-chain", ignored="Kvorum makes no chains of images for snapshots")
+VOLUME_CHAIN = Setting(
+    "snapshot-as-volume-chain", bool, ignored="Kvorum makes no chains of images for snapshots"
+)
 FOLDER_SETTINGS = (
     Setting(
         "format", label="Default format", advanced=True, choices=("raw", "qcow2"),

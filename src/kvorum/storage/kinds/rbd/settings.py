@@ -13,6 +13,10 @@ from kvorum.core import plain_text
 from kvorum.storage.errors import StorageError
 from kvorum.storage.model import InvalidSetting
 
+OWN_CONF = "priv/ceph/{name}.conf"
+"""The file in /etc/pve with further options for a storage's connections."""
+CLUSTER_CONF = "ceph.conf"
+"""The file in /etc/pve that names the monitors for a storage without ``monhost``."""
 _NAME = re.compile(r"\w[\w.-]{0,99}", re.ASCII)
 _MONITOR = re.compile(r"(?:v[12]:)?(?:\w[\w.-]*|\[[0-9A-Fa-f:.]+\])(?::(?P<port>\d{1,5})(?:/0)?)?", re.ASCII)
 _VECTOR = re.compile(r"\[(v[12]:\S+?,v[12]:\S+)\]|\[(v[12]:\S+)\]")

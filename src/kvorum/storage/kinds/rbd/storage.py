@@ -54,10 +54,6 @@ from kvorum.storage.roles.clones import LinkedClones
 from kvorum.storage.roles.remote import RemoteDisks
 from kvorum.storage.roles.snapshots import Snapshots
 
-OWN_CONF = "priv/ceph/{name}.conf"
-"""The file in /etc/pve with further options for a storage's connections."""
-CLUSTER_CONF = "ceph.conf"
-"""The file in /etc/pve that names the monitors for a storage without ``monhost``."""
 _IMAGE = r"-(?P<vmid>\d+)-[\w.+-]+"
 _DISK = re.compile(rf"(?:base-\d+-[\w.+-]+/)?(?:vm|base){_IMAGE}", re.ASCII)
 _SHARED = ".shared.conf"
@@ -152,11 +148,11 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     def client(self) -> Client:
         """The way to the pool, with the current key. Raises ``StorageError``."""
         monhost, text_of = self.entry.options.get("monhost", ""), self._resources.text_of
-        own = settings.options_in(text_of(OWN_CONF.format(name=self.id)), self._user)
+        own = settings.options_in(text_of(settings.OWN_CONF.format(name=self.id)), self._user)
         own.pop("mon_host", None)  # the name of this cluster's folder would not show it
         options = {
             "client_mount_timeout": str(client.CONNECT_DEADLINE_S),
-            **settings.options_in("" if monhost else text_of(CLUSTER_CONF), self._user),
+            **settings.options_in("" if monhost else text_of(settings.CLUSTER_CONF), self._user),
             **own,
             **({"mon_host": ",".join(settings.monitors(monhost))} if monhost else {}),
             "keyring": "", "admin_socket": "", "log_file": "",

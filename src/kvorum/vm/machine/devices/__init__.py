@@ -6,6 +6,7 @@
     await device_for(key, value).plug(plugging, before, after)
 
 To add a kind, write a subclass of ``Device`` and enter it in ``KINDS``.
+Its needs go into ``vm/device_needs.py``.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from collections.abc import Mapping
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm_config import VmConfig
+from kvorum.vm.device_needs import device_settings, family
 from kvorum.vm.machine.devices.base import ApplyMode, Device, Extras, Launch
 from kvorum.vm.machine.devices.disk import DiskDevice, TpmDevice
 from kvorum.vm.machine.devices.nic import NicDevice
@@ -43,22 +45,20 @@ KINDS: Mapping[str, type[Device]] = {
     "usb": UsbDevice,
     "serial": SerialDevice,
     "virtiofs": VirtiofsDevice,
-    "hostpci": PciDevice,  # last, so that a start which lacks something else leaves the drivers alone
+    "hostpci": PciDevice,
 }
-"""The class for each family of settings. A start acquires the devices in this order."""
-_ORDER = {family: place for place, family in enumerate(KINDS)}
+"""The class for each family of settings."""
 
 
 def device_for(key: str, value: str = "") -> Device | None:
     """Returns the device of a setting, or ``None`` if the setting describes no device."""
-    family = _family(key)
-    return KINDS[family](key, value) if family != key and family in KINDS else None
+    name = family(key)
+    return KINDS[name](key, value) if name != key and name in KINDS else None
 
 
 def devices_of(config: VmConfig) -> list[Device]:
     """Returns the devices in a guest's current settings, by kind and number."""
-    devices = (device_for(key, value) for key, value in config.settings.items())
-    return sorted(filter(None, devices), key=lambda d: (_ORDER[_family(d.key)], len(d.key), d.key))
+    return [KINDS[family(key)](key, value) for key, value in device_settings(config).items()]
 
 
 def check_memory_can_be_saved(config: VmConfig, remedy: str) -> None:
@@ -69,7 +69,3 @@ def check_memory_can_be_saved(config: VmConfig, remedy: str) -> None:
                 f"the memory of VM {config.vmid} can't be saved, because the state of {device.key} would be "
                 f"missing; {remedy}"
             )
-
-
-def _family(key: str) -> str:
-    return key.rstrip("0123456789")

@@ -15,6 +15,7 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu.disks import Drive
 from kvorum.qemu.host_resources import Link
 from kvorum.qemu.process import Process
+from kvorum.vm.device_needs import NEEDS, family
 from kvorum.vm.machine import layout
 
 if TYPE_CHECKING:
@@ -114,7 +115,7 @@ class Device:
 
     def needs(self) -> DeviceNeeds:
         """Returns what the device needs. Does no I/O, and raises ``ValueError`` for an invalid value."""
-        return DeviceNeeds()
+        return NEEDS[family(self.key)](self.value)
 
     def only_root_may_change(self) -> bool:
         """Returns whether only root may set or remove this value, which may be invalid or empty."""

@@ -11,7 +11,6 @@ from kvorum.core.guest_errors import GuestError, QmpError
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import STATE_DISKS, THROTTLES
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu import block_nodes, contents, descriptors, locks
 from kvorum.qemu.descriptors import remove_fd_set
@@ -33,10 +32,6 @@ _FREE_DISK = frozenset({"size", "backup", "replicate", "shared"})
 
 class DiskDevice(Device):
     """A drive. Its volume stays open until QEMU ends (``open_volumes``)."""
-
-    def needs(self) -> DeviceNeeds:
-        file = Disk.parse(self.value).file
-        return DeviceNeeds(path=file if file.startswith("/") else "")
 
     async def acquire(self, launch: Launch) -> None:
         vmid, key, disk = launch.config.vmid, self.key, Disk.parse(self.value)

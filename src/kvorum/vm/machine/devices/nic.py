@@ -6,7 +6,6 @@ import contextlib
 
 from kvorum.core.guest_errors import QmpError
 from kvorum.guests.config import Nic
-from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links.filter import changing
 from kvorum.network.links.tap import tap_port
@@ -22,9 +21,6 @@ _FREE_NIC = frozenset({"link_down", "firewall", "rate", "tag", "trunks"})
 
 class NicDevice(Device):
     """The setting ``netN``. Its tap vanishes when QEMU closes it."""
-
-    def needs(self) -> DeviceNeeds:
-        return DeviceNeeds(bridge=Nic.parse(self.value).bridge or "")
 
     async def acquire(self, launch: Launch) -> None:
         card = (launch.config.vmid, self.key, Nic.parse(self.value))

@@ -14,14 +14,13 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.core.guest_errors import GuestConfigError
-from kvorum.guests.obstacles import DeviceNeeds, Unavailable
+from kvorum.guests.obstacles import Unavailable
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.passthrough import HostPci
 from kvorum.qemu.descriptors import permission_hint
 from kvorum.vm.machine import layout
 from kvorum.vm.machine.devices.base import Device, Extras, Launch
 from kvorum.vm.passthrough.host_devices import HostDevices
-from kvorum.vm.passthrough.mappings import Kind
 
 ROMS = Path("/usr/share/kvm")
 _NO_UUID = "00000000-0000-0000-0000-"
@@ -31,17 +30,6 @@ class PciDevice(Device):
     """The setting ``hostpciN``. ``HostDevices.release`` frees the device after QEMU has ended."""
 
     invalid_needs_root = True
-
-    def needs(self) -> DeviceNeeds:
-        setting = HostPci.parse(self.value)
-        return DeviceNeeds(
-            root_only=not setting.mapping or bool(setting.romfile),
-            mapping=Kind.PCI.id(setting.mapping) if setting.mapping else "",
-            of_node=True,
-            exclusive=not setting.mdev,
-            has_outside_state=True,
-            pins_memory=True,
-        )
 
     async def check(self, host: HostDevices) -> None:
         setting, errors = HostPci.parse(self.value), []

@@ -6,16 +6,11 @@ import asyncio
 import os
 
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.vm.machine.devices.base import Device, Launch, missing_path
 
 
 class SerialDevice(Device):
     """The setting ``serialN``."""
-
-    def needs(self) -> DeviceNeeds:
-        is_hardware = self.value != "socket"
-        return DeviceNeeds(root_only=is_hardware, of_node=is_hardware)
 
     async def acquire(self, launch: Launch) -> None:
         vmid, is_needed = launch.config.vmid, self.needs().of_node and not launch.only_disks

@@ -9,7 +9,7 @@ from enum import Enum, auto
 from pathlib import Path
 
 from kvorum.core.guest_errors import QmpError
-from kvorum.guests.obstacles import DeviceNeeds, Unavailable
+from kvorum.guests.obstacles import Unavailable
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.hardware import Usb
 from kvorum.qemu import descriptors
@@ -18,7 +18,6 @@ from kvorum.vm.machine import usb
 from kvorum.vm.machine.devices.base import ApplyMode, Device, Launch
 from kvorum.vm.machine.devices.plugging import Plugging, device_ids, properties, restore_on_error
 from kvorum.vm.passthrough.host_devices import HostDevices
-from kvorum.vm.passthrough.mappings import Kind
 from kvorum.vm.passthrough.model import Absent
 from kvorum.vm.passthrough.usb import InUse
 
@@ -30,13 +29,6 @@ class UsbDevice(Device):
     """
 
     invalid_needs_root = True
-
-    def needs(self) -> DeviceNeeds:
-        setting = Usb.parse(self.value)
-        mapping = Kind.USB.id(setting.mapping) if setting.mapping else ""
-        return DeviceNeeds(
-            root_only=not (setting.spice or mapping), of_node=not setting.spice, mapping=mapping
-        )
 
     async def check(self, host: HostDevices) -> None:
         if not (setting := Usb.parse(self.value)).spice:

@@ -14,7 +14,6 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.core.guest_errors import GuestConfigError, StartFailed
-from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.passthrough import Virtiofs
 from kvorum.qemu.process import Process
@@ -22,7 +21,6 @@ from kvorum.storage.host import mount_table
 from kvorum.storage.host.probe import Probe
 from kvorum.vm.machine.devices.base import Device, Extras, Launch
 from kvorum.vm.passthrough.host_devices import HostDevices
-from kvorum.vm.passthrough.mappings import Kind
 from kvorum.vm.passthrough.model import Directory
 
 MAX_TAG_BYTES = 36
@@ -34,10 +32,6 @@ class VirtiofsDevice(Device):
     """The setting ``virtiofsN``."""
 
     invalid_needs_root = True
-
-    def needs(self) -> DeviceNeeds:
-        mapping = Kind.DIRECTORY.id(Virtiofs.parse(self.value).mapping)
-        return DeviceNeeds(mapping=mapping, of_node=True, has_outside_state=True)
 
     async def check(self, host: HostDevices) -> None:
         await host.directory(Virtiofs.parse(self.value).mapping)
