@@ -17,7 +17,7 @@ its subject that exist right now::
             )
         ]
 
-    services.checks.add("bridge", check_bridge)
+    services.checks.add("bridge", check_bridge, on=[kernel.changes])
 
 pvedaemon runs each check on its node: at its start, when ``Checks.add`` says, and for ``pvenode problems``.
 The package ``kvorum.problems`` publishes the results, and answers ``GET /cluster/problems``.
@@ -42,9 +42,6 @@ from kvorum.core.findings import Finding
 
 if TYPE_CHECKING:
     from kvorum.core.reconciler import Source
-
-CHECK_EVERY_S = 10.0
-"""The default period of a check, in seconds."""
 
 _NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")
 
@@ -160,12 +157,13 @@ class Checks:
         find: FindProblems,
         *,
         on: Iterable[Source] = (),
-        every_s: float | None = CHECK_EVERY_S,
+        every_s: float | None = None,
         while_: Callable[[], object] = lambda: True,
     ) -> None:
         """Register a check under a unique name, such as ``bridge``. The options are those of ``Reconciler``.
 
-        Pass ``every_s=None`` if an event tells of each new problem. A check with entries always repeats.
+        ``on`` should tell of each new problem. Unless ``every_s`` applies, the check also runs once a minute,
+        and at each tick while it has entries.
         A check that starts a program or uses the network should have an ``every_s`` of 30 or more.
         """
         assert _NAME.fullmatch(name), f"{name!r} is not made of lower-case words and hyphens"

@@ -5,11 +5,13 @@ This module uses netlink (rtnetlink(7)) and never changes an interface.
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import ipaddress
 import os
 import re
 import socket
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, field, replace
 
 Row = dict[str, object]
@@ -248,3 +250,18 @@ def _with_vlans(port: Link, message: object) -> Link:
     if untagged is None and not tagged:
         return port  # the driver of a card with a switch of its own adds a second message, without VLANs
     return replace(port, untagged=untagged, tagged=tuple(tagged))
+
+
+async def changes() -> AsyncIterator[None]:
+    """Yields whenever an interface or its IPv4 addresses change. This is a reconciler's source."""
+    with socket.socket(
+        socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
+    ) as link:
+        link.bind((0, 0x11))  # RTMGRP_LINK, RTMGRP_IPV4_IFADDR: rtnetlink(7)
+        while True:
+            try:
+                await asyncio.get_running_loop().sock_recv(link, 1)
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:  # more changes than the socket holds
+                    raise
+            yield

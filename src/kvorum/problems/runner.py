@@ -27,6 +27,8 @@ SETTLE_S = 10.0
 
 An upgrade restarts the daemons and prints the list at once, while the node is still rejoining its cluster.
 """
+QUIET_EVERY_S = 6 * TICK_S
+"""The period of a check without entries. It finds what has no event, such as a removed package."""
 EVENTS_PAUSE_S = 1.0
 """A flood of events runs a check only once in this time."""
 
@@ -42,12 +44,7 @@ class _Runs:
         self._hangs = False
         self.started = self._ended = 0
         """The numbers of runs that have started and ended."""
-        self.reconciler = Reconciler(
-            f"check {check.name}",
-            self._run,
-            every_s=check.every_s or TICK_S,
-            while_=lambda: self.problems or (check.every_s and check.while_()),
-        )
+        self.reconciler = Reconciler(f"check {check.name}", self._run)
         # Events have their own reconciler, so that their pause delays no run that somebody has asked for.
         self.events = Reconciler(f"check {check.name}", self._wake, on=check.on, pause_s=EVENTS_PAUSE_S)
 
@@ -82,6 +79,8 @@ class _Runs:
             log.error("the check '%s' failed", name, exc_info=error)
             self._failure = failure
         self._on_result()
+        own_s = self._check.every_s if self._check.while_() else None
+        self.reconciler.every_s = own_s or (TICK_S if self.problems else QUIET_EVERY_S)
 
 
 class Runner:

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
 from kvorum.cluster.qdevice.local import LocalDevice
-from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.core.errors import KvorumError
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
+from kvorum.core.reconciler import TICK_S, Reconciler, Source
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.network import kernel
 from kvorum.problems import acknowledgements, report
 from kvorum.problems.causes import by_cause
 from kvorum.problems.checks import (
@@ -35,19 +35,9 @@ from kvorum.problems.runner import Runner
 from kvorum.storage import Storages
 from kvorum.store import Edit, Store, edit_files
 
-log = logging.getLogger(__name__)
-
 EXPIRY_S = 5.0
-"""How often a node looks for acknowledgements that have ended, in seconds."""
+"""The shortest pause between two looks for acknowledgements that have ended."""
 _SILENT = frozenset({"node-offline", "node-silent"})
-_CHECK_OF_FILE = {
-    "storage.cfg": "storages",
-    "jobs.cfg": "packages",
-    "notifications.cfg": "packages",
-    "corosync.conf": "packages",
-    "datacenter.cfg": "migration-network",
-}
-"""Maps a file in the store to the check that runs when the file changes."""
 
 
 def add_checks(
@@ -55,32 +45,46 @@ def add_checks(
 ) -> None:
     """Add the node's own checks. Only an ``installed`` node owns the host's name, clock, disks and ports."""
     store = manager.store
-    checks.add("storages", partial(storages.check, node_storages, store.node), every_s=15)
-    checks.add("packages", partial(packages.check, store, manager, device))
+    members, vms = store.watch_membership, f"nodes/{store.node}/qemu-server/"
+    needs = store.on_files("jobs.cfg", "notifications.cfg", "corosync.conf", "user.cfg", vms)
+    checks.add(
+        "storages",
+        partial(storages.check, node_storages, store.node),
+        on=[store.on_files("storage.cfg"), partial(storages.failures, store)],
+    )
+    checks.add("packages", partial(packages.check, store, manager, device), on=[needs])
     if installed or os.geteuid() == 0:  # the programs of another user have no privileges to lose
         checks.add("sandbox", partial(sandbox.check, store.node), every_s=3600)
     if installed:
-        checks.add("host-name", partial(host_name.check, store), every_s=30)
+        checks.add("host-name", partial(host_name.check, store), on=[members, kernel.changes], every_s=30)
         checks.add("root-password", partial(root_password.check, store.node, HostFiles()))
         checks.add("clock", partial(clock.check, store.node), every_s=30)
         find = partial(file_systems.check, store.node, file_systems.folders(Paths.system()))
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)
         checks.add("qdevice", qdevice.DeviceCheck(store, device).find, every_s=30)
-        checks.add("ports", partial(ports.check, store), every_s=20)
-        checks.add("migration-network", partial(ports.check_networks, store), every_s=30)
+        checks.add("ports", partial(ports.check, store), every_s=20, on=[members])
+        on: list[Source] = [members, kernel.changes, store.on_files("datacenter.cfg")]
+        checks.add("migration-network", partial(ports.check_networks, store), on=on)
 
 
 @asynccontextmanager
 async def running(store: Store, checks: Checks, runner: Runner, *, installed: bool) -> AsyncIterator[None]:
     """Run the checks while the context is open."""
-    tasks = [keep_running("checks after changes", lambda: _follow_files(store, checks))]
-    if installed:
-        tasks.append(asyncio.create_task(ports.announce_start(store), name="announce the start"))
-        tasks.append(keep_running("test port for migrations", PortListener(store).run))
-        tasks.append(keep_running("checks after membership changes", lambda: _follow_members(store, checks)))
-    tasks.append(keep_running("checks", runner.run))
-    tasks.append(keep_running("acknowledgements of problems", lambda: _keep_expiring(store)))
-    async with cancelled_on_exit(*tasks):
+
+    async def expire() -> None:
+        if store.membership.quorate:
+            await expire_acknowledgements(store)
+
+    expiry = Reconciler(
+        "acknowledgements of problems",
+        expire,
+        on=[store.on_files(acknowledgements.FILE), store.on_published(report.KEY)],
+        every_s=TICK_S,  # some entries follow from the nodes' figures
+        while_=lambda: acknowledgements.parse(Edit(store).text(acknowledgements.FILE)),
+        pause_s=EXPIRY_S,
+    )
+    of_ports = (ports.announce_start(store), PortListener(store).run()) if installed else ()
+    async with cancelled_on_exit(*map(asyncio.create_task, (*of_ports, runner.run(), expiry.run()))):
         yield
 
 
@@ -97,29 +101,3 @@ async def expire_acknowledgements(store: Store) -> None:
             edit.write(acknowledgements.FILE, acknowledgements.render(after))
 
     await edit_files(store, change, who="root@pam")
-
-
-async def _keep_expiring(store: Store) -> None:
-    while True:
-        await asyncio.sleep(EXPIRY_S)  # reports have no events
-        try:
-            if store.membership.quorate:
-                await expire_acknowledgements(store)
-        except KvorumError as error:
-            log.debug("can't end the acknowledgements of problems now: %s", error)
-
-
-async def _follow_files(store: Store, checks: Checks) -> None:
-    async for change in store.watch():
-        if name := _CHECK_OF_FILE.get(change.path):
-            checks.run_soon(name)
-        if change.path == "storage.cfg":
-            checks.run_soon("backup-keys")
-        if change.path.endswith((".cfg", ".cron", ".fw")):
-            checks.run_soon("files")
-
-
-async def _follow_members(store: Store, checks: Checks) -> None:
-    async for _ in store.watch_membership():
-        checks.run_soon("ports")
-        checks.run_soon("host-name")

@@ -52,7 +52,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
-from kvorum.core.reconciler import Signal
+from kvorum.core.reconciler import TICK_S, Signal
 from kvorum.core.recovery import Finisher, Recovery, Urgency
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.gate import Participant
@@ -76,6 +76,7 @@ from kvorum.lifecycle.stray_qemus import StrayQemus
 from kvorum.lifecycle.vm import device_problems, emulation, paused
 from kvorum.lifecycle.vm.runner import VmRunner
 from kvorum.moving import hold as moving_hold
+from kvorum.network import kernel
 from kvorum.network import probe as network_probe
 from kvorum.network.apply import NetworkChange
 from kvorum.network.host import NetworkHost
@@ -194,8 +195,16 @@ def build(
     claimants = [*_claimants(store, paths.state), hold]
     storages = services.add(Storages, Storages(store, paths, claimants))
     services.add(ClusterFiles, CLUSTER_FILES)
-    services.checks.add("files", partial(edited_files.find_problems, add_file_checks(services, store)))
-    services.checks.add("set-aside", partial(set_aside_files.find_problems, store.node, paths.database))
+    services.checks.add(
+        "files",
+        partial(edited_files.find_problems, add_file_checks(services, store)),
+        on=[store.watch, store.watch_membership],
+    )
+    services.checks.add(
+        "set-aside",
+        partial(set_aside_files.find_problems, store.node, paths.database),
+        on=[store.watch_membership],
+    )
     base = Base(store, paths, machine, services, tasks, cluster_log, peers, storages, claimants)
     components = services.add(Components, Components(base, COMPONENTS))
 
@@ -337,8 +346,21 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
         runners=lambda: runners,
     )
     add(GuestManager, manager)
-    base.services.checks.add(paused.CHECK, partial(paused.problems, manager))
+    base.services.checks.add(
+        paused.CHECK,
+        partial(paused.problems, manager),
+        on=[manager.publisher.states.watch],
+        every_s=TICK_S,
+        while_=lambda: any(guest.io_error for guest in manager.all_qemus()),
+    )
     container_volumes = _container_volumes(base, starter)
+    base.services.checks.add(
+        volume_problems.CHECK,
+        volume_problems.VolumeProblems(container_volumes).find,
+        on=[manager.gate.changed.watch],
+        every_s=TICK_S,
+        while_=container_volumes.attachments,
+    )
     mounted, tracked = MountedContainers(container_volumes), TrackedOperations(manager)
     restore = DiskReconciler(manager, storages).restore
     unfinished = add(
@@ -416,7 +438,9 @@ def _disk_failures(base: Base, manager: GuestManager) -> DiskFailures:
         is_replicated=lambda vmid: bool(jobs_of(base.store, vmid)),
         on_change=partial(services.checks.run_soon, disk_failures.CHECK),
     )
-    services.checks.add(disk_failures.CHECK, partial(late.disk_problems, services))
+    services.checks.add(
+        disk_failures.CHECK, partial(late.disk_problems, services), every_s=TICK_S, while_=failures.all
+    )
     return services.add(DiskFailures, failures)
 
 
@@ -429,7 +453,6 @@ def _container_volumes(base: Base, starter: QemuStarter) -> ContainerVolumes:
         is_replicated=lambda vmid: bool(jobs_of(base.store, vmid)),
         tracker=starter.tracker,
     )
-    base.services.checks.add(volume_problems.CHECK, volume_problems.VolumeProblems(volumes).find)
     return base.services.add(ContainerVolumes, volumes)
 
 
@@ -445,7 +468,9 @@ def _notifications(base: Base, machine: Machine) -> Part:
     senders = Senders(store, machine.full_name, machine.sendmail)
     notifier: Notifier = add(Notifier, Notifier(store, senders, deliveries))
     conditions = add(Conditions, Conditions(store, notifier.notify))
-    base.services.checks.add("notifications", lambda: undelivered(store, deliveries.waiting, states))
+    base.services.checks.add(
+        "notifications", lambda: undelivered(store, deliveries.waiting, states), on=[deliveries.changed.watch]
+    )
     spool = base.paths.state / "root-mail/spool"
     root_mail = RootMail(
         spool, lambda: store.node, notifier.notify, base.warn, machine.sendmail, installed=machine.installed
@@ -481,7 +506,10 @@ def _node(
     change = add(NetworkChange, NetworkChange(files, network, probe, paths.run / "network-change.json"))
     add(ResourceRows, ResourceRows(store))
     base.services.checks.add(
-        network_problems.CHECK, lambda: network_problems.find(manager.registry, files, network, change)
+        network_problems.CHECK,
+        lambda: network_problems.find(manager.registry, files, network, change),
+        on=[kernel.changes, store.on_files(f"nodes/{store.node}/")],
+        every_s=60,  # also with an entry, because a node may lack a bridge for good
     )
     control, realm_jobs = (
         add(ServiceControl, ServiceControl()),

@@ -16,6 +16,7 @@ from kvorum.cluster.service import device_finisher
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Problem
+from kvorum.core.reconciler import TICK_S
 from kvorum.core.recovery import DaemonLog, Recovery
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Operation, Participant
@@ -192,9 +193,10 @@ def storage_checks(base: Base) -> None:
 
     services, store, storages = base.services, base.store, base.storages
     services.checks.add("ceph-pools", lambda: ceph_pools(storages, store.node), every_s=120.0)
-    services.checks.add("backup-keys", lambda: missing_keys(storages, store.node), every_s=900.0)
-    services.checks.add("thin-pools", lambda: volume_groups(storages, store.node))
-    services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
+    on = [store.on_files("storage.cfg")]
+    services.checks.add("backup-keys", lambda: missing_keys(storages, store.node), on=on, every_s=900.0)
+    services.checks.add("thin-pools", lambda: volume_groups(storages, store.node), every_s=TICK_S)
+    services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node), every_s=TICK_S)
 
 
 @component(records=["{guests}/ceph"])
@@ -237,7 +239,11 @@ def rolling(base: Base) -> Part:
     manager, node_packages = get(GuestManager), NodePackages(get(Updates), tasks)
     local = LocalNode(manager, base.storages, tasks, get(Closing), node_packages, Host(get(ServiceControl)))
     survey = add(Survey, Survey(store, base.peers, get(Prospects), base.storages))
-    base.services.checks.add("cluster-update", partial(rolling_notices.find_problems, store))
+    base.services.checks.add(
+        "cluster-update",
+        partial(rolling_notices.find_problems, store),
+        on=[store.on_files("cluster-update.json")],
+    )
     rolling_notices.register(get(Conditions), store)
     worker = Worker(add(LocalNode, local), manager, get(Migrations), tasks)
     spreader = add(Spreader, Spreader(store, base.peers, get(Updates)))
@@ -253,7 +259,13 @@ def verdicts(base: Base) -> None:
 
     store, services = base.store, base.services
     reader = services.add(Verdicts, Verdicts(store, services.get(Prospects)))
-    services.checks.add(backup_problems.CHECK, partial(backup_problems.find_problems, store, reader))
+    services.checks.add(
+        backup_problems.CHECK,
+        partial(backup_problems.find_problems, store, reader),
+        on=[store.on_files("jobs.cfg", "vzdump.cron", "backup-state.json")],
+        every_s=TICK_S,
+        while_=lambda: store.read("jobs.cfg"),
+    )
     overdue_notices.register(services.get(Conditions), store, reader)
 
 

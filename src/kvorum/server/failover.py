@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from kvorum.core.loading import load
+from kvorum.core.reconciler import TICK_S
 from kvorum.core.recovery import Recovery
 from kvorum.ha import service as ha_service
 from kvorum.ha.closing import waits_to_go_off
@@ -171,7 +172,11 @@ def replication(base: Base) -> Part:
 
 def _verifier(base: Base) -> Verifier:
     get, checks = base.services.get, base.services.checks
-    checks.add("verifications", partial(verified.find_problems, base.store))
+    checks.add(
+        "verifications",
+        partial(verified.find_problems, base.store),
+        on=[base.store.on_files(verified.FOLDER)],
+    )
     on_change = partial(checks.run_soon, "verifications")
     verifier = Verifier(get(GuestManager), get(Sender), get(Sessions), get(Runner), on_change)
     return base.services.add(Verifier, verifier)
@@ -181,9 +186,15 @@ def _watch_replicas(base: Base, conditions: Conditions) -> None:
     store, get, checks = base.store, base.services.get, base.services.checks
     reader, is_due, announcement = get(FreshnessReader), get(Runner).is_due, get(Failovers).announcement
     outdated, alone = OutdatedReplicas(store, reader), GuestsAlone(store, reader)
-    checks.add("replication", lambda: find_problems(store, reader, is_due, announcement.left_out))
-    checks.add("kept-copies", partial(copy_problems.find_problems, store, base.storages, get(LastStates)))
-    checks.add("sync-replication", alone.problems)
+    checks.add(
+        "replication", lambda: find_problems(store, reader, is_due, announcement.left_out), every_s=TICK_S
+    )
+    checks.add(
+        "kept-copies",
+        partial(copy_problems.find_problems, store, base.storages, get(LastStates)),
+        every_s=TICK_S,
+    )
+    checks.add("sync-replication", alone.problems, every_s=TICK_S)
     conditions.add("replica-outdated", outdated.find, outdated.event)
     conditions.add("replica-not-in-sync", alone.find, alone.event)
 
@@ -195,9 +206,15 @@ def ha(base: Base) -> Part:
     prospects, get = services.get(Prospects), services.get
     gaps = GapWatch(store, prospects, base.warn)
     services.observers.append(gaps)
-    services.checks.add("ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)))
-    services.checks.add("ha-replica-age", partial(replica_age.find_problems, store))
-    services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
+    services.checks.add(
+        "ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)), every_s=TICK_S
+    )
+    services.checks.add(
+        "ha-replica-age",
+        partial(replica_age.find_problems, store),
+        on=[store.on_files("ha/", "replication.cfg", "datacenter.cfg")],
+    )
+    services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store), every_s=TICK_S)
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
     ha_notices.register(get(Conditions), store)
     history = services.get(FailureHistory)

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from driven_clock import settle
 from guests_world import NodeView
 
 from kvorum.core import features
@@ -22,7 +23,7 @@ from kvorum.ha import closing
 from kvorum.problems import report
 from kvorum.problems.checks import clock, host_name, packages, port_listener, ports, programs, storages
 from kvorum.problems.checks.host_name import Names
-from kvorum.storage import Storages
+from kvorum.storage import Storages, statistics
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -262,3 +263,15 @@ async def test_a_package_is_only_missed_if_something_configured_needs_it(
     device: Any = SimpleNamespace(installed=lambda: False)
     found = codes(await packages.check(store, guests, device))
     assert found == ([f"{expected}-package-missing"] if expected else [])
+
+
+async def test_a_failing_storage_is_an_event_but_its_usage_is_not() -> None:
+    store = MemoryStore("n1")
+    event = asyncio.ensure_future(anext(storages.failures(store)))
+    for used, available in ((1, True), (2, True), (2, False)):
+        record = statistics.StorageRecord(
+            storage="nas", plugintype="nfs", shared=True, available=available, disk=used, maxdisk=9
+        )
+        store.keep_published(statistics.KEY, statistics.encode([record]))
+        await settle()
+        assert event.done() != available

@@ -159,16 +159,18 @@ async def test_a_fresh_report_says_that_the_store_does_not_answer() -> None:
         assert codes(await runner.fresh_report()) == ["some-fault", "store-down"]
 
 
-async def test_a_check_with_events_repeats_only_while_it_has_an_entry() -> None:
+async def test_a_check_follows_its_events_and_repeats_often_only_with_an_entry() -> None:
     store, subject = MemoryStore("n1"), Subject([])
     async with running(store) as (_, checks):
-        checks.add("jobs", subject.check, on=[store.on_files("jobs.cfg")], every_s=None)
+        checks.add("jobs", subject.check, on=[store.on_files("jobs.cfg")])
         await elapse(5)
-        subject.result, subject.runs = [FAULT], 0
+        subject.runs = 0
         await elapse(600)
-        assert not subject.runs
+        assert subject.runs == 10
+        subject.result = [FAULT]
         await store.write("jobs.cfg", "")
-        await until_published(store, "some-fault")
+        await elapse(0)
+        assert codes(store.published(report.KEY)["n1"]) == ["some-fault"]
         subject.result = []
         await elapse(10)
         assert codes(store.published(report.KEY)["n1"]) == []

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.problems.checks import programs
-from kvorum.storage import Storages
+from kvorum.storage import Storages, statistics
+from kvorum.store import Store
 
 
 async def check(storages: Storages, node: str) -> list[Problem]:
@@ -27,6 +29,16 @@ async def check(storages: Storages, node: str) -> list[Problem]:
             complete.append(entry)
     states = await asyncio.gather(*map(storages.state, complete))
     return problems + [_unavailable(state.entry.id, state.error) for state in states if state.error]
+
+
+async def failures(store: Store) -> AsyncIterator[None]:
+    """Yields whenever this node publishes other storages as unavailable than before."""
+    before: list[str] = []
+    async for _ in store.watch_published(statistics.KEY):
+        records = statistics.read_records(store, store.node).get(store.node, ())
+        if (failed := [record.storage for record in records if not record.available]) != before:
+            before = failed
+            yield
 
 
 def _unreadable(reason: str) -> Problem:

@@ -16,7 +16,8 @@ from functools import partial
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.problems import CHECK_EVERY_S, Object, Problem, Severity
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.core.reconciler import TICK_S
 from kvorum.guests import disk_ids
 from kvorum.guests.gate import Operation, Participant
 from kvorum.guests.registry import SUSPENDED
@@ -113,7 +114,7 @@ class FailedPrimaries(Participant):
         best = min(usable, key=lambda each: (not each.loses_nothing, each.behind_s(until)))
         seconds = 0 if best.loses_nothing else max(1, math.ceil(best.behind_s(until)))
         if seconds and not failure.paused_at:
-            seconds += int(CHECK_EVERY_S)  # the guest may write until this entry is renewed
+            seconds += int(TICK_S)  # the guest may write until this entry is renewed
         loss = f"up to {span(seconds)} of its writes" if seconds else "no flushed write"
         command = f"pvesr recover {vmid} {best.job}"
         remedy = f"To restart it from its replica on node {best.node}, and lose {loss}, run: {command}"
