@@ -20,9 +20,6 @@ class ContainerNeeds(Needs):
         devices = {key: DeviceNeeds(of_node=True) for key in config.settings if key.startswith("dev")}
         super().__init__(config, paths | devices)
 
-    def newer_part(self) -> tuple[str, str]:
-        return "", "a container"
-
     def check_boot(self, found: Findings, failures: list[Finding]) -> None:
         return
 

@@ -127,11 +127,11 @@ class Offer(msgspec.Struct, frozen=True):
     mappings: Mapping[str, Mapped] | None = None
     """The state of each mapping that has an entry for the node, by its id, such as ``pci/gpu``."""
     has_layouts: bool = False
-    """Whether the node knows ``machine.layout`` and ``kvorum-instance-id``, if it has an ``accelerator``."""
+    """Only Kvorum 0.4 reads this. It sends no container and no ``machine.layout`` to a node without it."""
     newest_machine: str = ""
     """QEMU's newest machine type, such as ``pc-i440fx-10.0``."""
     cpu_models: Mapping[str, str] | None = None
-    """The custom CPU models that the node can use (see ``cpu_models.parse``). Kvorum 0.3 publishes none."""
+    """The custom CPU models that the node can use (see ``cpu_models.parse``)."""
 
 
 class ReplicaDisk(NamedTuple):
@@ -218,10 +218,6 @@ class Needs(ABC):
         self.paths = {key: needs.path for key, needs in devices.items() if needs.path}
         self.files = frozenset(disk.file for disk in config.disks.values())
         """The volumes of the attached drives."""
-
-    @abstractmethod
-    def newer_part(self) -> tuple[str, str] | None:
-        """Returns the key and the name of a part of the guest that needs Kvorum 0.4, if it has one."""
 
     def check_device(self, found: Findings, key: str, failures: list[Finding]) -> None:
         """Check one of ``devices``. Adds to ``failures`` what would make a start fail."""

@@ -102,7 +102,6 @@ class Demands:
         return (
             offer.accelerator,
             offer.processor,
-            offer.has_layouts,
             None if offer.cpu_models is None else frozenset(offer.cpu_models.items()),
             None if offer.mappings is None else tuple(offer.mappings.get(id) for id in sorted(self.mappings)),
             None if offer.bridges is None else offer.bridges & self.bridges,

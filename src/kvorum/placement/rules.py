@@ -14,6 +14,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvorum.core.findings import Finding
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
@@ -31,7 +32,6 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
     """Returns whether ``guest`` can get to ``node`` in this way, and how it would run there. Never raises."""
     case = _Case(guest, node)
     config = guest.config
-    case.check_version()
     if node.name != guest.node:
         for needs in (guest.now, guest.at_boot):
             needs.check_leaving(case, guest.node, way)
@@ -73,16 +73,6 @@ class _Case(Findings):
     def __init__(self, guest: Guest, node: Node) -> None:
         super().__init__(node)
         self._guest, self._vmid = guest, guest.config.vmid
-
-    def check_version(self) -> None:
-        """Check that the node's Kvorum knows the guest's settings."""
-        offer = self.node.offer
-        if not offer.accelerator or offer.has_layouts:
-            return
-        if needed := self._guest.now.newer_part():
-            key, what = needed
-            message = f"{what} needs Kvorum 0.4, which node '{self.node.name}' does not have"
-            self.obstacles.append(Finding(Code.VERSION, message, "upgrade that node", key))
 
     # Volumes in a migration
 
@@ -136,6 +126,8 @@ class _Case(Findings):
         volume, key, name = ref.volume, ref.key, self.node.name
         code, found = Code.CD if ref.is_cd else Code.VOLUME, self._has(volume)
         remedy = f"eject it (qm set {self._vmid} --{key} {_EMPTY_DRIVE}) or copy it to node '{name}'"
+        if ref.type is GuestType.CONTAINER:  # it has no drive to eject
+            remedy = f"copy it to node '{name}'"
         if found is None:
             self.not_known(code, f"has '{volume}'", remedy, key, str(volume))
         elif not found:
@@ -228,18 +220,19 @@ class _Case(Findings):
     def _leave_behind(self, ref: VolumeReference) -> None:
         """Record a local volume that the node has no replica of. Only an attached disk is an obstacle."""
         key, volume, vmid, name = ref.key, str(ref.volume), self._vmid, self.node.name
-        code = Code.PENDING if ref.pending else Code.UNUSED
+        code, type = Code.PENDING if ref.pending else Code.UNUSED, ref.type
         if not ref.pending and not key.startswith("unused"):
             code = Code.REPLICA if ref.disk.flag("replicate", True) else Code.EXCLUDED
             remedy = (
-                f"replicate the {self._guest.config.type.noun} there"
+                f"replicate the {type.noun} there"
                 if code is Code.REPLICA
                 else "remove replicate=0 from the disk"
             )
             if ref.is_foreign:
-                code, remedy = Code.FOREIGN, f"{ref.remedy}, because replication copies only a VM's own disks"
+                code = Code.FOREIGN
+                remedy = f"{ref.remedy}, because replication copies only a {type.noun}'s own disks"
             if self.node.replica:
-                remedy += ", or start the VM without this disk by 'pvesr recover'"
+                remedy += f", or start the {type.noun} without this disk by 'pvesr recover'"
             message = f"{key}: node '{name}' has no replica of '{volume}'"
             self.obstacles.append(Finding(code, message, remedy, key, volume))
         message = (
@@ -247,11 +240,11 @@ class _Case(Findings):
             f"{'pending changes' if ref.pending else 'configuration'}"
         )
         remedy = (
-            f"it stays on node '{self._guest.node}', where 'qm disk rescan --vmid {vmid}' finds it once the "
-            "VM is back"
+            f"it stays on node '{self._guest.node}', where '{type.disk_command} rescan --vmid {vmid}' finds "
+            f"it once the {type.noun} is back"
         )
         if self._guest.local_disks:
-            remedy = f"it stays on node '{self._guest.node}', where 'qm disk leftovers' lists it"
+            remedy = f"it stays on node '{self._guest.node}', where '{type.disk_command} leftovers' lists it"
         self.lost.append(Finding(code, message, remedy, key, volume))
 
     def _check_storage_at_boot(self, ref: VolumeReference, volume: VolumeId) -> None:

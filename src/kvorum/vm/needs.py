@@ -6,8 +6,8 @@ from kvorum.core.findings import Finding
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.fit import Code, Findings, Needs, Offer, Run
 from kvorum.guests.processor import Processor
-from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models, layout
-from kvorum.guests.vm_config.cloud import INSTANCE_KEY, custom
+from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models
+from kvorum.guests.vm_config.cloud import custom
 from kvorum.vm.device_needs import NEEDS, device_settings, family
 from kvorum.vm.machine import cpu, spice
 from kvorum.vm.passthrough.mappings import Kind
@@ -28,11 +28,6 @@ class VmNeeds(Needs):
         self._config, self._cpu = config, config.cpu
         if "cicustom" in config.settings and any(map(is_cloudinit, config.disks.values())):
             self.snippets[:0] = [("cicustom", volume) for volume in custom(config.text("cicustom")).values()]
-
-    def newer_part(self) -> tuple[str, str] | None:
-        if layout.is_named(self._config):
-            return layout.KEY, layout.KEY
-        return (INSTANCE_KEY, INSTANCE_KEY) if INSTANCE_KEY in self._config.settings else None
 
     def check_device(self, found: Findings, key: str, failures: list[Finding]) -> None:
         if mapping := self.devices[key].mapping:
@@ -57,9 +52,6 @@ class VmNeeds(Needs):
             return resolved
         if offer.cpu_models is not None:
             failures.append(cpu_models.missing(wanted.type).about(Code.PROCESSOR, "cpu", wanted.type))
-        elif offer.accelerator:
-            message = f"cpu: the Kvorum on node '{found.node.name}' is too old for the CPU type {wanted.type}"
-            failures.append(Finding(Code.VERSION, message, "upgrade it", "cpu", wanted.type))
         else:
             found.not_known(Code.PROCESSOR, f"can run the CPU type {wanted.type}", "try a start there")
         return None

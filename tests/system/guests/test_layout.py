@@ -13,14 +13,12 @@ from pathlib import Path
 from typing import Any
 
 import guests_world
-import msgspec
 import pytest
 from command_lines import build
 from guests_world import Node, World
-from migrating_guest import assert_at_target, begin
 from skips import needs_qemu
 
-from kvorum.core.guest_errors import GuestConfigError, GuestError
+from kvorum.core.guest_errors import GuestConfigError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.vm_config import VmConfig
@@ -28,7 +26,6 @@ from kvorum.guests.vm_config.layout import KEY, moved_in
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.operations.clone.plan import CloneOptions, clone_of
 from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.placement import offers
 from kvorum.vm.machine import layout
 from kvorum.vm.machine.devices import Extras, devices_of
 
@@ -189,19 +186,6 @@ async def test_hot_plugged_devices_have_the_places_of_a_start_and_migrate(
     assert await lspci(world.nodes["n2"]) == plugged
     monitor = world.nodes["n2"].manager.require_running(100).monitor
     assert await monitor.execute("qom-get", {"path": "scsi1", "property": "device_id"}) == "drive-scsi1"
-
-
-@needs_qemu
-async def test_a_migration_waits_for_the_targets_upgrade(world: World) -> None:
-    await begin(world, extra=PVE)
-    target = world.nodes["n2"]
-    offer = offers.own(target.manager.starter)
-    await target.store.publish(offers.KEY, offers.encode(msgspec.structs.replace(offer, has_layouts=False)))
-    with pytest.raises(GuestError, match=r"layout needs Kvorum 0\.4, which node 'n2' does not have; upgrade"):
-        await world.migration().run()
-    await target.store.publish(offers.KEY, offers.encode(offer))
-    await world.migration().run()
-    await assert_at_target(world)
 
 
 # Names and arguments

@@ -73,9 +73,9 @@ async def test_what_only_vms_have_refuses_a_container_and_changes_nothing(three_
             await three_nodes.call(verb, f"/nodes/n1/lxc/201/status/{action}")
 
     guest = Guest(manager.registry.config(200), "n1", {})
-    node = Node("n2", Offer("kvm", bridges=frozenset({"vmbr0"}), has_layouts=False))
+    node = Node("n2", Offer("kvm", bridges=frozenset({"vmbr0"})))
     codes = {finding.code for finding in judge(guest, node, Way.FAILOVER).obstacles}
-    assert codes == {Code.VERSION, Code.BRIDGE, Code.REPLICA}
+    assert codes == {Code.BRIDGE, Code.REPLICA}
 
 
 async def test_a_container_that_cannot_start_is_a_problem(three_nodes: ThreeNodes, tmp_path: Path) -> None:

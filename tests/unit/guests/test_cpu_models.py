@@ -57,7 +57,7 @@ def test_an_invalid_model_is_left_out_and_spoils_no_other(line: str) -> None:
         ("custom-empty", TEXT, ""),
         ("custom-new", TEXT, "lacks features of the CPU type custom-new"),
         ("custom-gone", TEXT, "has no valid entry 'cpu-model: gone'"),
-        ("custom-empty", None, "the Kvorum on node 'n2' is too old"),
+        ("custom-empty", None, ""),
     ],
 )
 def test_a_failover_needs_the_model_and_a_migration_warns(type: str, models: str | None, reason: str) -> None:

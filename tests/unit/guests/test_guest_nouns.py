@@ -13,7 +13,10 @@ import kvorum
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Node, Way
 from kvorum.ha.status import failures
+from kvorum.placement.guest import Guest
+from kvorum.placement.rules import judge
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Refused
 from kvorum.replication.transfer.replica import Point, Replica
@@ -127,3 +130,11 @@ def test_a_replica_knows_that_it_is_of_a_container(tmp_path: Path) -> None:
 def test_the_history_of_failures_tells_containers_from_vms(guests: tuple[int, ...], text: str) -> None:
     entry = failures.Entry(1, failures.LOST, "n1", guests)
     assert entry.sentence({200}) == f"Node n1 was lost. {text} running there."
+
+
+@pytest.mark.parametrize("way", list(Way))
+def test_what_keeps_a_container_from_a_node_has_no_words_of_a_vm(way: Way) -> None:
+    text = f"{ROOT}mp0: local:201/vm-201-disk-0.raw,mp=/a\nunused0: local:200/vm-200-disk-1.raw\n"
+    verdict = judge(Guest(parse_config(200, text), "n1", {}), Node("n2"), way)
+    findings = (*verdict.obstacles, *verdict.lost, *verdict.warnings, *verdict.unknown)
+    assert findings and [each for each in findings if re.search(r"\b(VM|qm)\b", each.sentence)] == []

@@ -156,18 +156,6 @@ async def test_the_outlook_and_the_failover_follow_a_negative_node_rule(
     assert [each.target for each in (await cluster.lose_n1()).takeovers] == ([promised] if promised else [])
 
 
-@pytest.mark.parametrize("upgraded", ["n2", "n3", None])
-@pytest.mark.parametrize("setting", ["machine.layout: pve", "kvorum-instance-id: a"])
-async def test_a_moved_in_guest_fails_over_only_to_a_node_that_knows_its_settings(
-    upgraded: str | None, setting: str
-) -> None:
-    cluster = Cluster()
-    offered = {node: msgspec.structs.replace(offer(), has_layouts=node in ("n1", upgraded)) for node in NODES}
-    await cluster.set_up(f"{SHARED}{setting}\n", offered)
-    assert cluster.outlook() == upgraded
-    assert [each.target for each in (await cluster.lose_n1()).takeovers] == ([upgraded] if upgraded else [])
-
-
 async def test_a_local_cd_is_announced_as_lost_and_is_ejected() -> None:
     cluster = Cluster()
     await cluster.set_up(SHARED + CD, dict.fromkeys(NODES, offer(CD)))

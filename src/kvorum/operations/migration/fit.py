@@ -37,17 +37,15 @@ async def needed_processor(manager: GuestManager, guest: RunningGuest) -> Proces
 def verdict_at_source(
     manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
 ) -> Verdict:
-    """Judges a migration by what its source knows for certain. The target then adds its own, fresh facts.
-
-    An older target can't judge a setting that it does not know, so its version counts here.
-    """
+    """Judges a migration by what its source knows for certain. The target then adds its own facts."""
     guest = _guest(manager, storages, config, None)
     way = Way.LIVE if guest.run else Way.OFFLINE
     verdict = judge(guest, Node(target, storages=mapping), way)
+    if not (way is Way.LIVE and guest.now.moves_by_restart):
+        return verdict
+    # The target is asked only after the shutdown.
     published = judge(guest, Node(target, offers.of_node(manager.store, target), storages=mapping), way)
-    is_early = way is Way.LIVE and guest.now.moves_by_restart  # the target is asked only after the shutdown
-    too_old = (found for found in published.obstacles if is_early or found.code is Code.VERSION)
-    return replace(verdict, obstacles=(*too_old, *verdict.obstacles))
+    return replace(verdict, obstacles=(*published.obstacles, *verdict.obstacles))
 
 
 def warnings_at_source(
