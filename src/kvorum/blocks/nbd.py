@@ -22,6 +22,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from kvorum.blocks.block_set import BLOCK_BYTES
+from kvorum.blocks.nbd_handshake import ALLOCATION, Refused, open_export
 from kvorum.core.guest_errors import GuestError
 
 CHUNK_BYTES = 128 << 10
@@ -38,7 +40,6 @@ few reads.
 """
 DEADLINE_S = 60.0
 """How long a server may answer nothing at all. On a slow link, one request may wait longer behind others."""
-GRANULARITY = 64 << 10
 _MAX_TRIM_BYTES = 1 << 30
 _SEND_BYTES = 2 << 20
 """The size of the socket's send buffer. A whole write fits into it, so sending does not block."""
@@ -53,9 +54,6 @@ makes 64 KiB if the whole range consists of 4 KiB extents.
 _ONE_EXTENT_BYTES = 2 << 30
 """The range of a block status request that asks only for the first extent."""
 
-_OPTION_MAGIC, _OPTION_REPLY_MAGIC = 0x49484156454F5054, 0x3E889045565A9
-_GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
-_ACK, _INFO, _META_CONTEXT = 1, 3, 4
 _REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF
 _READ, _WRITE, _DISCONNECT, _FLUSH, _TRIM, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 2, 3, 4, 6, 7
 _ONLY_ONE = 1 << 19
@@ -63,7 +61,6 @@ _ONLY_ONE = 1 << 19
 _CAN_TRIM = 1 << 5
 _DONE = 1
 _DATA, _HOLE, _STATUS, _ERROR = 1, 2, 5, 1 << 15
-ALLOCATION = "base:allocation"
 
 
 class NbdError(GuestError):
@@ -97,7 +94,7 @@ class NbdClient:
     ``context`` is the NBD metadata context that ``extents`` queries: the allocation status or a dirty bitmap.
 
     Set ``by_blocks`` if the server may answer wrongly when a request spans several blocks. The client then
-    reads only one block of ``GRANULARITY`` bytes per request. It also double-checks every reported hole, one
+    reads only one block of ``BLOCK_BYTES`` bytes per request. It also double-checks every reported hole, one
     block at a time.
 
     ``max_writes`` is how many writes ``write_behind`` and ``zero_behind`` may have in flight.
@@ -220,7 +217,7 @@ class NbdClient:
         """
         if not self._connections[0].can_trim:
             return
-        start, end = -(-offset // GRANULARITY) * GRANULARITY, (offset + length) // GRANULARITY * GRANULARITY
+        start, end = -(-offset // BLOCK_BYTES) * BLOCK_BYTES, (offset + length) // BLOCK_BYTES * BLOCK_BYTES
         for position in range(start, end, _MAX_TRIM_BYTES):
             self._connections[0].request(_TRIM, position, min(_MAX_TRIM_BYTES, end - position))
 
@@ -239,7 +236,7 @@ class NbdClient:
         end = offset + length
         while offset < end:
             size = min(
-                GRANULARITY - offset % GRANULARITY if self._by_blocks else self._read_bytes, end - offset
+                BLOCK_BYTES - offset % BLOCK_BYTES if self._by_blocks else self._read_bytes, end - offset
             )
             yield offset, size
             offset += size
@@ -292,11 +289,9 @@ class _Connection:
     def __init__(self, path: Path | str, export: str, context: str) -> None:
         self.export = export
         self._path = path
-        self._context = context
         self._cookie = 0
         self._server = _SERVERS.setdefault(str(path), _Server())
         self._request = (0, 0, 0)
-        self.can_trim = False
         self.has_pending_write = False
         """Whether a write was sent without waiting, and its answer has not been read yet."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -310,9 +305,12 @@ class _Connection:
                 self._socket.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, _SEND_BYTES)
             self._socket.connect(str(path))
             self._socket.settimeout(DEADLINE_S)
-            self.size = self._negotiate()
+            self.size, flags = open_export(self._socket, self._receive, export, context)
+            self.can_trim = bool(flags & _CAN_TRIM)
         except OSError as error:
             self._socket.close()
+            if isinstance(error, Refused):
+                raise NbdError(_reason(error)) from None
             message = f"can't connect to disk '{export}' at '{path}': {_reason(error)}"
             raise NbdError(message, path) from error
         except BaseException:
@@ -365,39 +363,6 @@ class _Connection:
         verb = "written" if self._request[0] in (_WRITE, _WRITE_ZEROES, _FLUSH) else "read"
         message = f"disk '{self.export}' can no longer be {verb}: {_reason(error)}"
         return NbdError(message, self._path, error.errno or 0)
-
-    def _negotiate(self) -> int:
-        greeting = self._receive(18)
-        if greeting[:8] != b"NBDMAGIC":
-            raise NbdError(f"the server of disk '{self.export}' does not speak NBD")
-        self._socket.sendall(struct.pack(">I", 3))
-        name = self.export.encode()
-        self._option(_STRUCTURED_REPLY, b"")
-        name_field = struct.pack(">I", len(name)) + name
-        context = self._context.encode()
-        query = name_field + struct.pack(">II", 1, len(context)) + context
-        if not any(kind == _META_CONTEXT for kind, _ in self._option(_SET_META_CONTEXT, query)):
-            raise NbdError(f"disk '{self.export}' has no '{self._context}'")
-        for kind, data in self._option(_GO, name_field + struct.pack(">H", 0)):
-            if kind == _INFO and data[:2] == b"\0\0":
-                size, flags = struct.unpack(">QH", data[2:12])
-                self.can_trim = bool(flags & _CAN_TRIM)
-                return int(size)
-        raise NbdError(f"the NBD server did not report the size of disk '{self.export}'")
-
-    def _option(self, option: int, data: bytes) -> list[tuple[int, bytes]]:
-        self._socket.sendall(struct.pack(">QII", _OPTION_MAGIC, option, len(data)) + data)
-        replies: list[tuple[int, bytes]] = []
-        while not replies or replies[-1][0] != _ACK:
-            magic, _, kind, length = struct.unpack(">QIII", self._receive(20))
-            if magic != _OPTION_REPLY_MAGIC:
-                raise NbdError(f"the server of disk '{self.export}' does not speak NBD")
-            payload = self._receive(length)
-            if kind & (1 << 31):
-                reason = payload.decode(errors="replace") or f"error {kind & 0xFF}"
-                raise NbdError(f"disk '{self.export}' can't be opened: {reason}")
-            replies.append((kind, payload))
-        return replies
 
     def _answer(self, command: int, offset: int, length: int) -> bytes | bytearray:
         data = bytearray(length) if command == _READ else bytearray()

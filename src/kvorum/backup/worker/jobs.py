@@ -6,7 +6,8 @@ from typing import Literal
 
 import msgspec
 
-from kvorum.blocks.nbd import ALLOCATION, NbdClient
+from kvorum.blocks.nbd import NbdClient
+from kvorum.blocks.nbd_handshake import ALLOCATION
 from kvorum.qemu.transport.file import ServedFile
 from kvorum.storage.kinds.pbs import catalog as pbs
 from kvorum.storage.kinds.pbs.keys import Key

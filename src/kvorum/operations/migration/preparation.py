@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 import psutil
 
-from kvorum.blocks.nbd import GRANULARITY
+from kvorum.blocks.block_set import BLOCK_BYTES
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, MigrationFailed
@@ -280,7 +280,7 @@ class Preparation:
         monitor, config = guest.monitor, guest.config
         for key in request.copies.keys() & config.bus_disks.keys() if request.bitmap else ():
             # It also records the migration's own writes. That does no harm, and keeps it out of the pause.
-            bitmap = {"node": node_name(key), "name": request.bitmap, "granularity": GRANULARITY}
+            bitmap = {"node": node_name(key), "name": request.bitmap, "granularity": BLOCK_BYTES}
             await monitor.execute("block-dirty-bitmap-add", bitmap)
         capabilities = ["late-block-activate", "events", *(["multifd"] if request.channels else [])]
         await monitor.execute(

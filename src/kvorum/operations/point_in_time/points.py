@@ -17,7 +17,8 @@ from typing import IO, Any, TypeVar
 from kvorum.blocks import storage_daemon
 from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.blocks.empty_images import with_bitmap
-from kvorum.blocks.nbd import ALLOCATION, NbdClient, NbdError
+from kvorum.blocks.nbd import NbdClient, NbdError
+from kvorum.blocks.nbd_handshake import ALLOCATION
 from kvorum.container.volumes import freezing
 from kvorum.container.volumes.attachment import Attachment
 from kvorum.core import clock, durable
