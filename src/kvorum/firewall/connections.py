@@ -12,8 +12,9 @@ from collections.abc import Iterable
 
 import msgspec
 
-from kvorum.firewall import netlink
-from kvorum.firewall.netlink import NESTED, attribute, attributes
+from kvorum.core import netlink
+from kvorum.core.netlink import NESTED, attribute, attributes
+from kvorum.firewall.netfilter import header
 from kvorum.firewall.nft import connection_mark
 
 MAX_CONNECTIONS = 20_000
@@ -46,11 +47,10 @@ def of_guest(vmid: int) -> tuple[list[Connection], bool]:
     found: dict[bytes, Connection] = {}
     for shift in (0, 16):
         mark = attribute(_MARK, _number(connection_mark(vmid) << shift))
-        request = netlink.message(
-            _GET, netlink.DUMP, 0, mark + attribute(_MARK_MASK, _number(0xFFFF << shift))
-        )
-        with netlink.connect() as link:
-            for family, entry in netlink.ask(link, request):
+        request = header() + mark + attribute(_MARK_MASK, _number(0xFFFF << shift))
+        with netlink.connect(netlink.NETFILTER) as link:
+            for answer in netlink.ask(link, _GET, request, netlink.DUMP):
+                family, entry = answer[0], attributes(answer[4:])
                 tcp = attributes(attributes(entry.get(_PROTOCOL, b"")).get(_TCP, b""))
                 state = tcp[_TCP_STATE][0] if _TCP_STATE in tcp else None
                 status = int.from_bytes(entry[_STATUS])
@@ -68,13 +68,11 @@ def of_guest(vmid: int) -> tuple[list[Connection], bool]:
 def insert(connections: Iterable[Connection]) -> int:
     """Enter connections, also over the entries from an earlier stay. Returns how many the kernel took."""
     count = 0
-    with netlink.connect() as link:
+    with netlink.connect(netlink.NETFILTER) as link:
         for connection in connections:
-            request = netlink.message(
-                _NEW, netlink.CREATE | netlink.ACK, connection.family, _body(connection)
-            )
+            request = header(connection.family) + _body(connection)
             with contextlib.suppress(OSError):
-                list(netlink.ask(link, request))
+                list(netlink.ask(link, _NEW, request, netlink.CREATE | netlink.ACK))
                 count += 1
     return count
 

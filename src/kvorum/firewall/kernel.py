@@ -15,7 +15,7 @@ from pathlib import Path
 from kvorum.core import durable, programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.firewall import netlink, nft
+from kvorum.firewall import netfilter, nft
 
 NFT = "/usr/sbin/nft"
 DEADLINE_S = 60.0
@@ -49,7 +49,7 @@ class Kernel:
     def handles(self) -> dict[str, int]:
         """Returns the number of each of Kvorum's tables. A table that is made anew gets another one."""
         with _errors():
-            found = {table: netlink.table_handle(*table.split()) for table in TABLES}
+            found = {table: netfilter.table_handle(*table.split()) for table in TABLES}
         return {table: handle for table, handle in found.items() if handle is not None}
 
     def save(self, script: str) -> None:

@@ -17,8 +17,9 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
+from kvorum.core import netlink
 from kvorum.core.reconciler import until
-from kvorum.firewall import netlink, nft
+from kvorum.firewall import netfilter, nft
 from kvorum.firewall.model import ICMP, ICMPV6, PORT_PROTOCOLS, TCP, UDP
 from kvorum.firewall.steps import Origin
 
@@ -132,8 +133,8 @@ class PacketLog:
         """Write the logged packets until cancelled. Raises ``OSError`` if the kernel refuses."""
         settings = netlink.attribute(_COMMAND, bytes([_BIND]))
         settings += netlink.attribute(_MODE, struct.pack("!IBx", 0xFFFF, _COPY_PACKET))
-        with netlink.connect() as link:
-            list(netlink.ask(link, netlink.message(_CONFIGURE, netlink.ACK, 0, settings, nft.LOG_GROUP)))
+        with netlink.connect(netlink.NETFILTER) as link:
+            list(netlink.ask(link, _CONFIGURE, netfilter.header(resource=nft.LOG_GROUP) + settings))
             link.setblocking(False)
 
             async def write_batch() -> None:

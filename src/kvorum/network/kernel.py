@@ -8,16 +8,21 @@ from __future__ import annotations
 import asyncio
 import errno
 import ipaddress
-import os
 import re
 import socket
-from collections.abc import AsyncIterator, Iterable
+import struct
+from collections.abc import AsyncIterator, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+
+from kvorum.core import netlink
+from kvorum.core.netlink import attributes
+from kvorum.network import rtnetlink
+from kvorum.network.rtnetlink import LINK
 
 Row = dict[str, object]
 
 DEADLINE_S = 30.0
-"""The time limit for ``read``, whose first call imports pyroute2. A rollback on a busy node depends on it."""
+"""The time limit for ``read``. A rollback on a busy node depends on it."""
 LOCAL_BRIDGES = frozenset({"bridge", "OVSBridge"})
 ALL_BRIDGES = LOCAL_BRIDGES | {"vnet"}
 
@@ -26,9 +31,14 @@ _LOOPBACK, _UP, _CARRIER = 0x8, 0x1, 0x10000  # IFF_LOOPBACK, IFF_UP, IFF_LOWER_
 _ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
 _MAIN_TABLE = 254  # RT_TABLE_MAIN: rtnetlink(7)
 _VLAN_RANGES = 0x4  # RTEXT_FILTER_BRVLAN_COMPRESSED: linux/rtnetlink.h
-_PVID, _RANGE_END = 0x2, 0x10  # BRIDGE_VLAN_INFO_PVID, BRIDGE_VLAN_INFO_RANGE_END: linux/if_bridge.h
 _PERMANENT = 0x80  # IFA_F_PERMANENT: rtnetlink(7). A router's address lacks it even if it never expires.
-_FOREVER_S = 0xFFFFFFFF
+_GET_LINK, _GET_ADDRESS, _GET_ROUTE, _GET_NEIGHBOUR = 18, 22, 26, 30
+_EXTENSIONS, _VLAN_FILTERING, _BOND_MODE = 29, 7, 1  # IFLA_*: linux/if_link.h
+_PEER, _LOCAL, _LIFETIMES = 1, 2, 6  # IFA_*: linux/if_addr.h
+_INTERFACE, _GATEWAY = 4, 5  # RTA_*: linux/rtnetlink.h
+_NEIGHBOUR_IP, _NEIGHBOUR_MAC = 1, 2  # NDA_*: linux/neighbour.h
+_ADDRESS, _ROUTE, _NEIGHBOUR = struct.Struct("=BBBxI"), struct.Struct("=BB2xB7x"), struct.Struct("=B11x")
+_IP = (socket.AF_INET, socket.AF_INET6)
 _TYPES = {"bridge": "bridge", "bond": "bond", "vlan": "vlan"}
 _BOND_MODES = (
     "balance-rr",
@@ -87,34 +97,31 @@ class Link:
 
 def read() -> list[Link]:
     """Returns the interfaces of this network namespace. Blocks for a few milliseconds. Raises ``OSError``."""
-    from pyroute2 import IPRoute  # type: ignore[import-untyped]  # no types; pveproxy does not need it
-    from pyroute2.netlink.exceptions import NetlinkError  # type: ignore[import-untyped]
+    addresses: dict[int, list[Address]] = {}
+    for (family, prefix, flags, index), values in _dump(_GET_ADDRESS, _ADDRESS):
+        if family in _IP:
+            addresses.setdefault(index, []).append(_address(prefix, flags, values))
+    gateways: dict[int, list[str]] = {}
+    for (family, prefix, table), values in _dump(_GET_ROUTE, _ROUTE):
+        if family in _IP and not prefix and table == _MAIN_TABLE and _GATEWAY in values:
+            index = netlink.number(values.get(_INTERFACE))
+            gateways.setdefault(index, []).append(socket.inet_ntop(family, values[_GATEWAY]))
+    links = {}
+    for (_, type, index, flags, _), values in _dump(_GET_LINK, LINK):
+        links[index] = _link(index, type, flags, values, addresses.get(index, []), gateways.get(index, []))
+    if aware := {link.index for link in links.values() if link.vlan_aware}:
+        ranges = netlink.attribute(_EXTENSIONS, _VLAN_RANGES)
+        for (_, _, index, _, _), values in _dump(_GET_LINK, LINK, socket.AF_BRIDGE, ranges):
+            if index in links and links[index].master in aware:
+                links[index] = _with_vlans(links[index], values.get(rtnetlink.FAMILY_DATA, b""))
+    return list(links.values())
 
-    try:
-        with IPRoute() as route:
-            addresses: dict[int, list[Address]] = {}
-            for message in route.get_addr():
-                addresses.setdefault(message["index"], []).append(_address(message))
-            gateways: dict[int, list[str]] = {}
-            # pyroute2's get_default_routes mixes all tables, and ends early on a node with many routes.
-            for message in route.route("dump", table=_MAIN_TABLE, dst_len=0):
-                gateway, link_index = message.get_attr("RTA_GATEWAY"), message.get_attr("RTA_OIF")
-                if gateway and link_index:
-                    gateways.setdefault(link_index, []).append(gateway)
-            links = {
-                m["index"]: _link(
-                    m, tuple(addresses.get(m["index"], ())), tuple(gateways.get(m["index"], ()))
-                )
-                for m in route.get_links()
-            }
-            if aware := {link.index for link in links.values() if link.vlan_aware}:
-                for message in route.link("dump", family=socket.AF_BRIDGE, ext_mask=_VLAN_RANGES):
-                    port = links.get(message["index"])
-                    if port and port.master in aware:
-                        links[port.index] = _with_vlans(port, message)
-            return list(links.values())
-    except NetlinkError as error:
-        raise OSError(error.code, os.strerror(error.code)) from error
+
+def ipv6_neighbours() -> Iterator[tuple[str, str]]:
+    """Yields the IPv6 address and the MAC address of each known neighbour. Blocks, and raises ``OSError``."""
+    for (family,), values in _dump(_GET_NEIGHBOUR, _NEIGHBOUR, socket.AF_INET6):
+        if mac := values.get(_NEIGHBOUR_MAC):
+            yield socket.inet_ntop(family, values[_NEIGHBOUR_IP]), mac.hex(":")
 
 
 def is_guest_interface(name: str) -> bool:
@@ -200,53 +207,57 @@ def _type(link: Link) -> str:
     return _TYPES.get(link.kind, "unknown" if link.kind in ("tun", "ipip", "sit", "wireguard") else "eth")
 
 
-def _address(message: object) -> Address:
-    get = message.get_attr  # type: ignore[attr-defined]  # pyroute2's messages have no types
-    text = get("IFA_LOCAL") or get("IFA_ADDRESS")
-    lifetimes = get("IFA_CACHEINFO") or {}
-    interface = ipaddress.ip_interface(f"{text}/{message['prefixlen']}")  # type: ignore[index]  # as above
+def _dump(
+    type: int, header: struct.Struct, family: int = 0, options: bytes = b""
+) -> Iterator[tuple[tuple[int, ...], dict[int, bytes]]]:
+    """Yields the header's fields and the attributes of each entry in one of the kernel's lists."""
+    request = bytes([family]).ljust(header.size, b"\0") + options
+    for entry in netlink.request(netlink.ROUTE, type, request, netlink.DUMP):
+        yield header.unpack_from(entry), attributes(entry[header.size :])
+
+
+def _address(prefix: int, flags: int, values: dict[int, bytes]) -> Address:
     return Address(
-        interface,
-        permanent=bool(message["flags"] & _PERMANENT),  # type: ignore[index]  # as above
-        deprecated=lifetimes.get("ifa_preferred", _FOREVER_S) == 0,
+        ipaddress.ip_interface((values.get(_LOCAL) or values[_PEER], prefix)),
+        permanent=bool(flags & _PERMANENT),
+        deprecated=values.get(_LIFETIMES, b"").startswith(bytes(4)),  # the preferred lifetime comes first
     )
 
 
-def _link(message: object, addresses: tuple[Address, ...], gateways: tuple[str, ...]) -> Link:
-    get = message.get_attr  # type: ignore[attr-defined]  # pyroute2's messages have no types
-    header: dict[str, int] = message  # type: ignore[assignment]  # as above
-    information = get("IFLA_LINKINFO")
-    kind = information.get_attr("IFLA_INFO_KIND") if information else None
-    data = information.get_attr("IFLA_INFO_DATA") if information else None
-    detail = getattr(data, "get_attr", lambda name: None)
+def _link(
+    index: int, type: int, flags: int, values: dict[int, bytes], addresses: list[Address], gateways: list[str]
+) -> Link:
+    information = attributes(values.get(rtnetlink.LINK_INFO, b""))
+    kind = information.get(rtnetlink.KIND, b"").rstrip(b"\0").decode()
+    details = attributes(information.get(rtnetlink.DATA, b""))
     return Link(
-        index=header["index"],
-        name=get("IFLA_IFNAME"),
-        kind=kind or "",
-        up=bool(header["flags"] & _UP),
-        loopback=bool(header["flags"] & _LOOPBACK),
-        carrier=bool(header["flags"] & _CARRIER),
-        mtu=get("IFLA_MTU") or 0,
-        master=get("IFLA_MASTER"),
-        parent=get("IFLA_LINK"),
-        vlan=detail("IFLA_VLAN_ID"),
-        vlan_aware=bool(detail("IFLA_BR_VLAN_FILTERING")),
-        bond_mode=detail("IFLA_BOND_MODE") or 0,
-        addresses=addresses,
-        gateways=gateways,
-        mac=(get("IFLA_ADDRESS") or "") if header["ifi_type"] == _ETHERNET else "",
+        index=index,
+        name=values[rtnetlink.NAME].rstrip(b"\0").decode(errors="replace"),
+        kind=kind,
+        up=bool(flags & _UP),
+        loopback=bool(flags & _LOOPBACK),
+        carrier=bool(flags & _CARRIER),
+        mtu=netlink.number(values.get(rtnetlink.MTU)),
+        master=netlink.number(values.get(rtnetlink.MASTER)) or None,
+        parent=netlink.number(values.get(rtnetlink.PARENT)) or None,
+        vlan=netlink.number(details.get(rtnetlink.VLAN_ID)) if kind == "vlan" else None,
+        vlan_aware=kind == "bridge" and bool(netlink.number(details.get(_VLAN_FILTERING))),
+        bond_mode=netlink.number(details.get(_BOND_MODE)) if kind == "bond" else 0,
+        addresses=tuple(addresses),
+        gateways=tuple(gateways),
+        mac=values.get(rtnetlink.MAC, b"").hex(":") if type == _ETHERNET else "",
     )
 
 
-def _with_vlans(port: Link, message: object) -> Link:
-    details = message.get_attr("IFLA_AF_SPEC")  # type: ignore[attr-defined]  # as above
+def _with_vlans(port: Link, details: bytes) -> Link:
     untagged = None
     tagged: list[tuple[int, int]] = []
-    for vlan in details.get_attrs("IFLA_BRIDGE_VLAN_INFO") if details else ():
-        if vlan["flags"] & _PVID:
-            untagged = vlan["vid"]
+    entries = (value for type, value in netlink.each_attribute(details) if type == rtnetlink.VLAN_INFO)
+    for flags, vlan in struct.iter_unpack("=HH", b"".join(entries)):
+        if flags & rtnetlink.PVID:
+            untagged = vlan
         else:
-            tagged.append((tagged.pop()[0] if vlan["flags"] & _RANGE_END else vlan["vid"], vlan["vid"]))
+            tagged.append((tagged.pop()[0] if flags & rtnetlink.RANGE_END else vlan, vlan))
     if untagged is None and not tagged:
         return port  # the driver of a card with a switch of its own adds a second message, without VLANs
     return replace(port, untagged=untagged, tagged=tuple(tagged))
@@ -254,10 +265,8 @@ def _with_vlans(port: Link, message: object) -> Link:
 
 async def changes() -> AsyncIterator[None]:
     """Yields whenever an interface or its IPv4 addresses change. This is a reconciler's source."""
-    with socket.socket(
-        socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
-    ) as link:
-        link.bind((0, 0x11))  # RTMGRP_LINK, RTMGRP_IPV4_IFADDR: rtnetlink(7)
+    with netlink.connect(netlink.ROUTE, 0x11) as link:  # RTMGRP_LINK, RTMGRP_IPV4_IFADDR: rtnetlink(7)
+        link.setblocking(False)
         while True:
             try:
                 await asyncio.get_running_loop().sock_recv(link, 1)

@@ -24,8 +24,9 @@ from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import Path
 
+from kvorum.core import netlink
 from kvorum.core.paths import Paths
-from kvorum.firewall import connections, netlink, nft
+from kvorum.firewall import connections, netfilter, nft
 from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.last_good import Chooser, Texts
@@ -233,8 +234,8 @@ def compare(
     tries_twice: bool = False,
 ) -> Counter[str]:
     """Checks that each packet meets the fate that ``explain`` names, by the rule that it names."""
-    with netlink.connect() as link:  # forget all connections
-        list(netlink.ask(link, netlink.message(1 << 8 | 2, netlink.ACK, 0, b"")))
+    with netlink.connect(netlink.NETFILTER) as link:  # forget all connections
+        list(netlink.ask(link, 1 << 8 | 2, netfilter.header()))
     received(receivers + senders)
     before, numbered = counters(), {next(NUMBERS): packet for packet in packets}
     for number, packet in numbered.items():

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
-from pyroute2.netlink.exceptions import NetlinkError
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
-from kvorum.network.links import tap
+from kvorum.network.links import tap, wiring
 from kvorum.network.links.vlan import Bridge
 
 LINKS = {"vmbr0": 1, "vmbr1": 2, "tap100i0": 3}
@@ -32,28 +30,33 @@ class Kernel:
     )
     was_down: bool = field(default=False, compare=False)
 
-    def link(self, command: str, **attributes: Any) -> None:
-        self.state = attributes.get("state", self.state)
+    def change(self, index: int, up: bool | None = None, **attributes: Any) -> None:
+        self.state = {True: "up", False: "down", None: self.state}[up]
         self.was_down |= self.state == "down"
         if attributes.get("master", self.master) != self.master:
             assert self.state == "down", "frames would reach the bridge's default VLAN"
             self.master, self.vlans = attributes["master"], {1}
 
-    def vlan_filter(self, command: str, index: int, vlan_info: dict[str, int]) -> None:
-        if vlan_info["vid"] == REFUSED_VLAN:
-            raise NetlinkError(errno.ENOMEM, "no")
-        (self.vlans.add if command == "add" else self.vlans.remove)(vlan_info["vid"])
+    def change_vlans(self, port: int, vlans: dict[int, int], remove: bool = False) -> None:
+        (vlan,) = vlans
+        if vlan == REFUSED_VLAN:
+            raise OSError(errno.ENOMEM, "no")
+        (self.vlans.remove if remove else self.vlans.add)(vlan)
 
-    def tc(self, command: str, kind: str, index: int, handle: int = 0, **attributes: Any) -> None:
-        if attributes.get("rate") == REFUSED_RATE:
-            raise NetlinkError(errno.ENOMEM, "no")
-        if command == "add":
-            assert PARENTS[kind] not in self.qdiscs
-            self.qdiscs[PARENTS[kind]] = attributes.get("rate")
-        elif command == "del":
-            if attributes["parent"] not in self.qdiscs:
-                raise NetlinkError(errno.ENOENT, "no")
-            del self.qdiscs[attributes["parent"]]
+    def shape(self, index: int, rate: int, *sizes: int) -> None:
+        if rate == REFUSED_RATE:
+            raise OSError(errno.ENOMEM, "no")
+        assert PARENTS["tbf"] not in self.qdiscs
+        self.qdiscs[PARENTS["tbf"]] = rate
+
+    def police(self, *_: int) -> None:
+        assert PARENTS["ingress"] not in self.qdiscs
+        self.qdiscs[PARENTS["ingress"]] = None
+
+    def delete_qdisc(self, index: int, parent: int) -> None:
+        if parent not in self.qdiscs:
+            raise OSError(errno.ENOENT, "no")
+        del self.qdiscs[parent]
 
 
 @pytest.fixture
@@ -64,7 +67,8 @@ def kernel(monkeypatch: pytest.MonkeyPatch) -> Kernel:
         return Bridge(name, vlan_aware=True)
 
     kernel = Kernel()
-    monkeypatch.setattr("pyroute2.IPRoute", lambda: contextlib.nullcontext(kernel))
+    for module in (tap, wiring):
+        monkeypatch.setattr(module, "rtnetlink", kernel)
     monkeypatch.setattr("socket.if_nametoindex", LINKS.__getitem__)
     monkeypatch.setattr(tap, "bridge_exists", LINKS.__contains__)
     monkeypatch.setattr(tap, "read_bridge", read_bridge)

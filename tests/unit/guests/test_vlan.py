@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+import struct
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import patch
 
 import pytest
 from command_lines import FACTS
-from pyroute2.config import AF_BRIDGE
-from pyroute2.iproute.linux import get_arguments_processor
-from pyroute2.netlink.exceptions import NetlinkError
-from pyroute2.netlink.rtnl.tcmsg.common import get_rate_parameters
 
+from kvorum.core import netlink
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
 from kvorum.guests.vm_config import VmConfig
-from kvorum.network.links import netlink
-from kvorum.network.links import netlink as wiring
+from kvorum.network.kernel import _link
+from kvorum.network.links import wiring
 from kvorum.network.links.tap import read_bridge
 from kvorum.network.links.vlan import Bridge, Cable, Carrier, cable
 from kvorum.qemu.host_resources import Link
@@ -108,10 +107,8 @@ def test_a_rate_is_either_refused_clearly_or_fits_the_kernels_fields(rate: str) 
     except GuestError as error:
         assert f"net0: rate={rate} is outside" in str(error) and not 0.001 <= float(rate) <= 4294
         return
-    route = Mock()
-    netlink.set_rate(route, 1, plan)
-    fields = get_rate_parameters(route.tc.call_args_list[0].kwargs)
-    assert all(0 <= value < 1 << 32 for value in fields.values())
+    with Kernel():
+        assert wiring.set_rate(1, plan)  # the encoder refuses a number that does not fit
 
 
 def test_rate_and_queues_have_their_usual_meaning() -> None:
@@ -147,87 +144,62 @@ def test_a_card_of_several_queues_has_as_many_descriptors_also_when_it_is_plugge
     assert "tap,id=net0,fd=30" in single_queue and not [word for word in single_queue if "mq=on" in word]
 
 
-class Kernel:
-    """A fake kernel that records netlink requests, with VLANs in pyroute2's format.
+class Kernel(contextlib.ExitStack):
+    """Records the netlink requests of a block. One that contains ``refuses`` fails with ``code``."""
 
-    A request that contains ``refuses`` fails with the error number ``code``.
-    """
-
-    def __init__(self, *links: str, refuses: str = "", code: int = 95) -> None:
+    def __init__(self, *links: str, refuses: bytes | None = None, code: int = 95) -> None:
+        super().__init__()
         self.links = {name: index for index, name in enumerate(links, 1)}
-        self.requests: list[tuple[object, ...]] = []
+        self.requests: list[tuple[int, bytes]] = []
         self._refuses, self._code = refuses, code
+        self.enter_context(patch.object(netlink, "request", self._request))
+        self.enter_context(patch("socket.if_nametoindex", lambda name: self.links.get(name, 0)))
 
-    def _record(self, *request: object) -> None:
-        if self._refuses and self._refuses in request:
-            raise NetlinkError(self._code, "no")
-        self.requests.append(request)
-
-    def link_lookup(self, **attributes: object) -> list[int]:
-        name = str(attributes["ifname"])
-        return [self.links[name]] if name in self.links else []
-
-    def link(self, command: str, **attributes: object) -> object:
-        self._record(command, *attributes.values())
-        if command == "add":
-            self.links[str(attributes["ifname"])] = len(self.links) + 1
-        return ()
-
-    def vlan_filter(self, command: str, **attributes: object) -> object:
-        request = get_arguments_processor("vlan_filter", command, {"family": AF_BRIDGE, **attributes})
-        self._record("vlan", command, *(value for _, value in request["IFLA_AF_SPEC"]["attrs"]))
-        return ()
-
-    def tc(self, command: str, kind: str | None, index: int, handle: int = 0, **attributes: object) -> object:
-        self._record(command, kind, attributes.get("rate"))
-        return ()
+    def _request(self, protocol: int, type: int, payload: bytes, flags: int = 0) -> None:
+        if self._refuses is not None and self._refuses in payload:
+            raise OSError(self._code, "no")
+        self.requests.append((type, payload))
+        if type == 16 and flags & netlink.CREATE:
+            name = netlink.attributes(payload[16:])[3][:-1].decode()
+            assert name not in self.links
+            self.links[name] = len(self.links) + 1
 
 
 def test_a_port_loses_its_initial_vlan_and_gets_its_own() -> None:
-    kernel = Kernel("vmbr0", "tap1i0")
-    wiring.set_vlans(kernel, "net0", 2, wired(",tag=5,trunks=9;20-30", VLAN_AWARE))
-    assert kernel.requests == [
-        ("vlan", "del", {"vid": 1, "flags": 0}),
-        ("vlan", "add", {"vid": 5, "flags": 6}),
-        ("vlan", "add", {"vid": 9, "flags": 0}),
-        ("vlan", "add", {"vid": 20, "flags": 8}, {"vid": 30, "flags": 16}),
-    ]
+    with Kernel("vmbr0", "tap1i0") as kernel:
+        wiring.set_vlans("net0", 2, wired(",tag=5,trunks=9;20-30", VLAN_AWARE))
+    sent = [(type, *struct.iter_unpack("=4xHH", payload[20:])) for type, payload in kernel.requests]
+    assert sent == [(17, (0, 1)), (19, (6, 5)), (19, (0, 9)), (19, (8, 20), (16, 30))]
 
 
 def test_a_vlans_bridge_is_made_once() -> None:
-    kernel = Kernel("vmbr0", "eno1")
     plan = cable("net0", Nic.parse("virtio,bridge=vmbr0,tag=5"), Bridge("vmbr0", ports=("eno1",)))
-    wiring.make_vlan_bridge(kernel, "net0", plan)
-    assert ("add", "eno1.5", "vlan", 2, 5) in kernel.requests and "vmbr0v5" in kernel.links
-    kernel.requests.clear()
-    wiring.make_vlan_bridge(kernel, "net0", plan)
-    assert not [request for request in kernel.requests if request[0] == "add"]
+    with Kernel("vmbr0", "eno1") as kernel:
+        wiring.make_vlan_bridge("net0", plan)
+        wiring.make_vlan_bridge("net0", plan)
+    assert list(kernel.links)[2:] == ["eno1.5", "vmbr0v5"]
+    made = _link(3, 1, 0, netlink.attributes(kernel.requests[0][1][16:]), [], [])
+    assert (made.kind, made.parent, made.vlan) == ("vlan", 2, 5)
 
 
-@pytest.mark.parametrize("refuses", ["vlan", "bridge"])
-def test_a_kernel_without_vlans_is_named_and_the_guest_does_not_start(refuses: str) -> None:
-    with pytest.raises(GuestError, match=r"net0: .* this node's kernel does not support VLANs"):
-        if refuses == "vlan":
-            wiring.set_vlans(Kernel(refuses=refuses), "net0", 1, wired(",tag=5", VLAN_AWARE))
-        else:
-            kernel = Kernel("eno1", "bond0", refuses="vlan")
-            with pytest.raises(GuestError):
-                wiring.make_vlan_bridge(kernel, "net0", wired(",tag=5", PLAIN))
-            assert kernel.requests == [], "nothing is left behind"
-            wiring.make_vlan_bridge(Kernel("eno1", "bond0", refuses=refuses), "net0", wired(",tag=5", PLAIN))
+def test_a_kernel_without_vlans_is_named_and_the_guest_does_not_start() -> None:
+    message = r"net0: .* this node's kernel does not support VLANs"
+    with Kernel(refuses=b""), pytest.raises(GuestError, match=message):
+        wiring.set_vlans("net0", 1, wired(",tag=5", VLAN_AWARE))
+    for kind in (b"bridge", b"vlan"):
+        with Kernel("eno1", "bond0", refuses=kind) as kernel, pytest.raises(GuestError, match=message):
+            wiring.make_vlan_bridge("net0", wired(",tag=5", PLAIN))
+    assert kernel.requests == [], "nothing is left behind"
 
 
 def test_a_rate_limits_both_directions_or_reports_that_it_does_not() -> None:
     plan = wired(",rate=10", PLAIN)
-    kernel = Kernel()
-    assert wiring.set_rate(kernel, 1, plan)
-    assert [request[:2] for request in kernel.requests] == [
-        ("add", "tbf"),
-        ("add", "ingress"),
-        ("add-filter", "matchall"),
-    ]
-    old_kernel = Kernel(refuses="matchall", code=2)
-    assert not wiring.set_rate(old_kernel, 1, plan)
-    assert ("add", "tbf", 10_000_000) in old_kernel.requests
-    with pytest.raises(NetlinkError):
-        wiring.set_rate(Kernel(refuses="matchall", code=1), 1, plan)
+    with Kernel() as kernel:
+        assert wiring.set_rate(1, plan)
+    kinds = [(type, netlink.attributes(payload[20:])[1]) for type, payload in kernel.requests]
+    assert kinds == [(36, b"tbf\0"), (36, b"ingress\0"), (44, b"matchall\0")]
+    with Kernel(refuses=b"matchall", code=2) as old_kernel:
+        assert not wiring.set_rate(1, plan)
+    assert struct.pack("=I", 10_000_000) in old_kernel.requests[0][1]
+    with Kernel(refuses=b"matchall", code=1), pytest.raises(PermissionError):
+        wiring.set_rate(1, plan)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+import ipaddress
 from ipaddress import ip_interface
-
-from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_PERMANENT, ifaddrmsg
 
 from kvorum.network.kernel import Address, Link, _address, matches_type, read, rows
 from kvorum.network.probe import gateways_of
@@ -69,8 +68,6 @@ def test_only_a_link_local_ipv6_gateway_is_named_with_its_interface() -> None:
 
 
 def test_an_address_from_a_router_is_dynamic_even_if_it_never_expires() -> None:
-    message, forever = ifaddrmsg(), {"ifa_valid": 0xFFFFFFFF, "ifa_preferred": 0xFFFFFFFF}
-    message.update(prefixlen=64, flags=0, attrs=[("IFA_ADDRESS", "2001:db8::5"), ("IFA_CACHEINFO", forever)])
-    assert not _address(message).permanent
-    message["flags"] = IFA_F_PERMANENT
-    assert _address(message).permanent
+    values = {1: ipaddress.ip_address("2001:db8::5").packed, 6: b"\xff" * 16}
+    assert not _address(64, 0, values).permanent
+    assert _address(64, 0x80, values).permanent

@@ -12,7 +12,7 @@ print(*sys.modules)
 """
 
 
-@pytest.mark.parametrize("library", ["pyroute2", "dbus_fast", "rrdtool", "markdown_it", "prometheus_client"])
+@pytest.mark.parametrize("library", ["dbus_fast", "rrdtool", "markdown_it", "prometheus_client"])
 def test_pveproxy_loads_nothing_that_only_pvedaemon_needs(library: str, modules: frozenset[str]) -> None:
     assert library not in modules
 

@@ -10,6 +10,7 @@ The search needs no guest agent. It compares the guests' configurations with two
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import re
 import socket
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum.core.guest_types import GuestType
+from kvorum.network.kernel import ipv6_neighbours
 
 if TYPE_CHECKING:
     from kvorum.store import Store
@@ -138,19 +140,6 @@ def _neighbours(ips: frozenset[str], arp: Path) -> frozenset[str]:
     except (OSError, ValueError):
         pass  # without the ARP table, the search only compares IP addresses
     if any(":" in ip for ip in ips):
-        macs |= _ipv6_neighbours(ips)
+        with contextlib.suppress(OSError):
+            macs |= {mac for ip, mac in ipv6_neighbours() if ip in ips}
     return frozenset(macs)
-
-
-def _ipv6_neighbours(ips: frozenset[str]) -> set[str]:
-    from pyroute2 import IPRoute  # type: ignore[import-untyped]
-
-    macs = set()
-    try:
-        with IPRoute() as kernel:
-            for entry in kernel.get_neighbours(family=socket.AF_INET6):
-                if entry.get_attr("NDA_DST") in ips and entry.get_attr("NDA_LLADDR"):
-                    macs.add(str(entry.get_attr("NDA_LLADDR")).lower())
-    except OSError:
-        pass
-    return macs

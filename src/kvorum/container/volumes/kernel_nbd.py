@@ -11,19 +11,21 @@ import os
 import socket
 import struct
 import time
+from functools import partial
 from pathlib import Path
 
+from kvorum.blocks.nbd_handshake import open_export, receive_exactly
 from kvorum.container.volumes import devices
+from kvorum.core import netlink
+from kvorum.core.netlink import NESTED, attribute
 
 RECONNECT_S = 600
 """How long requests wait for a new connection before they fail."""
 _DEADLINE_S = 10.0
-_NETLINK_GENERIC, _CONTROLLER, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 16, 16, 3, 1, 2
-_REQUEST_WITH_ACK, _ERROR, _NESTED = 5, 2, 1 << 15
+_CONTROLLER, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 16, 3, 1, 2
 _CONNECT, _DISCONNECT, _RECONFIGURE = 1, 2, 3
 _INDEX, _SIZE, _BLOCK_SIZE, _TIMEOUT, _SERVER_FLAGS = 1, 2, 3, 4, 5
 _SOCKETS, _DEAD_TIMEOUT, _BACKEND = 7, 8, 10
-_FIXED_WITHOUT_ZEROES, _EXPORT_NAME = 3, 1
 
 
 def is_loaded() -> bool:
@@ -41,9 +43,9 @@ def connect(backend: str, address: Path, export: str) -> str:
     with connection:
         numbers = {_SIZE: size_bytes, _BLOCK_SIZE: 512, _SERVER_FLAGS: flags}
         numbers |= {_TIMEOUT: 0, _DEAD_TIMEOUT: RECONNECT_S}
-        attributes = b"".join(_attribute(kind, struct.pack("=Q", value)) for kind, value in numbers.items())
-        answer = _ask(_family(), _CONNECT, attributes + _backend(backend) + _sockets(connection))
-    return devices.node(f"nbd{struct.unpack('=I', answer[_INDEX])[0]}")
+        attributes = b"".join(attribute(kind, struct.pack("=Q", value)) for kind, value in numbers.items())
+        answer = _ask(_family(), _CONNECT, attributes + attribute(_BACKEND, backend) + _sockets(connection))
+    return devices.node(f"nbd{netlink.number(answer[_INDEX])}")
 
 
 def reconnect(backend: str, address: Path, export: str) -> bool:
@@ -60,7 +62,7 @@ def reconnect(backend: str, address: Path, export: str) -> bool:
     if not any(line.split()[6:7] == [str(inode)] for line in lines):
         return False
     # A new size waits for all requests. In one call with the socket, it would wait for ever.
-    _ask(_family(), _RECONFIGURE, _identify(backend) + _attribute(_SIZE, struct.pack("=Q", size_bytes)))
+    _ask(_family(), _RECONFIGURE, _identify(backend) + attribute(_SIZE, struct.pack("=Q", size_bytes)))
     return True
 
 
@@ -86,64 +88,36 @@ def device_of(backend: str) -> str:
 
 
 def _open_export(address: Path, export: str) -> tuple[socket.socket, int, int]:
-    """Do NBD's handshake (doc/proto.md). Returns the socket, and the export's size and flags."""
+    """Do NBD's handshake. Returns the socket, and the export's size and flags."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         connection.settimeout(_DEADLINE_S)
         connection.connect(str(address))
-        name = export.encode()
-        option = struct.pack(">I8sII", _FIXED_WITHOUT_ZEROES, b"IHAVEOPT", _EXPORT_NAME, len(name))
-        with connection.makefile("rb") as stream:
-            stream.read(18)
-            connection.sendall(option + name)
-            answer = stream.read(10)
-        if len(answer) < 10:
-            raise OSError(errno.ENOENT, f"QEMU does not serve '{export}'")
+        size_bytes, flags = open_export(connection, partial(receive_exactly, connection), export)
         connection.settimeout(None)
     except BaseException:
         connection.close()
         raise
-    size_bytes, flags = struct.unpack(">QH", answer)
     return connection, size_bytes, flags
 
 
 def _identify(backend: str) -> bytes:
     if not (name := device_of(backend)):
         raise OSError(errno.ENODEV, "its NBD device has been disconnected")
-    return _attribute(_INDEX, struct.pack("=I", int(name.removeprefix("nbd")))) + _backend(backend)
-
-
-def _backend(backend: str) -> bytes:
-    return _attribute(_BACKEND, backend.encode() + b"\0")
+    return attribute(_INDEX, int(name.removeprefix("nbd"))) + attribute(_BACKEND, backend)
 
 
 def _sockets(connection: socket.socket) -> bytes:
-    item = _attribute(1 | _NESTED, _attribute(1, struct.pack("=I", connection.fileno())))
-    return _attribute(_SOCKETS | _NESTED, item)
-
-
-def _attribute(kind: int, value: bytes) -> bytes:
-    return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
+    item = attribute(1 | NESTED, attribute(1, connection.fileno()))
+    return attribute(_SOCKETS | NESTED, item)
 
 
 def _family() -> int:
-    answer = _ask(_CONTROLLER, _GET_FAMILY, _attribute(_FAMILY_NAME, b"nbd\0"))
-    return int(struct.unpack("=H", answer[_FAMILY_ID])[0])
+    answer = _ask(_CONTROLLER, _GET_FAMILY, attribute(_FAMILY_NAME, "nbd"))
+    return netlink.number(answer[_FAMILY_ID])
 
 
 def _ask(family: int, command: int, attributes: bytes) -> dict[int, bytes]:
     """Send a request of generic netlink, and return the attributes of the answer."""
-    answer: dict[int, bytes] = {}
-    header = struct.pack("=IHHIIBBH", 20 + len(attributes), family, _REQUEST_WITH_ACK, 1, 0, command, 1, 0)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_GENERIC) as link:
-        link.settimeout(_DEADLINE_S)
-        link.send(header + attributes)
-        while struct.unpack_from("=H", message := link.recv(1 << 16), 4)[0] != _ERROR:
-            offset = 20
-            while offset < len(message):
-                length, kind = struct.unpack_from("=HH", message, offset)
-                answer[kind] = message[offset + 4 : offset + length]
-                offset += length + -length % 4
-    if code := -struct.unpack_from("=i", message, 16)[0]:
-        raise OSError(code, os.strerror(code))
-    return answer
+    answers = netlink.request(netlink.GENERIC, family, struct.pack("=BBH", command, 1, 0) + attributes)
+    return netlink.attributes(answers[0][4:]) if answers else {}

@@ -18,7 +18,8 @@ from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import GuestError
-from kvorum.network.links import netlink as wiring
+from kvorum.network import rtnetlink
+from kvorum.network.links import wiring
 from kvorum.network.links.filter import Port
 from kvorum.network.links.nic import Nic
 from kvorum.network.links.vlan import Bridge, Cable, cable
@@ -182,25 +183,25 @@ def _network(nic: Nic) -> tuple[object, ...]:
 
 def _change_rate(name: str, key: str, plan: Cable) -> bool:
     """Replace a tap's rate limit without interrupting its traffic. Returns and raises like ``plug``."""
-    with _netlink(name, plan) as route:
+    with _connecting(name, plan):
         tap = socket.if_nametoindex(name)
-        wiring.remove_rate(route, tap)
-        return bool(plan.rate_bytes_s) and not wiring.set_rate(route, tap, plan)
+        wiring.remove_rate(tap)
+        return bool(plan.rate_bytes_s) and not wiring.set_rate(tap, plan)
 
 
 def _replug(name: str, key: str, plan: Cable) -> bool:
     """Detach a tap from its bridge, and attach it as ``plan`` says. Returns and raises like ``plug``."""
-    with _netlink(name, plan) as route:
-        unplug(route, name)
+    with _connecting(name, plan):
+        unplug(name)
     return plug(name, key, plan)
 
 
-def unplug(route: wiring.Route, name: str) -> None:
+def unplug(name: str) -> None:
     """Take a tap down, and remove it from its bridge, with its VLANs and its rate limit."""
     tap = socket.if_nametoindex(name)
-    route.link("set", index=tap, state="down")
-    route.link("set", index=tap, master=0)  # the kernel also drops the port's VLANs
-    wiring.remove_rate(route, tap)
+    rtnetlink.change(tap, up=False)
+    rtnetlink.change(tap, master=0)  # the kernel also drops the port's VLANs
+    wiring.remove_rate(tap)
 
 
 def plug(name: str, key: str, plan: Cable) -> bool:
@@ -209,32 +210,26 @@ def plug(name: str, key: str, plan: Cable) -> bool:
     Returns true if the rate limit applies in only one direction. Raises ``GuestError`` with the kernel's
     message.
     """
-    with _netlink(name, plan) as route:
+    with _connecting(name, plan):
         if plan.carriers or not bridge_exists(plan.bridge):
-            wiring.make_vlan_bridge(route, key, plan)
+            wiring.make_vlan_bridge(key, plan)
         tap, master = socket.if_nametoindex(name), socket.if_nametoindex(plan.bridge)
-        address = {"address": plan.address} if plan.address else {}
-        route.link("set", index=tap, mtu=plan.mtu, master=master, **address)
+        rtnetlink.change(tap, mtu=plan.mtu, master=master, mac=plan.address)
         if plan.untagged is not None:
-            wiring.set_vlans(route, key, tap, plan)
-        one_way = bool(plan.rate_bytes_s) and not wiring.set_rate(route, tap, plan)
-        route.link("set", index=tap, state="up")  # last, so that nothing passes before the VLANs are set
+            wiring.set_vlans(key, tap, plan)
+        one_way = bool(plan.rate_bytes_s) and not wiring.set_rate(tap, plan)
+        rtnetlink.change(tap, up=True)  # last, so that nothing passes before the VLANs are set
     return one_way
 
 
-def _netlink(name: str, plan: Cable) -> contextlib.AbstractContextManager[wiring.Route]:
-    return netlink_socket(f"'{name}' can't be connected to '{plan.bridge}'")
+def _connecting(name: str, plan: Cable) -> contextlib.AbstractContextManager[None]:
+    return kernel_errors(f"'{name}' can't be connected to '{plan.bridge}'")
 
 
 @contextlib.contextmanager
-def netlink_socket(failure: str) -> Iterator[wiring.Route]:
-    """Open a netlink socket. The kernel's errors become a ``GuestError`` that begins with ``failure``."""
-    # Imported here, because pveproxy imports this module but creates no taps. This saves 9 MB of its memory.
-    from pyroute2 import IPRoute  # type: ignore[import-untyped]  # it has no types
-    from pyroute2.netlink.exceptions import NetlinkError  # type: ignore[import-untyped]
-
+def kernel_errors(failure: str) -> Iterator[None]:
+    """Turn the kernel's errors into a ``GuestError`` that begins with ``failure``."""
     try:
-        with IPRoute() as route:
-            yield route
-    except (NetlinkError, OSError) as error:
+        yield
+    except OSError as error:
         raise GuestError(f"{failure}: {error}") from error

@@ -7,12 +7,12 @@ nothing.
 
 from __future__ import annotations
 
-import contextlib
 import fnmatch
 import socket
 
 from kvorum.core import durable
 from kvorum.core.guest_errors import GuestError
+from kvorum.network import rtnetlink
 from kvorum.network.links import tap
 from kvorum.network.links.nic import Nic
 from kvorum.network.links.vlan import NAME_MAX, cable
@@ -61,10 +61,9 @@ def _create(vmid: int, key: str, nic: Nic) -> bool:
     if len(name) > NAME_MAX:
         raise GuestError(f"{key}: '{name}' is too long for an interface's name; use one of net0 to net9")
     bridge_mtu = cable(key, nic, tap.read_bridge(nic.bridge)).mtu if nic.bridge else _DEFAULT_MTU
-    peer = {"ifname": guest_end(vmid, key), "mtu": int(nic.options.get("mtu", bridge_mtu))}
     _remove(name)
-    with tap.netlink_socket(f"{key}: can't create '{name}'") as route:
-        route.link("add", ifname=name, kind="veth", peer=peer | ({"address": nic.mac} if nic.mac else {}))
+    with tap.kernel_errors(f"{key}: can't create '{name}'"):
+        rtnetlink.add_veth(name, guest_end(vmid, key), int(nic.options.get("mtu", bridge_mtu)), nic.mac)
     try:
         return _is_plugged(nic) and _plug_or_unplug(name, key, nic)
     except GuestError:
@@ -73,29 +72,23 @@ def _create(vmid: int, key: str, nic: Nic) -> bool:
 
 
 def _plug_or_unplug(name: str, key: str, nic: Nic) -> bool:
-    with tap.netlink_socket(f"{key}: can't disconnect '{name}'") as route:
+    with tap.kernel_errors(f"{key}: can't disconnect '{name}'"):
         if nic.bridge is None or nic.link_down:
-            tap.unplug(route, name)
+            tap.unplug(name)
             return False
         try:
             return tap.plug(name, key, cable(key, nic, tap.read_bridge(nic.bridge)))
         except GuestError:
-            tap.unplug(route, name)
+            tap.unplug(name)
             raise
 
 
 def _remove(name: str) -> None:
-    if not _index(name):
+    if not rtnetlink.index_of(name):
         return
     try:
-        with tap.netlink_socket(f"can't remove '{name}'") as route:
-            route.link("del", index=socket.if_nametoindex(name))
+        with tap.kernel_errors(f"can't remove '{name}'"):
+            rtnetlink.delete(socket.if_nametoindex(name))
     except GuestError:
-        if _index(name):  # otherwise the pair has just ended with the container's namespace
+        if rtnetlink.index_of(name):  # otherwise the pair has just ended with the container's namespace
             raise
-
-
-def _index(name: str) -> int:
-    with contextlib.suppress(OSError):
-        return socket.if_nametoindex(name)
-    return 0

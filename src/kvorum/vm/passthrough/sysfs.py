@@ -12,14 +12,14 @@ import socket
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.core import programs
+from kvorum.core import netlink, programs
 from kvorum.core.guest_errors import GuestError
 
 VFIO = "vfio-pci"
 DEADLINE_S = 30.0
 """How long a driver may take to let go of a device, or to take it."""
 _BUS_BRIDGE = "0604"
-_NETLINK_KOBJECT_UEVENT, _KERNEL_EVENTS = 15, 1
+_KERNEL_EVENTS = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,14 +184,8 @@ class Sysfs:
         """
         if self.root.resolve() != Path("/"):
             return None
-        events = socket.socket(
-            socket.AF_NETLINK, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, _NETLINK_KOBJECT_UEVENT
-        )
-        try:
-            events.bind((0, _KERNEL_EVENTS))
-        except OSError:
-            events.close()
-            raise
+        events = netlink.connect(netlink.DEVICE_EVENTS, _KERNEL_EVENTS)
+        events.setblocking(False)
         return events
 
     async def deactivate(self, folder: Path) -> None:
