@@ -9,7 +9,7 @@ from kvorum.core import clock
 from kvorum.core.guest_types import GuestType
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal, running
 from kvorum.guests.status.records import Records
-from kvorum.guests.status.statistics import KEY, encode_records
+from kvorum.guests.status.statistics import KEY, SILENT, encode_records
 from kvorum.lifecycle import stray_qemus
 from kvorum.lifecycle.stray_qemus import StrayReporter
 from kvorum.store import Store, viewers
@@ -74,6 +74,6 @@ class Publisher:
         for key, records in ((stray_qemus.KEY, strays), (KEY, own)):
             data = encode_records(records, compressed=compressed)
             store.keep_published(key, data, VIEWED_TTL_S if is_viewed else TTL_S)
-        # No event tells that a migration has left a stray behind, or that a stray was unmounted.
-        is_steady = not strays and sum(record.uptime >= BOOT_S for record in own) == len(self._vmids)
-        return None if is_steady and not is_viewed else viewers.LIVELY_S
+        # No event tells that a migration has left a stray, that one was unmounted, or that QEMU got SIGCONT.
+        steady = sum(record.uptime >= BOOT_S and record.qmpstatus != SILENT for record in own)
+        return viewers.LIVELY_S if is_viewed or strays or steady < len(self._vmids) else None

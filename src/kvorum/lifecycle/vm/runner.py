@@ -172,7 +172,7 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
 
     def _measure(self, guest: RunningGuest) -> None:
         vmid, before = guest.vmid, self._usage.get(guest.vmid)
-        if before is not None and time.monotonic() - before.at < FRESH_S:
+        if before is not None and not before.stopped and time.monotonic() - before.at < FRESH_S:
             return
         if (sample := usage(guest.record.pid)) is not None:
             self._cpu_shares[vmid] = cpu_share(before, sample, guest.config.cpus)
