@@ -24,6 +24,7 @@ from kvorum.lab.rootfs import BUILD_S, SUITE
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 CACHE = REPOSITORY / "build/node-environment"
+COMPILER = REPOSITORY / "packaging/lean_bytecode.py"
 PYTHON, GLIBC_MINOR = "3.13", 41
 HOME = Path("usr/lib/kvorum")
 MODULES = HOME / f"lib/python{PYTHON}/site-packages"
@@ -65,7 +66,8 @@ def dependencies() -> Path:
     """Returns a cached folder with the dependencies in ``MODULES``, and Debian's programs in tools/."""
     os.umask(0o022)
     pinned = REPOSITORY / "requirements.txt"
-    kept = CACHE / hashlib.sha256(pinned.read_bytes() + Path(__file__).read_bytes()).hexdigest()[:16]
+    inputs = b"".join(path.read_bytes() for path in (pinned, Path(__file__), COMPILER))
+    kept = CACHE / hashlib.sha256(inputs).hexdigest()[:16]
     with exclusive_lock(CACHE, print):
         if not kept.is_dir():
             for old in filter(Path.is_dir, list(CACHE.iterdir())):
@@ -105,7 +107,7 @@ def _tidy(modules: Path) -> None:
 def _compile(tools: Path, root: Path, folder: Path) -> None:
     """Makes the bytecode of a folder, with the paths that its files have if ``root`` is /."""
     options = ["-q", "-f", "--invalidation-mode=unchecked-hash", "-s", str(root), "-p", "/"]
-    _run(tools, f"python{PYTHON}", ["-B", "-S", "-P", "-m", "compileall", *options, str(folder)])
+    _run(tools, f"python{PYTHON}", ["-B", "-S", "-P", str(COMPILER), *options, str(folder)])
 
 
 def _run(tools: Path, program: str, arguments: Sequence[str]) -> None:
