@@ -19,8 +19,17 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from kvorum.ha.manager.decisions import IN_TRANSITION
-from kvorum.ha.model import MOVING, ManagerStatus, Mode, NodeState, Resource, Result, State, Status
+from kvorum.ha.model import (
+    IN_TRANSITION,
+    MOVING,
+    ManagerStatus,
+    Mode,
+    NodeState,
+    Resource,
+    Result,
+    State,
+    Status,
+)
 
 _IDLE_STATES = frozenset({State.STOPPED, State.FREEZE, State.ERROR, State.REQUEST_START})
 """In these states, the LRM has nothing to do for a resource."""

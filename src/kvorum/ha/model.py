@@ -89,6 +89,8 @@ MOVING = frozenset({State.MIGRATE, State.RELOCATE, State.REQUEST_START_BALANCE})
 """The states in which a resource is moving to another node (``Status.target``)."""
 MOVE_ATTEMPTS = 3
 """After this many failed moves in a row, a node in maintenance no longer waits for the guest to leave."""
+IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.RELOCATE})
+"""HA can't be disarmed completely while a resource is in one of these states."""
 
 
 class NodeState(StrEnum):

@@ -12,14 +12,16 @@ exist at once, and its background work begins a moment later. It then stays unti
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.core.reconciler import Reconciler, Signal, running
+from kvorum.core.reconciler import Reconciler, Signal
 from kvorum.guests.gate import Participant
 from kvorum.interface import ROOT, Peers, Services
 from kvorum.operations.leftovers import Keeper
@@ -123,12 +125,20 @@ class Components:
                 waiting.remove(name)
                 await parts.enter_async_context(self.active[name])
 
+        async def follow() -> None:
+            await start()
+            if not waiting:
+                task.cancel()
+
         async with AsyncExitStack() as parts:
             await start()
             files = store.on_files("storage.cfg", *(path for name in waiting for path in self._files(name)))
             keys = (store.on_published(key) for name in waiting for key in self._declared[name].published)
-            sources = [self._activated.watch, store.watch_membership, files, *keys] if waiting else []
-            async with running(Reconciler(f"activation of {', '.join(names)}", start, on=sources)):
+            sources = [self._activated.watch, store.watch_membership, files, *keys]
+            task = asyncio.create_task(
+                Reconciler(f"activation of {', '.join(names)}", follow, on=sources).run()
+            )
+            async with cancelled_on_exit(task):
                 yield
 
     def _files(self, name: str) -> list[str]:

@@ -183,6 +183,52 @@ def build(
 
     ``other_nodes`` returns the connection to the other nodes. Its argument signs this node's calls.
     """
+    base, tasks_part = _base(store, paths, machine, other_nodes)
+    services, storages, get = base.services, base.storages, base.services.get
+    components = services.add(Components, Components(base, COMPONENTS))
+    guests = _guarded_guests(base)
+    manager, history = get(GuestManager), services.add(FailureHistory, FailureHistory(store))
+    notifications = _notifications(base, machine)
+    device = services.add(LocalDevice, LocalDevice(paths))
+    cluster = _cluster(base, get(Authentication), device)
+    job_caller = Caller(store, services, get(Authority), base.tasks, NoAudit())  # only users are audited
+    node = _node(base, machine, manager, get(Router), job_caller)
+    restarts = services.add(Restarts, Restarts(manager, base.peers, paths.run / "restarts"))
+    recovery = services.add(Recovery, Recovery(store, guests.finishers))
+    services.add(Leftovers, Leftovers(manager, storages, recovery, base.keepers))
+    host = _host(base, manager, recovery)
+    lister = BackupLister(store, storages, partial(services.checks.run_soon, "backups"))
+
+    parts = {
+        "tasks": tasks_part,
+        "storage": storage_service.running(storages, store),
+        "container volumes": services.get(ContainerVolumes).running(),
+        "attach": guests.part,
+        "failed disks": get(DiskFailures).running(),
+        "firewall": components.running("firewall"),
+        # A task can undo its work in a QEMU only while the daemon is attached to it.
+        "end of tasks": tasks_service.ended_on_exit(base.tasks),
+        "recovery": recovery.running(),
+        "guests": guests_service.running(manager, host),
+        "notifications": notifications,
+        "replication": components.running("replication"),
+        "backup": components.running("backups", "restores"),
+        "cluster": cluster.part,
+        "ha": together(ha_service.watching(get(NodeShutdown), history), components.running("ha")),
+        "node": node.part,
+        "updates": _updates(base, machine, manager, services.get(Notifier)),
+        "lists of backups": lister.running(),
+        "components": components.running("storage_checks", "links", "rolling", "verdicts", "metrics", "acme"),
+        "problems": _problems(base, machine, services.checks, manager, device),
+    }
+    components.resume()
+    recovery.add(restarts.finisher, *cluster.finishers, *node.finishers)
+    return Daemon(services, get(Router), get(Caller), parts)
+
+
+def _base(
+    store: Store, paths: Paths, machine: Machine, other_nodes: Callable[[Authentication], Peers]
+) -> tuple[Base, Part]:
     services, router = Services(), Router.generated()
     authority, authentication = _access(store, machine, services)
     tasks, cluster_log, tasks_part = _tasks(store, paths, services)
@@ -190,7 +236,7 @@ def build(
     peers = services.add(Peers, NodePeers(store, router, caller, other_nodes(authentication)))
     services.add(Router, router)
     services.add(Caller, caller)
-    hold = moving_hold.Hold(store)
+    hold = services.add(moving_hold.Hold, moving_hold.Hold(store))
     services.checks.add(moving_hold.CHECK, hold.problems)
     claimants = [*_claimants(store, paths.state), hold]
     storages = services.add(Storages, Storages(store, paths, claimants))
@@ -205,69 +251,43 @@ def build(
         partial(set_aside_files.find_problems, store.node, paths.database),
         on=[store.watch_membership],
     )
-    base = Base(store, paths, machine, services, tasks, cluster_log, peers, storages, claimants)
-    components = services.add(Components, Components(base, COMPONENTS))
+    return Base(store, paths, machine, services, tasks, cluster_log, peers, storages, claimants), tasks_part
 
+
+def _guarded_guests(base: Base) -> _Package:
+    """Create the guests' services, and the features that have a say in their operations."""
+    services, store, storages, paths = base.services, base.store, base.storages, base.paths
     services.add(Renames, Renames(storages, paths.state / "renames", partial(late.record_rename, services)))
     followers = services.add(Followers, Followers())
     ha = services.add(
         ManagedGuests, ManagedGuests(store, followers, lambda vmid: vmid in manager.running_here())
     )
     services.add(Fencing, ha)
-    history = services.add(FailureHistory, FailureHistory(store))
     closing = services.add(Closing, Closing(store))
 
     def participants() -> list[Participant]:
-        components.is_needed("ha")  # now, because an operation may come before the store's event
-        return [hold, closing, ha, *base.participants]
+        services.get(Components).is_needed(
+            "ha"
+        )  # now, because an operation may come before the store's event
+        return [services.get(moving_hold.Hold), closing, ha, *base.participants]
 
-    guests = _guests(base, machine, participants)
+    guests = _guests(base, base.machine, participants)
     manager: GuestManager = services.get(GuestManager)
     failures = _disk_failures(base, manager)
     base.participants.extend([failures, late.FirstBorrower(services)])
-    notifications = _notifications(base, machine)
-    device = services.add(LocalDevice, LocalDevice(paths))
-    cluster = _cluster(base, authentication, device)
-    job_caller = Caller(store, services, authority, tasks, NoAudit())  # the audit log is for users' calls
-    node = _node(base, machine, manager, router, job_caller)
-    restarts = services.add(Restarts, Restarts(manager, peers, paths.run / "restarts"))
-    recovery = services.add(Recovery, Recovery(store, guests.finishers))
-    services.add(Leftovers, Leftovers(manager, storages, recovery, base.keepers))
+    return guests
+
+
+def _host(base: Base, manager: GuestManager, recovery: Recovery) -> HostGuests:
+    services, store, tasks, paths = base.services, base.store, base.tasks, base.paths
     settle = partial(recovery.catch_up, Urgency.BEFORE_GUESTS)
     shutdown = services.add(
-        NodeShutdown, NodeShutdown(store, closing, tasks, partial(late.replicate, services))
+        NodeShutdown, NodeShutdown(store, services.get(Closing), tasks, partial(late.replicate, services))
     )
     may_start = partial(late.starts_at_boot, base)
     around = partial(_around_guests, shutdown, services.get(ContainerVolumes))
     host = HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, around, may_start)
-    services.add(HostGuests, host)
-    lister = BackupLister(store, storages, partial(services.checks.run_soon, "backups"))
-
-    parts = {
-        "tasks": tasks_part,
-        "storage": storage_service.running(storages, store),
-        "container volumes": services.get(ContainerVolumes).running(),
-        "attach": guests.part,
-        "failed disks": failures.running(),
-        "firewall": components.running("firewall"),
-        # A task can undo its work in a QEMU only while the daemon is attached to it.
-        "end of tasks": tasks_service.ended_on_exit(base.tasks),
-        "recovery": recovery.running(),
-        "guests": guests_service.running(manager, host),
-        "notifications": notifications,
-        "replication": components.running("replication"),
-        "backup": components.running("backups", "restores"),
-        "cluster": cluster.part,
-        "ha": together(ha_service.watching(shutdown, history), components.running("ha")),
-        "node": node.part,
-        "updates": _updates(base, machine, manager, services.get(Notifier)),
-        "lists of backups": lister.running(),
-        "components": components.running("storage_checks", "links", "rolling", "verdicts", "metrics", "acme"),
-        "problems": _problems(base, machine, services.checks, manager, device),
-    }
-    components.resume()
-    recovery.add(restarts.finisher, *cluster.finishers, *node.finishers)
-    return Daemon(services, router, caller, parts)
+    return services.add(HostGuests, host)
 
 
 def _access(store: Store, machine: Machine, services: Services) -> tuple[Authority, Authentication]:

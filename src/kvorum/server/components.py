@@ -166,7 +166,7 @@ def replication(base: Base) -> Part:
 @component(
     "ha.daemons", "server.ha_guests",
     files=["ha", "replication.cfg", "copies", "replicated", "verified"],
-    published=["ha-lrm-socket", "ha-beat", "ha-crm"],
+    published=["ha-lrm-socket", "ha-crm"],
     records=["{run}/ha-lrm.sock"],
 )  # fmt: skip
 def ha(base: Base) -> Part:

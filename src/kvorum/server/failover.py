@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
+from pathlib import Path
 
 from kvorum.core.loading import load
 from kvorum.core.reconciler import TICK_S
@@ -81,6 +82,64 @@ def replication(base: Base) -> Part:
     manager, points, notify = get(GuestManager), get(PointsInTime), get(Notifier).notify
     ha, unfinished = get(ManagedGuests), get(Unfinished)
     folder, failures = base.paths.run / "replication", get(DiskFailures)
+    _copies(base, folder)
+    receiver, keeper, failovers, inventory = get(Receiver), get(CopyKeeper), get(Failovers), get(Inventory)
+    replicas, last_states = receiver.replicas, get(LastStates)
+    sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
+    reader = get(FreshnessReader)
+    sessions = add(
+        Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store), failures)
+    )
+    add(FailedPrimaries, FailedPrimaries(manager, failures, sender, base.peers, ha.end_error))
+    add(Descent, Descent(manager))
+    borrowers = add(Borrowers, Borrowers(manager, storages, points, marks, sessions))
+    follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers, sessions))
+    on_change = partial(base.services.checks.run_soon, "replication")
+    runner = add(Runner, Runner(store, follower, points, keeper, notify, on_change))
+    copies = ReplicaCopies(
+        manager,
+        storages,
+        points,
+        sender,
+        receiver,
+        runner.run,
+        keeper.settle,
+        inventory.survey,
+        sessions.standing,
+    )
+    add(Copies, copies)
+    tests = BootTests(manager, storages, unfinished, replicas, state / "boot-tests", notify)
+    add(BootTests, tests)
+    rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
+    spent = add(SpentPoints, SpentPoints(manager, storages, replicas))
+    part = replication_service.running(
+        store,
+        runner,
+        failovers,
+        tests,
+        sender,
+        receiver,
+        inventory,
+        keeper,
+        last_states,
+        sessions,
+        _verifier(base),
+        spent,
+    )
+    _watch_replicas(base, get(Conditions))
+    base.participants[:] = [
+        marks, Requirements(store, storages), PrimaryGuard(manager, keeper, get(Recoveries)), failures,
+        get(FailedPrimaries), sessions, borrowers, get(Descent),
+    ]  # fmt: skip
+    get(Recovery).add(keeper.finisher, failovers.finisher, rollback.finisher, tests.finisher)
+    return part
+
+
+def _copies(base: Base, folder: Path) -> None:
+    """Create the services that keep this node's replicas and last states."""
+    add, get = base.services.add, base.services.get
+    store, storages, state = base.store, base.storages, base.paths.state
+    manager, ha, unfinished = get(GuestManager), get(ManagedGuests), get(Unfinished)
     replicas = Replicas(StorageVolumes(storages, store), state / "replicas")
     receiver: Receiver = Receiver(
         store,
@@ -104,70 +163,20 @@ def replication(base: Base) -> Part:
         ),
     )
     inventory: Inventory = add(
-        Inventory, Inventory(manager, storages, base.peers, receiver, last_states, failures)
+        Inventory, Inventory(manager, storages, base.peers, receiver, last_states, get(DiskFailures))
     )
     history = get(FailureHistory)
     promoter = add(Promoter, Promoter(manager, storages, unfinished, receiver))
-    keeper = add(CopyKeeper, CopyKeeper(manager, receiver, promoter, inventory, last_states))
+    add(CopyKeeper, CopyKeeper(manager, receiver, promoter, inventory, last_states))
     recoveries = Recoveries(
         manager, storages, unfinished, receiver, promoter, inventory, last_states, ha.max_replica_age,
         on_switched=history.note_ha,
     )  # fmt: skip
     add(Recoveries, recoveries)
-    failovers = add(Failovers, Failovers(manager, storages, promoter, receiver, last_states))
-    sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
-    reader = get(FreshnessReader)
-    sessions = add(
-        Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store), failures)
-    )
-    add(FailedPrimaries, FailedPrimaries(manager, failures, sender, base.peers, ha.end_error))
-    add(Descent, Descent(manager))
-    borrowers = add(Borrowers, Borrowers(manager, storages, points, marks, sessions))
-    follower = add(Follower, Follower(manager, storages, sender, marks, reader, borrowers, sessions))
-    on_change = partial(base.services.checks.run_soon, "replication")
-    runner = add(Runner, Runner(store, follower, points, keeper, notify, on_change))
-    add(
-        Copies,
-        ReplicaCopies(
-            manager,
-            storages,
-            points,
-            sender,
-            receiver,
-            runner.run,
-            keeper.settle,
-            inventory.survey,
-            sessions.standing,
-        ),
-    )
-    tests = BootTests(manager, storages, unfinished, replicas, state / "boot-tests", notify)
-    add(BootTests, tests)
-    rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
-    spent = add(SpentPoints, SpentPoints(manager, storages, replicas))
-    part = replication_service.running(
-        store,
-        runner,
-        failovers,
-        tests,
-        sender,
-        receiver,
-        inventory,
-        keeper,
-        last_states,
-        sessions,
-        _verifier(base),
-        spent,
-    )
-    _watch_replicas(base, get(Conditions))
+    add(Failovers, Failovers(manager, storages, promoter, receiver, last_states))
     add(Deletion, Deletion(manager, storages, receiver, inventory, last_states))
     base.keepers.extend([last_states, JoblessReplicas(store, replicas)])
     base.claimants[1:1] = [ReplicaClaims(state / "replicas"), LastStateClaims(state / "last-states")]
-    base.participants[:] = [
-        marks, Requirements(store, storages), PrimaryGuard(manager, keeper, recoveries), failures,
-        get(FailedPrimaries), sessions, borrowers, get(Descent),
-    ]  # fmt: skip
-    get(Recovery).add(keeper.finisher, failovers.finisher, rollback.finisher, tests.finisher)
-    return part
 
 
 def _verifier(base: Base) -> Verifier:
@@ -246,6 +255,7 @@ def ha(base: Base) -> Part:
 @asynccontextmanager
 async def _loaded(router: Router) -> AsyncIterator[None]:
     """Imports the rest of what a failover runs, because the node's disk may have failed by then."""
-    await router.preload("replication", "operations")
-    await load(*(f"kvorum.{name}.cluster_files" for name in ("ha", "operations", "replication", "storage")))
+    with suppress(ImportError, OSError):  # the agent must run all the same
+        await router.preload("replication", "operations")
+        await load(*(f"kvorum.{name}.cluster_files" for name in ("ha", "operations", "replication")))
     yield

@@ -13,7 +13,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from xml.etree import ElementTree
 
 AGENT_NAME = re.compile(r"fence_[a-z0-9_]+")
 _OPTION = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
@@ -109,6 +108,8 @@ def power_switch_obstacle(agent: str, metadata: str) -> str:
     ``metadata`` is the agent's answer to the action ``metadata``. Agents that only cut a node off from
     storage or from a network ask to be undone automatically when the node returns.
     """
+    from xml.etree import ElementTree
+
     try:
         root = ElementTree.fromstring(metadata.strip())  # noqa: S314 - from a program that root installed
     except ElementTree.ParseError:

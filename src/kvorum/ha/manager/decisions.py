@@ -26,13 +26,23 @@ from kvorum.ha.manager.orders import (
 )
 from kvorum.ha.manager.round import Decisions, Facts, Round
 from kvorum.ha.manager.waits import Cause
-from kvorum.ha.model import MOVING, ManagerStatus, Mode, Move, NodeState, Request, Result, State, Status, Stop
+from kvorum.ha.model import (
+    IN_TRANSITION,
+    MOVING,
+    ManagerStatus,
+    Mode,
+    Move,
+    NodeState,
+    Request,
+    Result,
+    State,
+    Status,
+    Stop,
+)
 from kvorum.placement.board import Board
 
 MAX_PASSES = 50
 """The maximum number of passes over the resources in one round. A round ends when a pass changes nothing."""
-IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.RELOCATE})
-"""HA can't be disarmed completely while a resource is in one of these states."""
 
 
 def decide(status: ManagerStatus, facts: Facts) -> Decisions:
