@@ -84,6 +84,7 @@ class Options(TypedDict, total=False):
     env: Mapping[str, str]
     cwd: str
     umask: int
+    restore_signals: bool
     pass_fds: Sequence[int]
     user: int
     group: int

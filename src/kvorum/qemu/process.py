@@ -297,8 +297,9 @@ def _spawn(arguments: Sequence[str], descriptors: Sequence[int], log: Path, iden
         with log.open("ab") as output:  # append mode, so that the file can be truncated meanwhile
             command = [*as_user(identity), *arguments]
             child = BlockingProcess(
-                command, stdout=output, stderr=output, pass_fds=descriptors, cwd="/", umask=0o077
-            )
+                command, stdout=output, stderr=output, pass_fds=descriptors, cwd="/", umask=0o077,
+                restore_signals=False,  # with SIGXFSZ ignored, a limit on a file's size fails only the write
+            )  # fmt: skip
     except OSError as error:
         raise StartFailed(f"'{arguments[0]}' can't be run: {error.strerror or error}") from error
     return child.release()  # the pidfd's handler reaps the process

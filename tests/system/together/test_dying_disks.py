@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import resource
+import signal
 from typing import Any
 
 import pytest
@@ -18,6 +19,7 @@ from kvorum.lifecycle.manager import GuestManager
 def fail_writes(cluster: ThreeNodes) -> None:
     pid = cluster["n1"].service(GuestManager).require_qemu(100).process.pid
     resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, resource.RLIM_INFINITY))
+    os.kill(pid, signal.SIGXFSZ)  # as the kernel does if QEMU's main thread writes
 
 
 async def problem(cluster: ThreeNodes, code: str = "guest-disk-failed") -> dict[str, Any]:
