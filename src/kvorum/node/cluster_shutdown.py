@@ -156,10 +156,9 @@ class ClusterShutdown:
         log.progress(0.9, "shutting the nodes down")
         await _each((node for node in self._nodes if node != store.node), switch_off, log)
         try:
-            async with asyncio.timeout(OFF_S):
-                async for membership in store.watch_membership():
-                    if going.isdisjoint(membership.online):
-                        break
+            await until(
+                lambda: going.isdisjoint(store.membership.online), on=[store.watch_membership], within_s=OFF_S
+            )
         except TimeoutError:
             log.warn(f"These nodes are still on: {', '.join(sorted(going & set(store.membership.online)))}")
         await switch_off(store.node)

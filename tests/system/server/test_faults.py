@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 from aiohttp import web
+from driven_clock import hurry
 
 from kvorum.access import Authentication
 from kvorum.access.tickets import user_ticket
-from kvorum.server import api, forward, listen, liveness
+from kvorum.server import api, forward, listen
 from kvorum.server.replies import REASON_BYTES, reason
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ async def test_a_node_that_does_not_answer_is_596_with_its_name(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(forward, "ANSWER_TIMEOUT_S", 0.5)
-    monkeypatch.setattr(liveness, "PROBE_INTERVAL_S", 0.05)  # the node answers liveness probes meanwhile
+    hurry(20)  # the node answers liveness probes meanwhile
     headers = await cluster.login()
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/nodes/n2/hang", headers=headers) as answer:
         assert (answer.status, "node 'n2'" in (answer.reason or "")) == (596, True)

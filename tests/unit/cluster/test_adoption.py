@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from driven_clock import hurry
 from msgspec.structs import replace
 from stand_ins import Everything, Lines
 
@@ -66,7 +67,7 @@ async def test_adopt_reports_when_it_would_not_help(membership: Membership, mess
 
 async def test_a_node_that_stays_read_only_fails_the_task(monkeypatch: pytest.MonkeyPatch) -> None:
     ctx = context(WAITING)
-    monkeypatch.setattr(adoption, "_WAIT_S", 0.05)
+    hurry(1000)
 
     async def nothing(**_: bool) -> None: ...
 

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
+from driven_clock import hurry
 from msgspec.structs import replace
 from stand_ins import Everything, Lines
 
@@ -54,7 +55,7 @@ async def test_the_absent_nodes_marks_and_sessions_are_forgotten(
     monkeypatch.setattr(store, "adopt", lambda **_: asyncio.to_thread(force))
     if is_late:
         monkeypatch.setattr(votes, "_QUORUM_S", 0.01)
-        monkeypatch.setattr(adoption, "_WAIT_S", 0.01)
+        hurry(1000)
     with contextlib.suppress(*[DeadlineExceeded] * is_late):
         if command == "adopt":
             await (await adoption.adopt(ctx, adoption.Adopt(yes=True))).run(log)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import datetime
-from unittest.mock import patch
 
 import pytest
+from driven_clock import hurry
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import render, result_warnings
@@ -80,8 +80,8 @@ async def test_a_custom_certificate_stays_and_causes_a_warning(ctx: Context) -> 
 async def test_the_heartbeat_key_stays_if_a_node_does_not_confirm_the_next_key(ctx: Context) -> None:
     await ctx.store.write("priv/ha.key", bytes(32))
     await ctx.store.publish("ha-next-key", b"the digest from an earlier renewal")
-    with patch("kvorum.cluster.keys.heartbeat_key.CONFIRM_S", 0.0):
-        (warning,) = (await renew(ctx, NoParameters()))["warnings"]
+    hurry()
+    (warning,) = (await renew(ctx, NoParameters()))["warnings"]
     assert "pve-ha-lrm on n1" in warning
     key = ctx.store.read("priv/ha.key")
     assert key is not None and key.data == bytes(32)

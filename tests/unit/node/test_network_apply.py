@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from driven_clock import hurry
 from stand_ins import Lines
 
 from kvorum.core.errors import Conflict, KvorumError
@@ -70,9 +71,9 @@ KEPT = {"interfaces": NEW}
 
 
 @pytest.fixture
-def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     world = World(tmp_path)
-    monkeypatch.setattr(network_apply, "POLL_INTERVAL_S", 0.01)
+    hurry(100)
     monkeypatch.setattr(network_rollback, "SETTLE_S", 0.05)
     return world
 
@@ -289,9 +290,9 @@ async def test_a_network_that_something_else_manages_is_left_alone(
 
 
 @pytest.fixture
-def ifreload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], NetworkHost]:
+async def ifreload(tmp_path: Path) -> Callable[[str], NetworkHost]:
     """Returns a function that creates a fake ifreload from shell lines."""
-    monkeypatch.setattr(network_host, "LOCKED_PAUSE_S", 0.01)
+    hurry(100)
 
     def make(lines: str) -> NetworkHost:
         command = tmp_path / "sbin/ifreload"

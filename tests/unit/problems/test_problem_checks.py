@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from driven_clock import settle
+from driven_clock import hurry, settle
 from guests_world import NodeView
 
 from kvorum.core import features
@@ -72,9 +72,9 @@ def pair(local: str, *, n2_online: bool = True) -> MemoryStore:
 
 
 @pytest.fixture
-def api(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
+async def api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[socket.socket]:
     """A bound socket that stands for n2's API. It refuses connections until the test calls ``listen``."""
-    monkeypatch.setattr(ports, "AGAIN_S", 0)
+    hurry(50)
     monkeypatch.setattr(ports, "PROBE_S", 60)
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from driven_clock import hurry
 
 from kvorum.core.errors import Unreachable
 from kvorum.server import liveness
@@ -10,8 +11,8 @@ from kvorum.server.liveness import PROBE_INTERVAL_S, PROBE_TIMEOUT_S, LivenessPr
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(liveness, "PROBE_INTERVAL_S", 0.02)
+async def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    hurry(50)
     monkeypatch.setattr(liveness, "PROBE_TIMEOUT_S", 0.05)
 
 

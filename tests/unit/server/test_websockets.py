@@ -9,6 +9,7 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import WSMsgType
+from driven_clock import hurry
 
 from kvorum.access import AccessAuthority
 from kvorum.access.sessions import end_sessions
@@ -189,10 +190,8 @@ def test_consoles_come_to_an_end() -> None:
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_a_logout_closes_the_users_websockets(
-    cluster: Any, node: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("kvorum.server.sockets.RECHECK_INTERVAL_S", 0.05)
+async def test_a_logout_closes_the_users_websockets(cluster: Any, node: str) -> None:
+    hurry(20)
     async with cluster.client.ws_connect(
         url(cluster, f"{node}/parrot"), headers=await cluster.login()
     ) as socket:

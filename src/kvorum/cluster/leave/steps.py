@@ -7,7 +7,6 @@ later step is retried until it succeeds.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from dataclasses import dataclass, replace
 
@@ -16,6 +15,7 @@ from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.ask import ask_if_removed
 from kvorum.cluster.leave.removal import remove
 from kvorum.cluster.saga import Plan, Step, carry_out, committed, interrupted
+from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.reconciler import until
 
@@ -143,13 +143,9 @@ async def _wait_until_removed(cluster: Cluster) -> None:
 
 
 async def _wait_standalone(cluster: Cluster) -> None:
-    store = cluster.store
     try:
-        async with asyncio.timeout(_LOCAL_WAIT_S):
-            async for membership in store.watch_membership():
-                if membership.cluster is None and membership.quorate:
-                    break
-    except TimeoutError:
+        await wait_quorate(cluster.store, _LOCAL_WAIT_S, cluster=False)
+    except DeadlineExceeded:
         raise DeadlineExceeded(
             f"the store did not start within {_LOCAL_WAIT_S:g} s; see 'journalctl -u pve-cluster'"
         ) from None

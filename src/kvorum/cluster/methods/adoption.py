@@ -8,7 +8,6 @@ the command also restores quorum (``borrowed_votes``).
 
 from __future__ import annotations
 
-import asyncio
 import logging
 
 from pydantic import Field
@@ -18,6 +17,7 @@ from kvorum.cluster.quorum import Shape
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes, stranded
 from kvorum.cluster.votes.forced_quorum import without_absent_nodes
 from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
+from kvorum.core.reconciler import until
 from kvorum.interface import (
     Boolean,
     Command,
@@ -127,10 +127,7 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
 async def _wait_until_stored(store: Store, who: str) -> None:
     """Wait until the store is writable, and all online nodes have the adoption on disk."""
     try:
-        async with asyncio.timeout(_WAIT_S):
-            async for membership in store.watch_membership():
-                if membership.quorate:
-                    break
+        await until(lambda: store.membership.quorate, on=[store.watch_membership], within_s=_WAIT_S)
     except TimeoutError:
         raise DeadlineExceeded(
             f"the node is still read-only after {_WAIT_S:g} s: {store.membership.reason}"
