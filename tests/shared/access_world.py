@@ -9,19 +9,12 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
-from kvorum.access import (
-    AccessAuthority,
-    AuditLog,
-    Authentication,
-    GeneratedPassword,
-    Keys,
-    Providers,
-    PveRealm,
-    Realms,
-    SecondFactor,
-    Throttle,
-    find_realm,
-)
+from kvorum.access import AccessAuthority, Authentication, GeneratedPassword, Keys, PveRealm, Realms
+from kvorum.access.audit import AuditLog
+from kvorum.access.configured_realms import find_realm
+from kvorum.access.openid.provider import Providers
+from kvorum.access.second_factor import SecondFactor
+from kvorum.access.throttle import Throttle
 from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Work, plain
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.cluster_files import CLUSTER_FILES

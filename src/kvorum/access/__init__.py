@@ -1,23 +1,17 @@
 """Authentication and permissions: realms, tickets, tokens, privileges and the audit log."""
 
-from kvorum.access.audit import AuditLog
 from kvorum.access.authentication import Authentication, Credentials
 from kvorum.access.authority import AccessAuthority
 from kvorum.access.changes import put_in_pool, read_users
-from kvorum.access.configured_realms import find_realm
 from kvorum.access.edits import rights_on
 from kvorum.access.files.user_cfg import Pool, UserConfig
 from kvorum.access.keys import Keys
 from kvorum.access.networks import network_of
-from kvorum.access.openid.provider import Providers
 from kvorum.access.realms import GeneratedPassword, PamRealm, PveRealm, Realm, Realms, stored_password
-from kvorum.access.second_factor import SecondFactor
-from kvorum.access.throttle import Throttle
 from kvorum.access.tickets import NodeCall, SpiceTicket
 
 __all__ = [
     "AccessAuthority",
-    "AuditLog",
     "Authentication",
     "Credentials",
     "GeneratedPassword",
@@ -25,15 +19,11 @@ __all__ = [
     "NodeCall",
     "PamRealm",
     "Pool",
-    "Providers",
     "PveRealm",
     "Realm",
     "Realms",
-    "SecondFactor",
     "SpiceTicket",
-    "Throttle",
     "UserConfig",
-    "find_realm",
     "network_of",
     "put_in_pool",
     "read_users",

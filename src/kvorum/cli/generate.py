@@ -8,7 +8,7 @@ nothing is written, and the files that are out of date are listed.
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import kvorum
@@ -17,13 +17,30 @@ from kvorum.cli import table
 from kvorum.cli.completion import script
 from kvorum.cli.declarations import all_methods, build, render
 from kvorum.interface import openapi, reference, router, typescript
-from kvorum.node.event_data import EVENTS
+from kvorum.node.event_data import End, FileChange, Line, MembershipChange, Notice, Progress, Removal
+from kvorum.node.resources import GuestRow, NodeRow, StorageRow
+from kvorum.tasks.record import TaskRow
 
 COMPLETION = Path(__file__).with_name("completion.bash")
 OPENAPI = Path(openapi.__file__).with_name("openapi.json")
 DOCS = Path(__file__).parents[3] / "docs"
 REFERENCE = DOCS / "api"
 PAGE_TYPES = DOCS.parent / "ui" / "src" / "api" / "generated.d.ts"
+
+EVENTS: Mapping[str, object] = {
+    "hello": dict[str, str],
+    "reset": Notice,
+    "cut": Notice,
+    "expired": Notice,
+    "store": FileChange,
+    "cluster": MembershipChange,
+    "resource": GuestRow | NodeRow | StorageRow | Removal,
+    "task": TaskRow,
+    "log": Line,
+    "progress": Progress,
+    "end": End,
+}
+"""The type of each event's data, by the event's name."""
 
 
 def texts() -> dict[Path, str]:

@@ -49,10 +49,7 @@ def trial_left_s(store: Store) -> float | None:
     """Returns the seconds until a change on trial is undone, or ``None`` if there is no such change."""
     if (pending := trial.decode(store.read(trial.FILE))) is None:
         return None
-    left = pending.until - time.time()
-    return (
-        max(left, 0.0) if left < 2 * trial.TRIAL_S else 0.0
-    )  # a clock that was set back must not prolong it
+    return trial.left_s(pending, time.time())
 
 
 def text_in_force(store: Store, path: str) -> str:

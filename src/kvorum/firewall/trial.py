@@ -80,3 +80,9 @@ def extended(trial: Trial | None, user: str, now: float, changes: Mapping[str, T
     for path, texts in changes.items():
         files[path] = Texts(files[path].undone(texts.before), texts.after) if path in files else texts
     return Trial(user, now, now + TRIAL_S, files)
+
+
+def left_s(pending: Trial, now: float) -> float:
+    """Returns the seconds until a change is undone. A clock that was set back does not prolong the trial."""
+    left = pending.until - now
+    return max(left, 0.0) if left < 2 * TRIAL_S else 0.0

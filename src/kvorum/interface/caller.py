@@ -204,7 +204,7 @@ class Caller:
                 f"{method.verb} {method.path} returned Work and is not declared with task=True"
             )
             return Answer(self._tasks.start(_with_warnings(result, warnings), caller.name))
-        for mark in self._services.markers if method.verb == "GET" else ():
+        for mark in self._services.markers if match.has(Trait.MARKED) else ():
             result = mark(context, method.path, result)
         return Answer(result, warnings())
 

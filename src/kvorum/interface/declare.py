@@ -185,7 +185,7 @@ class Services:
         self.observers: list[Observer] = []
         """They see each call of a user, except for GET requests."""
         self.markers: list[Callable[[Context, str, object], object]] = []
-        """They add fields to the result of each GET request. They get the method's path and its result."""
+        """They add fields to each ``Marked`` result. They get the method's path and its result."""
         self.providers: list[Callable[[type[object]], None]] = []
         """They get the type of a service that is asked for but missing, and may add it."""
 

@@ -24,7 +24,7 @@ from kvorum.core.errors import NotImplementedHere
 from kvorum.interface.declare import DECLARED, Method, Where
 from kvorum.interface.decode import Decoder
 from kvorum.interface.requirements import Anyone, NodeOnly
-from kvorum.interface.result_schema import is_picture, is_viewer_file
+from kvorum.interface.result_schema import TROUBLE, is_picture, is_viewer_file, result_schema
 
 TABLE = Path(__file__).with_name("routes.txt")
 
@@ -33,7 +33,7 @@ _NO_VALUES: Mapping[str, str] = {}
 
 
 class Trait(enum.StrEnum):
-    """A fact from a method's declaration that a daemon needs in order to forward or refuse a request."""
+    """A fact from a method's declaration that a daemon needs without loading more code."""
 
     PUBLIC = enum.auto()
     FOR_NODES = enum.auto()
@@ -44,6 +44,7 @@ class Trait(enum.StrEnum):
     NEW_CONNECTION = enum.auto()
     PICTURE = enum.auto()
     VIEWER_FILE = enum.auto()
+    MARKED = enum.auto()
 
 
 @dataclass
@@ -68,6 +69,7 @@ class Route:
             Trait.NEW_CONNECTION: method.new_connection,
             Trait.PICTURE: is_picture(method.result),
             Trait.VIEWER_FILE: is_viewer_file(method.result),
+            Trait.MARKED: method.verb == "GET" and TROUBLE in str(result_schema(method.result)),
         }
         route = cls(method.verb, method.path, method.module, tuple(filter(traits.get, traits)))
         route.method = method

@@ -24,6 +24,7 @@ from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.node_options import node_option
 from kvorum.lifecycle.ordered import shut_down_in_order, start_in_order, starts_at_boot
+from kvorum.lifecycle.start_order import LONGEST_DELAY_S
 from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
@@ -36,7 +37,6 @@ gives up, an administrator has to start the guests.
 """
 DELAY = "startall-onboot-delay"
 """The option in nodes/N/config that delays the start of guests at boot, in seconds."""
-LONGEST_DELAY_S = 300
 USER = "root@pam"
 
 

@@ -17,8 +17,7 @@ from kvorum.guests.running import LogLine
 from kvorum.guests.vm_config import VmConfig
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
-from kvorum.vm.cloudinit import CloudInit
-from kvorum.vm.cloudinit.drive import drive_of
+from kvorum.vm.cloudinit.drive import CloudInit, drive_of
 
 
 async def applied(registry: Registry, storages: Storages, config: C, log_line: LogLine) -> C:

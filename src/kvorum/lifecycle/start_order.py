@@ -13,6 +13,9 @@ from dataclasses import dataclass
 
 from kvorum.guests.config.values import Startup
 
+LONGEST_DELAY_S = 300
+"""The limit of a node's option ``startall-onboot-delay``."""
+
 
 @dataclass(frozen=True, slots=True)
 class Group:

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Literal, NotRequired, TypedDict
 
 from kvorum.core.error_codes import Cause
-from kvorum.node.resources import GuestRow, NodeRow, StorageRow
-from kvorum.tasks.record import TaskRow
 
 
 class FileChange(TypedDict):
@@ -61,19 +58,3 @@ class End(TypedDict):
     exitstatus: str
     endtime: int
     cause: NotRequired[Cause]
-
-
-EVENTS: Mapping[str, object] = {
-    "hello": dict[str, str],
-    "reset": Notice,
-    "cut": Notice,
-    "expired": Notice,
-    "store": FileChange,
-    "cluster": MembershipChange,
-    "resource": GuestRow | NodeRow | StorageRow | Removal,
-    "task": TaskRow,
-    "log": Line,
-    "progress": Progress,
-    "end": End,
-}
-"""The type of each event's data, by the event's name."""

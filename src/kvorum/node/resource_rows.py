@@ -23,7 +23,7 @@ from kvorum.guests.registry import owners
 from kvorum.guests.status.labels import configured_labels
 from kvorum.guests.status.statistics import KEY as GUESTS
 from kvorum.guests.status.statistics import GuestRecord, decode_records
-from kvorum.ha.requests.managed import GuestStates
+from kvorum.ha.status.guest_states import GuestStates
 from kvorum.interface import plain, to_json
 from kvorum.lifecycle.stray_qemus import KEY as STRAYS
 from kvorum.node import record, resources

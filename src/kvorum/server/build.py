@@ -21,17 +21,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kvorum.access import (
-    AccessAuthority,
-    AuditLog,
-    Authentication,
-    Keys,
-    PveRealm,
-    Realms,
-    SecondFactor,
-    Throttle,
-    find_realm,
-)
+from kvorum.access import AccessAuthority, Authentication, Keys, PveRealm, Realms
+from kvorum.access.audit import AuditLog
+from kvorum.access.configured_realms import find_realm
+from kvorum.access.second_factor import SecondFactor
+from kvorum.access.throttle import Throttle
 from kvorum.cluster import service as cluster_service
 from kvorum.cluster.config.local_corosync import running_version
 from kvorum.cluster.config.sync import CorosyncConfiguration

@@ -21,7 +21,6 @@ from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import NoQuorum, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
-from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.api import Api
 from kvorum.server.build import build
 from kvorum.server.certificates import Certificates
@@ -56,7 +55,7 @@ async def running(
                 store, paths, machine, lambda signer: HttpsPeers(store, signer, nodes, certificates)
             )
             services = daemon.services
-            events = Events(store, services.get(AccessAuthority), services.get(ResourceRows))
+            events = Events(store, services.get(AccessAuthority), services)
             api = Api(
                 daemon.router, store, daemon.caller, services.get(Authentication), nodes,
                 trusted=command_identity, events=events, follow=services.get(TaskRunner).follow,

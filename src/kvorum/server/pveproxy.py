@@ -9,20 +9,16 @@ import logging
 import ssl
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from typing import Any
 
 from aiohttp import web
 
 import kvorum.core.lean_aiohttp  # noqa: F401
 from kvorum.access import AccessAuthority, Authentication, Keys, PamRealm, PveRealm, Realm, Realms
-from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import until
-from kvorum.ha.outlook.prospects import Prospects
 from kvorum.interface import Caller, NoAudit, NoTasks, Router, Services
-from kvorum.metrics.collector import Collector
-from kvorum.node.resource_rows import ResourceRows
-from kvorum.protection.verdict_reader import Verdicts
 from kvorum.server.api import METRICS, PREFIX, Api
 from kvorum.server.certificates import Certificates
 from kvorum.server.cluster_files import add_file_checks
@@ -58,10 +54,8 @@ async def running(
     nodes = NodeForwarder(store, certificates.client, port)
     daemon = DaemonForwarder(paths.daemon_socket)
     services = proxy_services(store, authentication, realms or [PamRealm()])
-    caller, events = (
-        Caller(store, services, authority, NoTasks(), NoAudit()),
-        Events(store, authority, services.get(ResourceRows)),
-    )
+    caller = Caller(store, services, authority, NoTasks(), NoAudit())
+    events = Events(store, authority, services)
     api = Api(Router.generated(), store, caller, authentication, nodes, daemon, events=events)
     web_page = page or BuiltPage()
 
@@ -84,10 +78,20 @@ def proxy_services(store: Store, authentication: Authentication, realms: Sequenc
     services.add(Authentication, authentication)
     services.add(Realms, Realms([*realms, PveRealm(store)], lambda name: None))  # pvedaemon asks the others
     add_file_checks(services, store)
-    services.add(ResourceRows, ResourceRows(store))
-    prospects = services.add(Prospects, Prospects(store))
-    services.add(Collector, Collector(store, Verdicts(store, prospects), asks_corosync=False))
-    services.add(DefaultsFile, DefaultsFile())
+
+    def provide(kind: type[Any]) -> None:
+        match kind.__name__:  # by name, so that only the methods that need a service import it
+            case "ResourceRows" | "Prospects":
+                services.add(kind, kind(store))
+            case "DefaultsFile":
+                services.add(kind, kind())
+            case "Collector":
+                from kvorum.ha.outlook.prospects import Prospects
+                from kvorum.protection.verdict_reader import Verdicts
+
+                services.add(kind, kind(store, Verdicts(store, services.get(Prospects)), asks_corosync=False))
+
+    services.providers.append(provide)
     return services
 
 

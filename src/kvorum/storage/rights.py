@@ -15,7 +15,6 @@ from kvorum.interface import Context
 from kvorum.storage import identities, names, prune
 from kvorum.storage.errors import NoVolume
 from kvorum.storage.model import Volume
-from kvorum.storage.storages import Storages
 
 BACKUP = "VM.Backup"
 _RESTORE = ", who can restore it for you (qmrestore with --pool) or delete it"
@@ -60,6 +59,8 @@ def is_own_backup(ctx: Context, backup: Volume) -> bool:
 
 def is_own_disk(ctx: Context, volume: VolumeId) -> bool:
     """Returns whether a disk belongs to the VM that has the id in the disk's name now."""
+    from kvorum.storage.storages import Storages  # pveproxy imports this module too
+
     entries = ctx.service(Storages).config().entries
     shared = any(entry.shared for entry in entries if entry.id == volume.storage)
     return identities.has_disk(ctx.store, volume, shared=shared)
@@ -88,6 +89,8 @@ async def find_backup(ctx: Context, volume: VolumeId) -> Volume | None:
     """Returns a backup that has a standard name, or ``None``. Raises ``StorageError``."""
     if (parsed := prune.parse_backup_name(str(volume))) is None:
         return None
+    from kvorum.storage.storages import Storages  # pveproxy imports this module too
+
     backups = await ctx.service(Storages).content(volume.storage, parsed[1], ("backup",))
     return next((backup for backup in backups if backup.volid == str(volume)), None)
 

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Store
+
+if TYPE_CHECKING:
+    from kvorum.storage.storages import Storages, StorageState
 
 KEY = "storages"
 

@@ -7,13 +7,16 @@ storages in the background, so ``read`` waits for no storage and no node.
 from __future__ import annotations
 
 import contextlib
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from kvorum.core.reconciler import Reconciler
 from kvorum.storage.config import FILE
-from kvorum.storage.storages import Storages
 from kvorum.store import VALUE_BYTES, Store
+
+if TYPE_CHECKING:
+    from kvorum.storage.storages import Storages
 
 KEY = "stray-ids"
 INTERVAL_S = 30.0

@@ -6,13 +6,16 @@ Each node publishes its running and recently ended tasks through the store, whic
 from __future__ import annotations
 
 import logging
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from kvorum.core.reconciler import Reconciler, Signal
 from kvorum.store import Store
 from kvorum.tasks.record import UNKNOWN, TaskRow, row
-from kvorum.tasks.runner import TaskRunner
+
+if TYPE_CHECKING:
+    from kvorum.tasks.runner import TaskRunner
 
 log = logging.getLogger(__name__)
 

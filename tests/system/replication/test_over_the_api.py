@@ -23,7 +23,7 @@ from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.record import Failover, Record
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import points
-from kvorum.replication.methods.jobs import ReplicationId
+from kvorum.replication.methods.job_list import ReplicationId
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.access import AuditLog
 from kvorum.access import audit as module
+from kvorum.access.audit import AuditLog
 from kvorum.interface import NOBODY, Identity
 
 JOE = Identity("joe@pve", token="ci", address="192.0.2.7")

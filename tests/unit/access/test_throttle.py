@@ -2,9 +2,8 @@ import asyncio
 
 import pytest
 
-from kvorum.access import Throttle
 from kvorum.access.networks import network_of
-from kvorum.access.throttle import LONGEST_DELAY_S, MAX_WAITING, USER_FAILURES_DIVISOR, delay_s
+from kvorum.access.throttle import LONGEST_DELAY_S, MAX_WAITING, USER_FAILURES_DIVISOR, Throttle, delay_s
 from kvorum.core.errors import AuthenticationError
 
 

@@ -13,7 +13,7 @@ import kvorum
 from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import Cluster
-from kvorum.cluster.methods import admitting, information, withdrawing
+from kvorum.cluster.methods import admitting, corosync_conf, information, withdrawing
 from kvorum.cluster.methods.models import AddNode, JoinInfoOf, NoCluster, OneNode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.paths import Paths
@@ -168,8 +168,8 @@ async def test_a_standalone_node_reports_that_it_has_no_cluster(tmp_path: Path) 
     with pytest.raises(NoCluster, match="no join info available!") as caught:
         await information.join_information(ctx, JoinInfoOf())
     assert caught.value.code == 424
-    assert await information.totem(ctx, NoParameters()) is None
-    assert await information.nodes(ctx, NoParameters()) == []
+    assert await corosync_conf.totem(ctx, NoParameters()) is None
+    assert await corosync_conf.nodes(ctx, NoParameters()) == []
     (row,) = await information.status(ctx, NoParameters())
     assert row["type"] == "node" and row["nodeid"] == 0
 

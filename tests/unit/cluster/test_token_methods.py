@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from built import substitute
 
-from kvorum.access import Throttle
+from kvorum.access.throttle import Throttle
 from kvorum.cluster.join.guest_import import GuestImport
 from kvorum.cluster.join.join_token import FILE, Tokens, parse_token
 from kvorum.cluster.methods import tokens

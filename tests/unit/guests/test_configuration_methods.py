@@ -19,7 +19,7 @@ from kvorum.guests.config.drives import is_disk_key, kept_volumes, reattached_un
 from kvorum.guests.registry import Registry
 from kvorum.guests.vm_config import VmConfig, options
 from kvorum.operations.parameters import emptied, settings_of
-from kvorum.operations.vm.methods import configuration, disks
+from kvorum.operations.vm.methods import configuration, disks, reading
 from kvorum.operations.vm.methods.configuration import ConfigParameters
 from kvorum.operations.volumes.creation import with_generated_values
 from kvorum.operations.volumes.preconditions import check_drives
@@ -223,8 +223,8 @@ async def test_a_snapshot_is_shown_with_its_own_description_and_other_sections_a
     await world.store.write("nodes/n1/qemu-server/100.conf", text)
 
     async def read_config(snapshot: str | None) -> object:
-        params = configuration.ReadParameters(node="n1", vmid=100, snapshot=snapshot)
-        return (await configuration.read(world.context, params)).get("description")
+        params = reading.ReadParameters(node="n1", vmid=100, snapshot=snapshot)
+        return (await reading.read(world.context, params)).get("description")
 
     assert [await read_config(name) for name in (None, "one", "two")] == ["now\n", "then\n", None]
     for name in ("PENDING", "special:cloudinit"):

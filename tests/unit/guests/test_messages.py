@@ -15,7 +15,7 @@ from kvorum.interface.decode import Decoder
 from kvorum.operations.migration.request import DiskRequest, Request, TargetFacts, problems
 from kvorum.operations.vm.methods.disks import UnlinkParameters
 from kvorum.storage.kinds.registry import entry_of
-from kvorum.vm.cloudinit import CloudInit
+from kvorum.vm.cloudinit.drive import CloudInit
 from kvorum.vm.machine.commandline import NodeFacts
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})

@@ -25,13 +25,9 @@ from kvorum.replication.jobs.config import FILE
 from kvorum.replication.jobs.notice import NOTIFY_AT_FAILURES
 from kvorum.replication.jobs.requirements import Requirements
 from kvorum.replication.jobs.runner import JobLog, Runner
-from kvorum.replication.methods import jobs
-from kvorum.replication.methods.jobs import (
-    CreateParameters,
-    DeleteParameters,
-    ReplicationId,
-    UpdateParameters,
-)
+from kvorum.replication.methods import job_list, jobs
+from kvorum.replication.methods.job_list import CreateParameters, ReplicationId
+from kvorum.replication.methods.jobs import DeleteParameters, UpdateParameters
 from kvorum.replication.transfer import replica
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sent
@@ -70,9 +66,9 @@ def text(ctx: Context) -> str:
 async def test_a_job_is_added_changed_and_removed(ctx: Context) -> None:
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="*:*:0/5", rate=10))
     assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\trate 10\n"
-    (row,) = await jobs.replication_jobs(ctx, NoParameters())
+    (row,) = await job_list.replication_jobs(ctx, NoParameters())
     assert (row["guest"], row["jobnum"], row["rate"]) == (100, 0, 10)
-    digest = str((await jobs.replication_job(ctx, ReplicationId(id="100-0")))["digest"])
+    digest = str((await job_list.replication_job(ctx, ReplicationId(id="100-0")))["digest"])
     await jobs.update(ctx, UpdateParameters(id="100-0", disable=True, delete="rate", digest=digest))
     assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\tdisable 1\n"
     with pytest.raises(Conflict):

@@ -11,7 +11,7 @@ from rolling_world import GIB, Vm, World
 from kvorum.cluster.quorum import Device, Rules
 from kvorum.core.errors import KvorumError
 from kvorum.rolling.facts import Ha, state_of_lists
-from kvorum.rolling.methods import _node_row
+from kvorum.rolling.methods.update import _node_row
 from kvorum.rolling.plan import Plan, holds_without, make_plan, named_vms
 from kvorum.rolling.record import Immovable, Options, Reboot
 

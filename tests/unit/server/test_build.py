@@ -13,8 +13,11 @@ from built import services_in
 
 import kvorum
 from kvorum.access import AccessAuthority, Authentication, Keys
+from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.cli.declarations import all_methods
 from kvorum.interface import Services
+from kvorum.metrics.collector import Collector
+from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.pveproxy import proxy_services
 from kvorum.store.memory import MemoryStore
 
@@ -52,6 +55,8 @@ async def test_pvedaemon_provides_every_service_that_any_code_looks_up(tmp_path:
 def test_pveproxy_provides_the_services_of_the_methods_that_it_runs() -> None:
     store = MemoryStore()
     services = proxy_services(store, Authentication(Keys(store), AccessAuthority(store)), [])
+    for kind in (ResourceRows, Collector, DefaultsFile):  # built at their first use
+        services.get(kind)
     methods = [method for method in all_methods() if not method.protected]
     wanted = {(method.path, name) for method in methods for name in looked_up(method.handler, set())}
     assert {name for _, name in wanted} >= {"Prospects", "DefaultsFile"}

@@ -14,8 +14,9 @@ from kvorum.access import AccessAuthority
 from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict
 from kvorum.interface import Context, Identity
-from kvorum.operations.vm.methods import configuration
-from kvorum.operations.vm.methods.configuration import ConfigParameters, ReadParameters
+from kvorum.operations.vm.methods import configuration, reading
+from kvorum.operations.vm.methods.configuration import ConfigParameters
+from kvorum.operations.vm.methods.reading import ReadParameters
 from kvorum.storage.methods import storages as storage
 from kvorum.storage.methods.storages import StoragePath, UpdateParameters
 from kvorum.store.memory import MemoryStore
@@ -63,7 +64,7 @@ def test_every_method_that_should_takes_a_digest() -> None:
 async def test_a_guests_configuration_is_changed_only_with_the_current_digest(
     ctx: Context, tmp_path: Path
 ) -> None:
-    seen = (await configuration.read(ctx, ReadParameters(node="n1", vmid=100)))["digest"]
+    seen = (await reading.read(ctx, ReadParameters(node="n1", vmid=100)))["digest"]
     await configuration.update(ctx, ConfigParameters(node="n1", vmid=100, name="after", digest=seen))
     for change in ({"name": "late"}, {"delete": "memory"}, {"scsi0": "local:1"}):
         with pytest.raises(Conflict, match=REFUSED) as refused:
@@ -80,7 +81,7 @@ async def test_a_change_that_comes_between_the_check_and_the_write_is_refused_to
     ctx: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = ctx.store
-    seen = (await configuration.read(ctx, ReadParameters(node="n1", vmid=100)))["digest"]
+    seen = (await reading.read(ctx, ReadParameters(node="n1", vmid=100)))["digest"]
     transact = store.transact
 
     async def overtaken(*args: object, **kwargs: object) -> int:

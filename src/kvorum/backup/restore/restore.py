@@ -47,7 +47,7 @@ from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storag
 from kvorum.storage.names import is_own
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
-from kvorum.vm.cloudinit import allocate_drive
+from kvorum.vm.cloudinit.drive import allocate_drive
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""API methods that return the cluster's configuration, nodes and status, and explain its quorum."""
+"""API methods that return the cluster's status and the data for a join, and explain its quorum."""
 
 from __future__ import annotations
 
@@ -7,6 +7,14 @@ from typing import Annotated, TypedDict
 from kvorum.cluster.join.admission import JOIN_API_VERSION
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.keys.node_files import node_fingerprint
+from kvorum.cluster.methods.corosync_conf import (
+    AUDIT,
+    NODE_FIELDS,
+    RING_FIELDS,
+    Totem,
+    node_row,
+    totem_row,
+)
 from kvorum.cluster.methods.models import (
     CautionRow,
     Child,
@@ -22,29 +30,20 @@ from kvorum.cluster.quorum import Caution, Explanation, Sets, StoreAccess, expla
 from kvorum.cluster.status import refused_edits
 from kvorum.cluster.votes.current import configuration_of, present_shape
 from kvorum.cluster.watch import report
-from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync import Configuration
 from kvorum.interface import (
     Command,
     Context,
     Fields,
     NoParameters,
-    Privilege,
     method,
 )
 from kvorum.store import Store
 from kvorum.store.fuse.corosync_conf import REFUSED
 from kvorum.store.node_versions import node_versions
 
-_AUDIT = Privilege("/", "Sys.Audit")
-
-
-_NODE = {"name": str, "nodeid": int, "quorum_votes": int}
-_RINGS = {f"ring{link}_addr": str for link in range(8)}
-NodeRow = Annotated[dict[str, object], Fields({"node": str, **_NODE}, _RINGS)]
-JoinRow = Annotated[dict[str, object], Fields({**_NODE, "pve_addr": str, "pve_fp": str | None}, _RINGS)]
-Totem = Annotated[
-    dict[str, object],
-    Fields({"interface": dict[str, dict[str, str]]}, others=str | dict[str, dict[str, str]]),
+JoinRow = Annotated[
+    dict[str, object], Fields({**NODE_FIELDS, "pve_addr": str, "pve_fp": str | None}, RING_FIELDS)
 ]
 
 
@@ -57,37 +56,19 @@ class JoinInformation(TypedDict):
     config_digest: str
 
 
-@method("GET", "/cluster/config", permission=_AUDIT)
+@method("GET", "/cluster/config", permission=AUDIT)
 async def index(ctx: Context, p: NoParameters) -> list[Child]:
     """List the subpaths of the cluster's Corosync configuration."""
     return [Child(name=name) for name in ("apiversion", "join", "nodes", "qdevice", "totem")]
 
 
-@method("GET", "/cluster/config/apiversion", permission=_AUDIT, commands=(Command("pvecm apiver"),))
+@method("GET", "/cluster/config/apiversion", permission=AUDIT, commands=(Command("pvecm apiver"),))
 async def api_version(ctx: Context, p: NoParameters) -> int:
     """Get this node's version of the join protocol. A joining node needs the same version."""
     return JOIN_API_VERSION
 
 
-@method("GET", "/cluster/config/totem", permission=_AUDIT)
-async def totem(ctx: Context, p: NoParameters) -> dict[str, object] | None:
-    """Get the 'totem' section of corosync.conf, with the cluster's name and link settings. Outside a cluster,
-    the answer is null.
-    """
-    configuration = configuration_of(ctx.store)
-    return _totem(configuration) if configuration else None
-
-
-@method("GET", "/cluster/config/nodes", permission=_AUDIT)
-async def nodes(ctx: Context, p: NoParameters) -> list[NodeRow]:
-    """List the nodes in corosync.conf with their ids, votes and link addresses. Outside a cluster, the list
-    is empty.
-    """
-    configuration = configuration_of(ctx.store)
-    return [{"node": n.name, **_node(n)} for n in configuration.nodes] if configuration else []
-
-
-@method("GET", "/cluster/config/join", permission=_AUDIT)
+@method("GET", "/cluster/config/join", permission=AUDIT)
 async def join_information(ctx: Context, p: JoinInfoOf) -> JoinInformation:
     """Get the addresses, certificate fingerprints and Corosync settings needed for a join."""
     configuration = configuration_of(ctx.store)
@@ -99,12 +80,12 @@ async def join_information(ctx: Context, p: JoinInfoOf) -> JoinInformation:
     return {
         "nodelist": join_rows(ctx.store, configuration),
         "preferred_node": preferred,
-        "totem": _totem(configuration),
+        "totem": totem_row(configuration),
         "config_digest": file.digest if file else "",
     }
 
 
-@method("GET", "/cluster/status", permission=_AUDIT, protected=True)
+@method("GET", "/cluster/status", permission=AUDIT, protected=True)
 async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
     """Get the status of the cluster and its nodes. The cluster's row says whether it has quorum. Each node's
     row has the node's address and says whether the node is online. Outside a cluster, the only row is this
@@ -141,7 +122,7 @@ async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
     return rows
 
 
-@method("GET", "/kvorum/quorum", permission=_AUDIT, protected=True)
+@method("GET", "/kvorum/quorum", permission=AUDIT, protected=True)
 async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
     """Explain the quorum: how many votes are needed, which nodes are missing, and how many more failures the
     cluster can survive.
@@ -207,18 +188,7 @@ def _has_ha(store: Store) -> bool:
 def join_rows(store: Store, configuration: Configuration) -> list[dict[str, object]]:
     """Returns the node list that a joining node needs: names, ids, votes, addresses and fingerprints."""
     return [
-        _node(node)
+        node_row(node)
         | {"pve_addr": node.addresses[min(node.addresses)], "pve_fp": node_fingerprint(store, node.name)}
         for node in configuration.nodes
     ]
-
-
-def _node(node: ConfiguredNode) -> dict[str, object]:
-    rings = {f"ring{link}_addr": address for link, address in sorted(node.addresses.items())}
-    return {"name": node.name, "nodeid": node.nodeid, "quorum_votes": node.votes, **rings}
-
-
-def _totem(configuration: Configuration) -> dict[str, object]:
-    section = configuration.totem
-    interfaces = {i.get("linknumber") or "0": i.values() for i in section.sections("interface")}
-    return {**section.values(), "interface": interfaces}

@@ -11,7 +11,7 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.access import Throttle
+from kvorum.access.throttle import Throttle
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.join.join_token import FILE, SECRET_BYTES, JoinToken, TokenRecord, Tokens, states
 from kvorum.cluster.methods.admitting import admit_node, guest_paths, request_of

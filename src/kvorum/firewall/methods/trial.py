@@ -1,30 +1,20 @@
-"""API methods that show, confirm and undo a change of the firewall that is on trial."""
+"""API methods that confirm and undo a change of the firewall that is on trial."""
 
 from __future__ import annotations
 
-import math
 import time
-from typing import TypedDict
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.firewall import stored, trial
 from kvorum.firewall.changes import end_trial
 from kvorum.firewall.loader import Loader, State
+from kvorum.firewall.methods.trial_status import PATH
 from kvorum.interface import Context, LoggedIn, NoParameters, method
 from kvorum.interface.declare import NEW_CONNECTION_S
 
-_PATH = "/kvorum/firewall/trial"
 LOADED_S = 2.0
 """How long a node may need to put a change in force, in seconds."""
-
-
-class TrialRow(TypedDict):
-    """The change on trial."""
-
-    user: str
-    seconds: int
-    """How long it is until the change is undone."""
 
 
 def _current(ctx: Context) -> trial.Trial:
@@ -41,16 +31,7 @@ def _over() -> Conflict:
     return Conflict(message).because(ErrorCode.FIREWALL_TRIAL_OVER)
 
 
-@method("GET", _PATH, permission=LoggedIn())
-async def get_trial(ctx: Context, p: NoParameters) -> TrialRow | None:
-    """Get the change of the firewall that waits for its confirmation. Another user's needs Sys.Audit on /."""
-    pending = trial.decode(ctx.store.read(trial.FILE))
-    if pending is None or not (ctx.identity.owns(pending.user) or ctx.allowed("/", "Sys.Audit")):
-        return None
-    return TrialRow(user=pending.user, seconds=math.ceil(stored.trial_left_s(ctx.store) or 0))
-
-
-@method("POST", _PATH, permission=LoggedIn(), protected=True, new_connection=True)
+@method("POST", PATH, permission=LoggedIn(), protected=True, new_connection=True)
 async def confirm_trial(ctx: Context, p: NoParameters) -> None:
     """Keep the change of the firewall that is on trial. Another user's needs Sys.Modify on /.
 
@@ -71,7 +52,7 @@ async def confirm_trial(ctx: Context, p: NoParameters) -> None:
         raise _over()
 
 
-@method("DELETE", _PATH, permission=LoggedIn(), protected=True)
+@method("DELETE", PATH, permission=LoggedIn(), protected=True)
 async def undo_trial(ctx: Context, p: NoParameters) -> None:
     """Undo the change of the firewall that is on trial. Another user's needs Sys.Modify on /."""
     if not await end_trial(ctx.store, _current(ctx), keep=False, who=ctx.identity.name):

@@ -27,7 +27,6 @@ from kvorum.ha.status.reports import ENABLE, daemons_run, lrm_reports
 from kvorum.placement.affinity import Constraints
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import File, Store
-from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
 
 
 class Assessment(NamedTuple):
@@ -147,6 +146,9 @@ def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)
     if configuration.device is None or survives:
         return []
+    # Imported late, because it loads the store's whole protocol.
+    from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
+
     vote_delay = failure_detection_seconds(configuration) + of_configuration(configuration, confirmed=True)
     reset_delay = timing.lease + timing.watchdog - timing.interval
     if vote_delay < reset_delay:

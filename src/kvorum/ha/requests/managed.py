@@ -9,8 +9,7 @@ The request's task waits for HA. It shows the log of HA's own task, and ends wit
 from __future__ import annotations
 
 import contextlib
-import functools
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 
 from kvorum.cluster.fencing import Fencing
 from kvorum.core import clock
@@ -22,7 +21,6 @@ from kvorum.core.reconciler import until
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import Registry
 from kvorum.ha.agent import Action
-from kvorum.ha.manager import status_file
 from kvorum.ha.manager.orders import RecoveredOrder, ResourceOrder, render_order
 from kvorum.ha.model import (
     ManagerStatus,
@@ -33,8 +31,6 @@ from kvorum.ha.model import (
     Status,
     Stop,
     label_of,
-    names_other_type,
-    shown_state,
     sid_in,
     sid_of,
     vmid_of,
@@ -42,7 +38,6 @@ from kvorum.ha.model import (
 from kvorum.ha.requests.followers import Follower, Followers
 from kvorum.ha.requests.moves import ask_to_move, refuse_in_error
 from kvorum.ha.requests.outcome import Progress, is_done
-from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import (
     COMMANDS,
     Draft,
@@ -53,11 +48,15 @@ from kvorum.ha.settings.changes import (
     read_status,
     require_armed,
 )
-from kvorum.ha.settings.config import RESOURCES, HaFile
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status.guest_states import (
+    GuestStates,
+    parsed_resources,
+)
 from kvorum.ha.status.reports import CRM, LRM, TTL_S, crm_reports, daemons_run, lrm_reports
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.hooks import running as running_hooks
-from kvorum.store import File, Store
+from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 
 SHUTDOWN_S = 180
@@ -91,7 +90,7 @@ class ManagedGuests(Participant, Fencing):
         self._store = store
         self._followers = followers
         self._runs_here = runs_here
-        self._resources = Memo(_resources)
+        self.parsed_resources = Memo(parsed_resources)
         self._states = GuestStates(store)
 
     def check(self, operation: Operation) -> None:
@@ -202,7 +201,7 @@ class ManagedGuests(Participant, Fencing):
             statuses = read_status(self._store).resources
         except KvorumError:
             return frozenset()
-        resources = self._resources.of(self._store.read(RESOURCES))
+        resources = self.parsed_resources.of(self._store.read(RESOURCES))
         guests, sids = self._store.guests(), statuses.keys() & resources.keys()
         managed = frozenset(vmid for vmid in vmids if sid_in(guests, vmid) in sids)
         reported = map(self._store.on_published, (CRM, LRM))
@@ -215,7 +214,7 @@ class ManagedGuests(Participant, Fencing):
         return sid_of(vmid, Registry(self._store).type_of(vmid))
 
     def _resource(self, vmid: int) -> Resource | None:
-        resources = self._resources.of(self._store.read(RESOURCES))
+        resources = self.parsed_resources.of(self._store.read(RESOURCES))
         return resources.get(self._sid(vmid)) if resources else None
 
     def _record_if_managed(self, vmid: int) -> ManagerStatus | None:
@@ -325,66 +324,3 @@ class ManagedGuests(Participant, Fencing):
         return KvorumError(
             f"HA has not carried out the request for {sid} yet, but may still do so. {reason}"
         ).meaning(Failure.TRY_AGAIN)
-
-
-def _resources(file: File | None) -> dict[str, Resource]:
-    return dict(config.resources(HaFile.parse(RESOURCES, file.text if file is not None else "")).entries)
-
-
-class GuestStates:
-    """Provides each guest's HA state, such as ``started``. The states are cached until an HA file changes."""
-
-    def __init__(self, store: Store) -> None:
-        self._store = store
-        self._by_sid = Memo(_states)
-        self._by_vmid = Memo(self._of_guests)
-        self._recovered = Memo(_recovered)
-        self._maintenance = Memo(_maintenance)
-
-    def all(self) -> Mapping[int, str]:
-        """Returns the states of the guests that HA manages, by their ids."""
-        return self._by_vmid.of(self._store.version)
-
-    def recovered(self) -> Mapping[int, str]:
-        """Maps each guest that HA has just recovered to its failed node (``Status.recovered_from``)."""
-        return self._recovered.of(self._store.read(status_file.FILE))
-
-    def in_maintenance(self) -> frozenset[str]:
-        """Returns the nodes that an administrator has put into maintenance. Without HA, there are none."""
-        nodes = self._maintenance.of(self._store.read(status_file.FILE))
-        return nodes if nodes and daemons_run(self._store) else frozenset()
-
-    def of(self, sid: str) -> str | None:
-        """Returns the state of a resource, or ``None`` if HA does not have it."""
-        return self._states().get(sid)
-
-    def _states(self) -> Mapping[str, str]:
-        return self._by_sid.of((self._store.read(RESOURCES), self._store.read(status_file.FILE)))
-
-    def _of_guests(self, version: int) -> dict[int, str]:
-        states = self._states()
-        guests = self._store.guests() if states else {}
-        return {vmid_of(sid): state for sid, state in states.items() if not names_other_type(guests, sid)}
-
-
-@functools.lru_cache(maxsize=1)
-def _parsed(text: str) -> ManagerStatus:
-    try:
-        return status_file.parse_status(text)
-    except ValueError:
-        return ManagerStatus()  # the HA status API reports this error
-
-
-def _maintenance(record: File | None) -> frozenset[str]:
-    return _parsed(record.text if record is not None else "").maintenance
-
-
-def _recovered(record: File | None) -> dict[int, str]:
-    statuses = _parsed(record.text if record is not None else "").resources
-    return {vmid_of(sid): status.recovered_from for sid, status in statuses.items() if status.recovered_from}
-
-
-def _states(files: tuple[File | None, File | None]) -> dict[str, str]:
-    configured, record = files
-    statuses = _parsed(record.text if record is not None else "").resources
-    return {sid: shown_state(resource, statuses.get(sid)) for sid, resource in _resources(configured).items()}

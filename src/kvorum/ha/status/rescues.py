@@ -13,7 +13,7 @@ from typing import NotRequired, TypedDict
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import owners
-from kvorum.ha.requests.managed import GuestStates
+from kvorum.ha.status.guest_states import GuestStates
 from kvorum.replication.copies import failover
 from kvorum.replication.copies.record import Failover
 from kvorum.replication.jobs.config import Job, jobs, jobs_of

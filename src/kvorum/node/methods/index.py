@@ -7,7 +7,6 @@ from typing import Literal
 
 from pydantic import Field
 
-from kvorum.cluster import node_fingerprint
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Context, Encoded, LoggedIn, NoParameters, Parameters, Vmid, method, to_json
 from kvorum.node import free_ids, pools, record, resources
@@ -42,6 +41,8 @@ async def list_nodes(ctx: Context, p: NoParameters) -> list[NodeRow]:
         row if is_allowed(f"/nodes/{row['node']}", "Sys.Audit") else resources.bare_node_row(row)
         for row in resources.node_rows(Snapshot(ctx.store.membership, _nodes(ctx.store), {}, {}))
     ]
+    from kvorum.cluster import node_fingerprint  # the page never needs X.509
+
     for row in rows:
         if fingerprint := node_fingerprint(ctx.store, str(row["node"])):
             row["ssl_fingerprint"] = fingerprint

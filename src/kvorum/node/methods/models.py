@@ -10,6 +10,7 @@ Row = dict[str, object]
 
 AUDIT = Privilege("/nodes/{node}", "Sys.Audit")
 MODIFY = Privilege("/nodes/{node}", "Sys.Modify")
+POWER = Privilege("/nodes/{node}", "Sys.PowerMgmt")
 CLUSTER_AUDIT = Privilege("/", "Sys.Audit")
 CLUSTER_MODIFY = Privilege("/", "Sys.Modify")
 

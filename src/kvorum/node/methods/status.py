@@ -1,4 +1,4 @@
-"""The API methods for a node's status, version, configuration, system report, reboot and shutdown."""
+"""The API methods for a node's status, version, configuration and system report."""
 
 from __future__ import annotations
 
@@ -8,28 +8,20 @@ from typing import Annotated, Literal
 import psutil
 from pydantic import Field
 
-from kvorum.core.errors import Conflict, KvorumError, ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile
-from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, TextList, Where, method
+from kvorum.interface import Command, Context, Fields, LoggedIn, TextList, Where, method
 from kvorum.interface.result_schema import Marked
-from kvorum.lifecycle.host_boot import LONGEST_DELAY_S
+from kvorum.lifecycle.start_order import LONGEST_DELAY_S
 from kvorum.node import acme_domains, facts, node_config, record, report, wake
-from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
+from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, POWER, NodePath, Row
 from kvorum.node.methods.option_edits import option_edit
-from kvorum.node.services import ServiceControl
-from kvorum.node.updates.service import Updates
 from kvorum.node.version import VERSION, Version
 from kvorum.store import edit_file
 from kvorum.store.cluster_files import ClusterFiles
 
-_POWER = Privilege("/nodes/{node}", "Sys.PowerMgmt")
 _TAP = re.compile(r"tap(?P<vmid>\d+)i(?P<card>\d+)")
 _ACME_DOMAIN = "A domain of the certificate, and its ACME plugin: DOMAIN[,plugin=NAME][,alias=DOMAIN]."
-
-
-class Power(NodePath):
-    command: Literal["reboot", "shutdown"] = Field(description="Whether to reboot the node or shut it down.")
-    force: Boolean = Field(False, description="Reboot even if the newest kernel lacks its initrd or its ZFS.")
 
 
 class ConfigQuery(NodePath):
@@ -137,24 +129,6 @@ async def node_status(ctx: Context, p: NodePath) -> NodeStatus:
     return facts.status(published or facts.Sampler(lambda: "").record)
 
 
-@method("POST", "/nodes/{node}/status", permission=_POWER, where=Where.NODE, protected=True)
-async def node_power(ctx: Context, p: Power) -> None:
-    """Tell systemd to reboot a node or to power it off.
-
-    A reboot is refused if the newest kernel lacks its initrd, or the ZFS module that the node uses.
-    """
-    updates = ctx.service(Updates)
-    if updates.manages_packages and (obstacle := (await updates.reboot()).obstacle):
-        if p.command == "reboot" and not p.force:
-            raise Conflict(
-                f"node '{p.node}' was not rebooted: {obstacle}. To reboot it all the same, run "
-                f"'pvesh create /nodes/{p.node}/status --command reboot --force 1'."
-            )
-        ctx.warnings.append(obstacle)
-    target = "reboot.target" if p.command == "reboot" else "poweroff.target"
-    await ctx.service(ServiceControl).power(target)
-
-
 @method("GET", "/nodes/{node}/version", permission=LoggedIn(), where=Where.NODE)
 async def node_version(ctx: Context, p: NodePath) -> Version:
     """Get the API version that a node is compatible with. This is not Kvorum's own version number."""
@@ -243,7 +217,7 @@ async def set_config(ctx: Context, p: Config) -> None:
 @method(
     "POST",
     "/nodes/{node}/wakeonlan",
-    permission=_POWER,
+    permission=POWER,
     protected=True,
     commands=(Command("pvenode wakeonlan", "node"),),
 )

@@ -51,7 +51,8 @@ from kvorum.storage.space import Room
 from kvorum.store import Expect, Rename, Write
 from kvorum.store import Operation as StoreOperation
 from kvorum.store.node_versions import check_peers
-from kvorum.vm.cloudinit import allocate_drive, instance
+from kvorum.vm.cloudinit import instance
+from kvorum.vm.cloudinit.drive import allocate_drive
 from kvorum.vm.machine.firmware import guest_visible_bytes
 
 SIZE_DEADLINE_S = 30.0

@@ -52,7 +52,7 @@ from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.clones import Bases
 from kvorum.storage.storages import CONTENT_DEADLINE_S
 from kvorum.store.node_versions import check_peers
-from kvorum.vm.cloudinit import CloudInit, allocate_drive
+from kvorum.vm.cloudinit.drive import CloudInit, allocate_drive
 from kvorum.vm.synchronous.graph import Graph
 
 

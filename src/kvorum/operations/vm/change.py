@@ -46,8 +46,7 @@ from kvorum.qemu.disks import blockdev
 from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages, names
 from kvorum.storage.roles.disks import GuestDisks
-from kvorum.vm.cloudinit import CloudInit
-from kvorum.vm.cloudinit.drive import drive_of
+from kvorum.vm.cloudinit.drive import CloudInit, drive_of
 from kvorum.vm.cloudinit.settings import affects_drive
 from kvorum.vm.machine.hotplug import ApplyMode, Hotplug, apply_mode
 

@@ -33,8 +33,8 @@ from kvorum.storage.images.operations import Progress
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need, Room
-from kvorum.vm.cloudinit import allocate_drive, hashed
-from kvorum.vm.cloudinit.drive import new_drive_storage
+from kvorum.vm.cloudinit import hashed
+from kvorum.vm.cloudinit.drive import allocate_drive, new_drive_storage
 from kvorum.vm.machine.firmware import VARIABLES_BYTES, Uefi
 from kvorum.vm.machine.secure_boot import with_new_certificates
 from kvorum.vm.machine.tpm_setup import endorse

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.publication import Publication
 from kvorum.store import VALUE_BYTES, Store
+
+if TYPE_CHECKING:
+    from kvorum.replication.copies.last_state import LastStates
 
 KEY = "last-states"
 INTERVAL_S = 3.0

@@ -32,8 +32,7 @@ from kvorum.operations.destroy import Removal
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs import notice
-from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.jobs.requirements import NO_BOOT_TEST
+from kvorum.replication.jobs.config import NO_BOOT_TEST, Job, jobs
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Storages
 from kvorum.store import Store

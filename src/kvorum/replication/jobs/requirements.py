@@ -21,10 +21,6 @@ from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import Storages
 from kvorum.store import Store
 
-NO_SYNC = "only a VM's disks can be written on two nodes at once"
-"""Why a container's job can't be synchronous."""
-NO_BOOT_TEST = "a container's replica has no boot test; make a clone with 'pvesr clone-copy', and start that"
-
 
 def check_storage(storages: Storages, key: str, storage: str, target: str) -> None:
     """Raise ``KvorumError`` if the node ``target`` can't keep the replica of a disk on ``storage``.

@@ -19,16 +19,14 @@ from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind
-from kvorum.guests.registry import Registry, owners
+from kvorum.guests.registry import Registry
 from kvorum.interface import (
     AnyOf,
     Boolean,
     Command,
     Context,
-    LoggedIn,
     NodeName,
     NodeOnly,
-    NoParameters,
     Parameters,
     Privilege,
     TaskLog,
@@ -41,7 +39,7 @@ from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights
 from kvorum.operations.volumes.unfinished import Unfinished
-from kvorum.replication.copies import clone, last_state_ids, primary, rights
+from kvorum.replication.copies import clone, primary, rights
 from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, risk
 from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.inventory import Inventory
@@ -52,7 +50,6 @@ from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
-from kvorum.storage.rights import covers_earlier_vms
 from kvorum.store.node_versions import check_peers, node_versions
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
@@ -166,22 +163,6 @@ class CopyRow(TypedDict):
     newest: NotRequired[bool]
     size: NotRequired[int]
     recorded: NotRequired[str]
-
-
-class RemovedRow(TypedDict):
-    vmid: int
-
-
-@method("GET", "/kvorum/orphaned-copies", permission=LoggedIn())
-async def removed_vms(ctx: Context, p: NoParameters) -> list[RemovedRow]:
-    """List the VMs that no longer exist, but still have copies. Needs the privilege VM.Audit on /vms."""
-    store = ctx.store
-    recorded = {
-        vmid for vmid in primary.vmids(store) if (each := primary.stored(store, vmid)) and each.copies
-    }
-    vmids = {*recorded, *FreshnessReader(store).copies(), *last_state_ids.read(store)}
-    vmids -= owners(store.guests()).keys()
-    return [{"vmid": vmid} for vmid in sorted(vmids) if covers_earlier_vms(ctx, vmid, "VM.Audit")]
 
 
 @method(

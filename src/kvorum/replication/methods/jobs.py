@@ -1,15 +1,14 @@
-"""API methods that list, add, change and remove replication jobs."""
+"""API methods that add, change and remove replication jobs."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Annotated, Literal
+from typing import Literal
 
 import msgspec
 from pydantic import Field
 
-from kvorum.core import sections
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
 from kvorum.core.features import DISK_STATES
@@ -22,23 +21,40 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Fields,
     LoggedIn,
     NodeName,
-    NoParameters,
-    Parameters,
     Peers,
-    Schedule,
     method,
 )
-from kvorum.interface.formats import ScheduleOrNever
-from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs import first_sync
-from kvorum.replication.jobs.config import FILE, GUARDS, SYNC, changed, jobs, jobs_of, sync_job, without
+from kvorum.replication.jobs.config import (
+    FILE,
+    NO_BOOT_TEST,
+    NO_SYNC,
+    SYNC,
+    changed,
+    jobs,
+    jobs_of,
+    sync_job,
+    without,
+)
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.jobs.requirements import NO_BOOT_TEST, NO_SYNC, check_storage
+from kvorum.replication.jobs.requirements import check_storage
+from kvorum.replication.methods.job_list import (
+    BootTest,
+    Comment,
+    CreateParameters,
+    Mode,
+    Points,
+    Rate,
+    ReplicationId,
+    Times,
+    Trim,
+    Verify,
+    job_row,
+)
 from kvorum.replication.sync import obstacles, trims
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
@@ -46,8 +62,6 @@ from kvorum.storage import SnapshotBy, Storages
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import check_peers, need_feature
 
-Row = dict[str, object]
-_FLAGS = ("disable",)
 _REMOVABLE = {
     "schedule",
     "rate",
@@ -61,104 +75,6 @@ _REMOVABLE = {
     "source",
     "remove_job",
 }
-
-
-JobId = Annotated[
-    str,
-    Field(
-        pattern=r"^[1-9][0-9]{2,8}-\d{1,9}$",
-        description="The ID of the replication job: the guest's VMID, a hyphen and a number, such as 100-0.",
-    ),
-]
-Times = Annotated[
-    Schedule | None,
-    Field(
-        description=(
-            "When the job runs, as a calendar event: */15 is every 15 minutes, *:*:0/5 every 5 seconds."
-        )
-    ),
-]
-Rate = Annotated[
-    float | None,
-    Field(
-        ge=0.001,
-        description=(
-            "The highest speed at which the job sends data, in MB/s (1 MB is 1,000,000 bytes). Default: no "
-            "limit."
-        ),
-    ),
-]
-Points = Annotated[
-    int | None, Field(ge=1, le=1000, description="How many restore points the target keeps. Default: 1.")
-]
-Mode = Annotated[
-    Literal["async", "sync"] | None,
-    Field(
-        description=(
-            "With 'sync', each write of the running VM also goes to the replica, so a failover loses "
-            "nothing. The schedule then only makes restore points. Only for VMs. Default: async."
-        )
-    ),
-]
-BootTest = Annotated[
-    Schedule | None,
-    Field(
-        alias="boot-test",
-        description=(
-            "When the target tests whether the newest restore point boots, as a calendar event. Default: "
-            "never."
-        ),
-    ),
-]
-Trim = Annotated[
-    Schedule | None,
-    Field(
-        description=(
-            "For a synchronous job: when the VM leaves sync so that its guest agent can trim the file "
-            "systems, as a calendar event. Default: never."
-        )
-    ),
-]
-Verify = Annotated[
-    ScheduleOrNever | None,
-    Field(
-        description=(
-            "When the replica is slowly compared with the guest's disks, as a calendar event or 'never'. "
-            "Default: monthly."
-        )
-    ),
-]
-Comment = Annotated[
-    str | None, Field(max_length=4096, description="A note about the job, for administrators.")
-]
-
-
-class ReplicationId(Parameters):
-    id: JobId
-
-
-class CreateParameters(ReplicationId):
-    type: Literal["local"] = Field(
-        "local", description="The only type is 'local': the job replicates to another node of this cluster."
-    )
-    target: NodeName = Field(description="The node that keeps the replica.")
-    mode: Mode = None
-    schedule: Times = None
-    rate: Rate = None
-    points: Points = None
-    boot_test: BootTest = None
-    trim: Trim = None
-    verify: Verify = None
-    disable: Boolean | None = Field(None, description="Pause the job. Its settings and its replica are kept.")
-    comment: Comment = None
-    source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
-    remove_job: Literal["local", "full"] | None = Field(
-        None,
-        description=(
-            "Have Kvorum remove the job in the background. 'full' removes the replica too, and 'local' "
-            "leaves it on the target."
-        ),
-    )
 
 
 class UpdateParameters(ReplicationId):
@@ -197,23 +113,6 @@ class DeleteParameters(ReplicationId):
         False,
         description="Remove the job at once, even if its target is offline. The replica stays on the target.",
     )
-
-
-JOB_FIELDS = {"id": str, "type": str, "guest": int, "jobnum": int, "digest": str | None}
-JobRow = Annotated[Row, Fields(JOB_FIELDS, CreateParameters)]
-
-
-@method("GET", "/cluster/replication", permission=LoggedIn(), commands=(Command("pvesr list"),))
-async def replication_jobs(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
-    """List the replication jobs of all guests that the caller may see, with their settings."""
-    return [row for row in rows(ctx.store) if ctx.allowed(f"/vms/{row['guest']}", "VM.Audit")]
-
-
-@method("GET", "/cluster/replication/{id}", permission=LoggedIn(), commands=(Command("pvesr read", "id"),))
-async def replication_job(ctx: Context, p: ReplicationId) -> Marked[JobRow]:
-    """Get the settings of a replication job, such as its target and schedule."""
-    file = ctx.store.read(FILE)
-    return {**job_row(ctx, p.id), "digest": file.digest if file else ""}
 
 
 @method(
@@ -434,43 +333,6 @@ async def _check_not_last_copy(ctx: Context, id: str) -> None:
             f"{doubt}, so the replica of job {id} may be its last copy; see 'pvesr copies {vmid}', or "
             f"remove only the job: pvesr delete {id} --keep 1"
         ).because(ErrorCode.LAST_COPY, vmid=vmid, job=id)
-
-
-def rows(store: Store) -> list[Row]:
-    """Returns all jobs as rows of the API."""
-    file, result = store.read(FILE), []
-    for section in sections.parse(file.text, GUARDS.parse) if file else ():
-        guest, _, number = section.id.partition("-")
-        if not (guest.isdecimal() and number.isdecimal()):
-            continue
-        row: Row = {"id": section.id, "type": section.type, "guest": int(guest), "jobnum": int(number)}
-        for key, text in section.options.items():
-            row[key] = section.flag(key, invalid=True) if key in _FLAGS else text
-        if "rate" in section.options:
-            row["rate"] = _number(section.options["rate"])
-        if "points" in section.options:
-            row["points"] = _number(section.options["points"])
-        result.append(row)
-    return result
-
-
-def job_row(ctx: Context, id: str) -> Row:
-    """Returns a job's row for the API.
-
-    Raises ``KvorumError`` if the job does not exist, or if the caller may not see it.
-    """
-    for row in rows(ctx.store):
-        if row["id"] == id and ctx.allowed(f"/vms/{row['guest']}", "VM.Audit"):
-            return row
-    raise KvorumError(f"no such replication job '{id}' in {FILE}: it does not exist")
-
-
-def _number(text: str) -> float | str:
-    try:
-        number = float(text)
-    except ValueError:
-        return text
-    return int(number) if number.is_integer() else number
 
 
 def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:

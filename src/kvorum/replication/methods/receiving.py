@@ -10,7 +10,7 @@ from pydantic import Field
 from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.methods.jobs import JobId
+from kvorum.replication.methods.job_list import JobId
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.messages import Change
 from kvorum.replication.transfer.replica import Replica, space

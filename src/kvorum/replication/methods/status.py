@@ -40,7 +40,7 @@ from kvorum.replication.jobs.freshness import NO_RUNS, Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.methods.copies import SourceIsOff, copy_to_take_over
-from kvorum.replication.methods.jobs import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
+from kvorum.replication.methods.job_list import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
 from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver

@@ -6,7 +6,7 @@ from functools import partial
 
 from kvorum.interface import Command, Context, LoggedIn, Where, Work, method
 from kvorum.replication.jobs.verifier import Verifier
-from kvorum.replication.methods.jobs import job_row
+from kvorum.replication.methods.job_list import job_row
 from kvorum.replication.methods.status import NodeJob
 
 

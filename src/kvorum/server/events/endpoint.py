@@ -14,20 +14,24 @@ import logging
 import secrets
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
+from kvorum.core import loading
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
 from kvorum.core.reconciler import TICK_S, Reconciler, running
 from kvorum.core.waiting import until_first
-from kvorum.interface import ROOT, Authority, Identity, to_json
+from kvorum.interface import ROOT, Authority, Identity, Services, to_json
 from kvorum.node.event_data import End, Line, Notice, Progress
-from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Lagged, Right, Ring
-from kvorum.server.events.sources import Sources
 from kvorum.store import Store, viewers
 from kvorum.tasks.follow import Follower, LogEnd, LogEvent, LogLine, LogProgress
+
+if TYPE_CHECKING:
+    from kvorum.server.events.sources import Sources
 
 log = logging.getLogger(__name__)
 
@@ -61,11 +65,12 @@ class TooManyListeners(KvorumError):
 class Events:
     """Serves the event streams of one daemon. Events flow only while the ``streaming`` context is open."""
 
-    def __init__(self, store: Store, authority: Authority, rows: ResourceRows) -> None:
-        self._store, self._authority = store, authority
+    def __init__(self, store: Store, authority: Authority, services: Services) -> None:
+        self._store, self._authority, self._services = store, authority, services
         self._viewers = Reconciler("viewers", self._announce, every_s=TICK_S, while_=lambda: self._listeners)
         self._ring = Ring(secrets.token_hex(4))
-        self._sources = Sources(store, rows, self._ring, self._schedule_wake, lambda: self._listeners > 0)
+        self._sources: Sources | None = None
+        self._feeding = AsyncExitStack()
         self._listeners = 0
         """The number of open streams that report changes in the cluster. Streams of task logs don't count."""
         self._by_user: Counter[str] = Counter()
@@ -80,15 +85,26 @@ class Events:
 
         When the context exits, all streams are closed. The clients may then connect again.
         """
-        feeding = asyncio.create_task(self._sources.run(), name="events")
         try:
-            async with running(self._viewers):
+            async with self._feeding, running(self._viewers):
                 yield
         finally:
             self._ended.set()
             self._wake()
-            feeding.cancel()
-            await asyncio.gather(feeding, return_exceptions=True)
+
+    async def _started_sources(self) -> Sources:
+        """Start to collect events at the first client. A client reads the state after its greeting."""
+        await loading.load("kvorum.server.events.sources")
+        from kvorum.server.events.sources import Sources
+
+        if self._sources is None:
+            self._sources = Sources(
+                self._store, self._services, self._ring, self._schedule_wake, lambda: self._listeners > 0
+            )
+            if not self._ended.is_set():
+                feeding = asyncio.create_task(self._sources.run(), name="events")
+                await self._feeding.enter_async_context(cancelled_on_exit(feeding))
+        return self._sources
 
     async def _announce(self) -> None:
         if self._listeners:
@@ -107,7 +123,7 @@ class Events:
             self._listeners += 1
             self._viewers.wake()
             try:
-                self._sources.request_compare()
+                (await self._started_sources()).request_compare()
                 greeting, cursor = self._greeting(request.headers.get("Last-Event-ID", ""))
                 await response.prepare(request)
                 await self._stream(response, request, identity, still_valid, greeting, cursor)

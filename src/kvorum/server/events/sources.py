@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping
 from kvorum.core import clock
 from kvorum.core.ids import Upid
 from kvorum.core.reconciler import Reconciler
-from kvorum.interface import plain, to_json
+from kvorum.interface import Services, plain, to_json
 from kvorum.node.event_data import FileChange, MembershipChange, Removal
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Right, Ring
@@ -49,21 +49,21 @@ class Sources:
     def __init__(
         self,
         store: Store,
-        rows: ResourceRows,
+        services: Services,
         ring: Ring,
         on_event: Callable[[], None],
         has_listeners: Callable[[], bool],
     ) -> None:
         self._store = store
-        self._rows = rows
+        self._rows = services.get(ResourceRows)
         self._ring = ring
         self._on_event = on_event
         self._has_listeners = has_listeners
         on = [store.on_published(cluster_tasks.KEY)]
         self._sampler = Reconciler("events", self._sample, on=on, every_s=SAMPLE_S, while_=has_listeners)
-        self._resources: Mapping[str, bytes] = {}
-        self._basic_node_rows: Mapping[str, bytes] = {}
-        self._tasks: Mapping[str, bytes] = {}
+        self._resources: Mapping[str, bytes] = dict(self._rows.all())
+        self._basic_node_rows: Mapping[str, bytes] = self._rows.bare_nodes()
+        self._tasks: Mapping[str, bytes] = self._task_rows()[0]
 
     def request_compare(self) -> None:
         """Trigger a check for changed resources and tasks, for example because a client has connected."""
@@ -71,8 +71,6 @@ class Sources:
 
     async def run(self) -> None:
         """Watch all sources until cancelled."""
-        self._resources, self._tasks = dict(self._rows.all()), self._task_rows()[0]
-        self._basic_node_rows = self._rows.bare_nodes()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_store())
             group.create_task(self._watch_membership())

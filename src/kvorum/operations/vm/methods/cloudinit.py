@@ -13,8 +13,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import VmPath
 from kvorum.operations.vm.methods.configuration import changes_of
 from kvorum.storage import Storages
-from kvorum.vm.cloudinit import CloudInit
-from kvorum.vm.cloudinit.drive import pending_rows
+from kvorum.vm.cloudinit.drive import CloudInit, pending_rows
 
 _PATH = "/nodes/{node}/qemu/{vmid}/cloudinit"
 _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")

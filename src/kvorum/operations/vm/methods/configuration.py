@@ -1,29 +1,26 @@
-"""API methods that create, configure, unlock and destroy guests, and show their configurations."""
+"""API methods that create, configure, unlock and destroy guests, and show their command lines."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Annotated
 
 from pydantic import Field
 
 from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.claims import check_luns
-from kvorum.guests.config import Disk, pending
+from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange, reverted
 from kvorum.guests.config.drives import is_disk_key, parse_drives
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import SUSPENDED, Registry
+from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.running import LogLine
-from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models, options
+from kvorum.guests.vm_config import Cpu, VmConfig, cpu_models
 from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    Fields,
     LoggedIn,
     Privilege,
     RootOnly,
@@ -42,6 +39,10 @@ from kvorum.operations.restoring import RestoreOptions, Restoring
 from kvorum.operations.rights import Request, check_rights
 from kvorum.operations.vm.change import Changes
 from kvorum.operations.vm.hibernate.hibernation import Hibernator
+from kvorum.operations.vm.methods.reading import (
+    BASE,
+    snapshot_config,
+)
 from kvorum.operations.vm.methods.settings import (
     CONFIG_OWN,
     CREATE_OWN,
@@ -62,25 +63,11 @@ from kvorum.vm.machine import machine_versions
 from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
 from kvorum.vm.machine.devices import Extras, devices_of
 
-_BASE = "/nodes/{node}/qemu/{vmid}"
 _CONFIG = Privilege(
     "/vms/{vmid}", "VM.Config.Disk", "VM.Config.CDROM", "VM.Config.CPU", "VM.Config.Memory",
     "VM.Config.Network",
     "VM.Config.HWType", "VM.Config.Options", "VM.Config.Cloudinit", any_of=True,
 )  # fmt: skip
-
-
-class ReadParameters(VmPath):
-    current: Boolean = Field(
-        False,
-        description=(
-            "Show the values that are in effect. By default, pending changes are shown as if they were "
-            "applied."
-        ),
-    )
-    snapshot: str | None = Field(
-        None, description="Show the settings that are saved in the snapshot with this name."
-    )
 
 
 class ShowCommandParameters(VmPath):
@@ -102,13 +89,6 @@ class DestroyParameters(VmPath):
         ),
     )
     skiplock: SkipLock = False
-
-
-ConfigRow = Annotated[
-    dict[str, object],
-    Fields({"digest": str, "description": str | None, "kvorum-trouble": str | None}, others=str | float),
-]
-"""A VM's settings under their names in its file."""
 
 
 @method(
@@ -181,38 +161,7 @@ async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work
     return await ctx.service(Restoring).work(ctx, options)
 
 
-@method("GET", f"{_BASE}/config", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
-        commands=(Command("qm config", "vmid", output="qm_config"),))  # fmt: skip
-async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
-    """Get a VM's settings and the digest of its configuration. ``cipassword`` is masked."""
-    registry = Registry(ctx.store)
-    file = registry.file(p.vmid)
-    config = registry.vm_config(p.vmid)
-    if p.snapshot:
-        settings = _snapshot_config(config, p.snapshot).settings
-        description = config.document.section_description(p.snapshot)
-    else:
-        description = config.document.description
-        settings = config.settings if p.current else config.applied().settings
-    faults = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
-    return {**shown_settings(settings, description), **faults, "digest": file.digest}
-
-
-@method("GET", f"{_BASE}/pending", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
-        commands=(Command("qm pending", "vmid", output="qm_pending"),))  # fmt: skip
-async def read_pending(ctx: Context, p: VmPath) -> list[pending.Row]:
-    """List a VM's settings, each with the value in effect and any pending change."""
-    config = Registry(ctx.store).vm_config(p.vmid)
-    notes = {"description": config.document.description} if config.document.description else {}
-    rows = pending.rows(config.schema, {**config.settings, **notes}, config.pending)
-    for row in rows:
-        for name in ("value", "pending"):
-            if row["key"] == "cipassword" and name in row:
-                row[name] = MASK
-    return rows
-
-
-@method("PUT", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True,
+@method("PUT", f"{BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True,
         commands=(Command("qm set", "vmid"),))  # fmt: skip
 async def update(ctx: Context, p: ConfigParameters) -> None:
     """Change or remove settings of a VM.
@@ -227,7 +176,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     await _change(ctx, p, change, lambda text: None)
 
 
-@method("POST", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True, task=True)
+@method("POST", f"{BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True, task=True)
 async def update_task(ctx: Context, p: ConfigParameters) -> Work:
     """Change or remove settings of a VM in a task, which suits slow changes such as new disks."""
     manager = ctx.service(GuestManager)
@@ -243,7 +192,7 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
     return Work("qmconfig", str(p.vmid), run)
 
 
-@method("DELETE", _BASE, permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE, protected=True,
+@method("DELETE", BASE, permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm destroy", "vmid"),))  # fmt: skip
 async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     """Remove a stopped VM: its configuration and all volumes that it owns."""
@@ -277,7 +226,7 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.vm_config(p.vmid)
-    config = _snapshot_config(config, p.snapshot) if p.snapshot else config.applied()
+    config = snapshot_config(config, p.snapshot) if p.snapshot else config.applied()
     numbers = {name: 3 + index for index, name in enumerate(socket_names(config))}
     drives = {}
     for key, disk in config.disks.items():
@@ -296,19 +245,6 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
     wiring = Wiring(numbers, drives, links, tpm, extra=extras.arguments, shares_memory=extras.shares_memory)
     arguments = command_line(manager.starter.with_cpu_model(config), manager.starter.facts, wiring)
     return [*_by_option(arguments)] if p.pretty else [*arguments]
-
-
-def _snapshot_config(config: VmConfig, snapshot: str) -> VmConfig:
-    """Returns the configuration stored in a snapshot. Raises ``GuestError`` if there is no such snapshot."""
-    settings = tree.snapshot(config, snapshot).settings
-    return VmConfig.parse(config.vmid, "", config.document.file).edit(settings)
-
-
-def shown_settings(settings: Mapping[str, str], description: str) -> dict[str, object]:
-    """Returns the settings and the description, converted to the API's types. Masks ``cipassword``."""
-    values = {key: options.SCHEMA.shown(key, value) for key, value in settings.items()}
-    secret = {"cipassword": MASK} if "cipassword" in settings else {}
-    return {**values, **secret, **({"description": description} if description else {})}
 
 
 def _by_option(arguments: Sequence[str]) -> Iterator[list[str]]:

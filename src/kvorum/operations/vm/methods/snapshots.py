@@ -20,7 +20,7 @@ from kvorum.interface import (
 from kvorum.operations.parameters import VmPath
 from kvorum.operations.snapshots import requests
 from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.operations.vm.methods.configuration import shown_settings
+from kvorum.operations.vm.methods.reading import shown_settings
 
 _BASE = "/nodes/{node}/qemu/{vmid}/snapshot"
 _SNAPSHOT = f"{_BASE}/{{snapname}}"

@@ -1,4 +1,4 @@
-"""The API methods that update the whole cluster."""
+"""The API methods that plan and control the cluster's update."""
 
 from __future__ import annotations
 
@@ -34,16 +34,15 @@ from kvorum.interface import (
 from kvorum.node.updates.package_file import MAX_BYTES, VERSION, PackageFile
 from kvorum.rolling import control, stored
 from kvorum.rolling.local import LocalNode
+from kvorum.rolling.methods.progress import AUDIT, PATH, Progress, progress_of
 from kvorum.rolling.plan import NodePlan, Plan, make_plan
-from kvorum.rolling.record import TIMEOUT_S, Immovable, Options, Phase, Reboot, Record, State
+from kvorum.rolling.record import TIMEOUT_S, Immovable, Options, Reboot
 from kvorum.rolling.spreading import NODE_PATH, PART_PATH, Spreader, file_chunks
 from kvorum.rolling.survey import REPORT_PATH, Survey
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 from kvorum.tasks.remote import ASK_TIMEOUT_S, wait_for_task
 
-PATH = "/kvorum/cluster/update"
-_AUDIT = Privilege("/", "Sys.Audit")
 _CHANGE = Privilege("/", "Sys.Modify")
 _REFRESH_PATH = "/kvorum/nodes/{node}/update-refresh"
 _SHA256 = r"^[0-9a-fA-F]{64}$"
@@ -176,38 +175,6 @@ class PlanAnswer(TypedDict):
     package: NotRequired[PackageRow]
 
 
-class TurnRow(TypedDict):
-    """How far a node is."""
-
-    node: str
-    phase: Phase
-    note: NotRequired[str]
-
-
-class LineRow(TypedDict):
-    """A line of the log. ``time`` is in Unix seconds."""
-
-    n: int
-    time: int
-    text: str
-
-
-class Progress(TypedDict):
-    """The state of the latest update. Before the first update, only ``nodes``, ``left`` and ``log`` exist."""
-
-    state: NotRequired[State]
-    started: NotRequired[int]
-    user: NotRequired[str]
-    message: NotRequired[str]
-    """What the update is doing or waiting for, or why it has stopped."""
-    upid: NotRequired[str]
-    """The task of the current or the failed step, such as a migration or an installation."""
-    nodes: list[TurnRow]
-    left: list[str]
-    """What a cancelled update has left behind."""
-    log: list[LineRow]
-
-
 @method(
     "POST", f"{PATH}/refresh", permission=_CHANGE, protected=True, task=True,
     commands=(Command("pvecm upgrade refresh"),),
@@ -242,7 +209,7 @@ async def refresh(ctx: Context, p: NoParameters) -> Work:
 
 
 @method(
-    "GET", f"{PATH}/plan", permission=_AUDIT, protected=True,
+    "GET", f"{PATH}/plan", permission=AUDIT, protected=True,
     commands=(Command("pvecm upgrade plan"),),
 )  # fmt: skip
 async def get_plan(ctx: Context, p: PlanParameters) -> PlanAnswer:
@@ -297,13 +264,7 @@ async def start(ctx: Context, p: StartParameters) -> Progress:
     if p.digest is not None and p.digest != plan.digest and not plan.obstacles:
         raise Conflict("The plan has changed since you saw it; look at the new plan, and start again.")
     await stored.change(ctx.store, lambda before: control.begin(before, plan, user, time.time()), user)
-    return _progress(stored.read(ctx.store))
-
-
-@method("GET", PATH, permission=_AUDIT, commands=(Command("pvecm upgrade status"),))
-async def progress(ctx: Context, p: NoParameters) -> Progress:
-    """Show the progress and the log of the cluster's latest update."""
-    return _progress(stored.read(ctx.store))
+    return progress_of(stored.read(ctx.store))
 
 
 @method(
@@ -313,7 +274,7 @@ async def pause(ctx: Context, p: NoParameters) -> Progress:
     """Pause the cluster's update. A migration, an installation or a reboot that has begun still ends."""
     user = ctx.identity.name
     await stored.change(ctx.store, lambda record: control.pause(record, user, time.time()), user)
-    return _progress(stored.read(ctx.store))
+    return progress_of(stored.read(ctx.store))
 
 
 @method(
@@ -324,7 +285,7 @@ async def resume(ctx: Context, p: NoParameters) -> Progress:
     """Continue a paused or stopped update of the cluster. A step that has failed is tried again."""
     user = ctx.identity.name
     await stored.change(ctx.store, lambda record: control.resume(record, user, time.time()), user)
-    return _progress(stored.read(ctx.store))
+    return progress_of(stored.read(ctx.store))
 
 
 @method(
@@ -340,7 +301,7 @@ async def cancel(ctx: Context, p: NoParameters) -> Progress:
         ),
         user,
     )
-    return _progress(stored.read(store))
+    return progress_of(stored.read(store))
 
 
 @method("GET", REPORT_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -430,20 +391,3 @@ def _node_row(plan: Plan, node: NodePlan) -> NodeRow:
             entry["reason"] = guest.reason
         row["guests"].append(entry)
     return row
-
-
-def _progress(record: Record | None) -> Progress:
-    if record is None:
-        return Progress(nodes=[], left=[], log=[])
-    answer = Progress(
-        state=record.state,
-        started=record.started,
-        user=record.user,
-        message=record.message,
-        nodes=[TurnRow(node=turn.node, phase=turn.phase, note=turn.remarks) for turn in record.turns],
-        left=list(record.left),
-        log=[LineRow(n=line.n, time=line.time, text=line.text) for line in record.log],
-    )
-    if upid := record.order.upid if record.order is not None else record.failed_task:
-        answer["upid"] = upid
-    return answer

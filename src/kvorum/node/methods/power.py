@@ -1,0 +1,36 @@
+"""The API method that reboots a node or shuts it down."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pydantic import Field
+
+from kvorum.core.errors import Conflict
+from kvorum.interface import Boolean, Context, Where, method
+from kvorum.node.methods.models import POWER, NodePath
+from kvorum.node.services import ServiceControl
+from kvorum.node.updates.service import Updates
+
+
+class Power(NodePath):
+    command: Literal["reboot", "shutdown"] = Field(description="Whether to reboot the node or shut it down.")
+    force: Boolean = Field(False, description="Reboot even if the newest kernel lacks its initrd or its ZFS.")
+
+
+@method("POST", "/nodes/{node}/status", permission=POWER, where=Where.NODE, protected=True)
+async def node_power(ctx: Context, p: Power) -> None:
+    """Tell systemd to reboot a node or to power it off.
+
+    A reboot is refused if the newest kernel lacks its initrd, or the ZFS module that the node uses.
+    """
+    updates = ctx.service(Updates)
+    if updates.manages_packages and (obstacle := (await updates.reboot()).obstacle):
+        if p.command == "reboot" and not p.force:
+            raise Conflict(
+                f"node '{p.node}' was not rebooted: {obstacle}. To reboot it all the same, run "
+                f"'pvesh create /nodes/{p.node}/status --command reboot --force 1'."
+            )
+        ctx.warnings.append(obstacle)
+    target = "reboot.target" if p.command == "reboot" else "poweroff.target"
+    await ctx.service(ServiceControl).power(target)

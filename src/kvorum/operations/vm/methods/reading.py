@@ -1,0 +1,90 @@
+"""API methods that show a VM's configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated
+
+from pydantic import Field
+
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import pending
+from kvorum.guests.registry import Registry
+from kvorum.guests.vm_config import VmConfig, options
+from kvorum.interface import (
+    Boolean,
+    Command,
+    Context,
+    Fields,
+    Privilege,
+    Where,
+    method,
+)
+from kvorum.operations.parameters import VmPath
+from kvorum.vm.cloudinit.settings import MASK
+
+BASE = "/nodes/{node}/qemu/{vmid}"
+
+
+class ReadParameters(VmPath):
+    current: Boolean = Field(
+        False,
+        description=(
+            "Show the values that are in effect. By default, pending changes are shown as if they were "
+            "applied."
+        ),
+    )
+    snapshot: str | None = Field(
+        None, description="Show the settings that are saved in the snapshot with this name."
+    )
+
+
+ConfigRow = Annotated[
+    dict[str, object],
+    Fields({"digest": str, "description": str | None, "kvorum-trouble": str | None}, others=str | float),
+]
+"""A VM's settings under their names in its file."""
+
+
+@method("GET", f"{BASE}/config", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
+        commands=(Command("qm config", "vmid", output="qm_config"),))  # fmt: skip
+async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
+    """Get a VM's settings and the digest of its configuration. ``cipassword`` is masked."""
+    registry = Registry(ctx.store)
+    file = registry.file(p.vmid)
+    config = registry.vm_config(p.vmid)
+    if p.snapshot:
+        settings = snapshot_config(config, p.snapshot).settings
+        description = config.document.section_description(p.snapshot)
+    else:
+        description = config.document.description
+        settings = config.settings if p.current else config.applied().settings
+    faults = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
+    return {**shown_settings(settings, description), **faults, "digest": file.digest}
+
+
+@method("GET", f"{BASE}/pending", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
+        commands=(Command("qm pending", "vmid", output="qm_pending"),))  # fmt: skip
+async def read_pending(ctx: Context, p: VmPath) -> list[pending.Row]:
+    """List a VM's settings, each with the value in effect and any pending change."""
+    config = Registry(ctx.store).vm_config(p.vmid)
+    notes = {"description": config.document.description} if config.document.description else {}
+    rows = pending.rows(config.schema, {**config.settings, **notes}, config.pending)
+    for row in rows:
+        for name in ("value", "pending"):
+            if row["key"] == "cipassword" and name in row:
+                row[name] = MASK
+    return rows
+
+
+def snapshot_config(config: VmConfig, snapshot: str) -> VmConfig:
+    """Returns the configuration stored in a snapshot. Raises ``GuestError`` if there is no such snapshot."""
+    settings = tree.snapshot(config, snapshot).settings
+    return VmConfig.parse(config.vmid, "", config.document.file).edit(settings)
+
+
+def shown_settings(settings: Mapping[str, str], description: str) -> dict[str, object]:
+    """Returns the settings and the description, converted to the API's types. Masks ``cipassword``."""
+    values = {key: options.SCHEMA.shown(key, value) for key, value in settings.items()}
+    secret = {"cipassword": MASK} if "cipassword" in settings else {}
+    return {**values, **secret, **({"description": description} if description else {})}

@@ -1,0 +1,1 @@
+"""The API methods that update the whole cluster."""
