@@ -217,7 +217,7 @@ async def test_a_job_backs_up_containers_and_reports_the_one_that_fails(cluster:
 _DAEMON = """
 import asyncio, sys
 from pathlib import Path
-from kvorum.guests import storage_daemon
+from kvorum.blocks import storage_daemon
 from kvorum.container import inside
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.container.volumes.views import Export, Views
