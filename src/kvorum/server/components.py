@@ -414,11 +414,11 @@ async def record_rename(services: Services, old: VolumeId, new: VolumeId) -> Non
     await durable.in_thread(services.get(LastStates).record_rename, str(old), str(new))
 
 
-async def replicate(services: Services, job: str, log: Callable[[str], None]) -> object:
+async def replicate(services: Services, job: str, log: Callable[[str], None]) -> None:
     """Run a replication job."""
     from kvorum.replication.jobs.runner import Runner
 
-    return await services.get(Runner).run(job, log)
+    await services.get(Runner).run(job, log)
 
 
 async def disk_problems(services: Services) -> list[Problem]:
