@@ -26,13 +26,6 @@ class Cfg(Handle):
         self._callback_refs.append(callbacks)
         self._open("corosync_cfg_initialize", callbacks)
 
-    @property
-    def local_nodeid(self) -> int:
-        """This node's id."""
-        value = ffi.new("unsigned int *")
-        self._call("corosync_cfg_local_get", value)
-        return int(value[0])
-
     def reload(self) -> None:
         """Make corosync on every node of the partition reload its corosync.conf.
 

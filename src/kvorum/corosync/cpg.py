@@ -154,25 +154,11 @@ class Cpg(Handle):
             await self._retry_while_busy(lambda: self.send_now(data), timeout)
 
     @property
-    def local_nodeid(self) -> int:
-        """This node's id."""
-        value = ffi.new("unsigned int *")
-        self._call("cpg_local_get", value)
-        return int(value[0])
-
-    @property
     def max_message_bytes(self) -> int:
         """The maximum size of a message, in bytes."""
         value = ffi.new("uint32_t *")
         self._call("cpg_max_atomic_msgsize_get", value)
         return int(value[0])
-
-    @property
-    def flow_controlled(self) -> bool:
-        """Whether Corosync asks senders to pause."""
-        value = ffi.new("int *")
-        self._call("cpg_flow_control_state_get", value)
-        return bool(value[0])
 
     def members(self, group: str) -> tuple[Address, ...]:
         """Returns the current members of a group, as far as this node's Corosync knows."""

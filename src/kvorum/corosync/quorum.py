@@ -16,11 +16,6 @@ _MODEL_V1 = 1
 
 QuorumChange = Callable[[bool, RingId, tuple[int, ...]], None]
 """Called with (quorate, ring id, members' node ids) when any of them changes."""
-NodesChange = Callable[[RingId, tuple[int, ...], tuple[int, ...], tuple[int, ...]], None]
-"""Called with (ring id, members, joined, left) when the membership changes.
-
-It is called before ``QuorumChange``.
-"""
 
 
 class Quorum(Handle):
@@ -32,21 +27,15 @@ class Quorum(Handle):
     _service = "quorum"
     _prefix = "quorum"
 
-    def __init__(
-        self, *, on_quorum_change: QuorumChange | None = None, on_nodes_change: NodesChange | None = None
-    ) -> None:
+    def __init__(self, *, on_quorum_change: QuorumChange | None = None) -> None:
         super().__init__()
-        self._on_quorum_change, self._on_nodes_change = on_quorum_change, on_nodes_change
+        self._on_quorum_change = on_quorum_change
         model = ffi.new("quorum_model_v1_data_t *")
         model.model = _MODEL_V1
         notify = ffi.callback("quorum_notify_fn_t", self._notified)
-        nodes = ffi.callback("quorum_nodelist_fn_t", self._nodes)
-        self._callback_refs += [notify, nodes]
-        model.quorum_notify_fn, model.nodelist_notify_fn = notify, nodes
-        kind = ffi.new("uint32_t *")
-        self._open("quorum_model_initialize", _MODEL_V1, model, kind, ffi.NULL)
-        self.has_provider = bool(kind[0])
-        """Whether a quorum provider is configured."""
+        self._callback_refs.append(notify)
+        model.quorum_notify_fn = notify
+        self._open("quorum_model_initialize", _MODEL_V1, model, ffi.new("uint32_t *"), ffi.NULL)
 
     @property
     def quorate(self) -> bool:
@@ -59,24 +48,11 @@ class Quorum(Handle):
         """Report the current state, and then every change, to the callbacks."""
         self._call("quorum_trackstart", TRACK_CURRENT | TRACK_CHANGES)
 
-    def track_stop(self) -> None:
-        """Stop reporting changes."""
-        self._call("quorum_trackstop")
-
     def _notified(self, _h: int, quorate: int, ring: Any, count: int, members: Any) -> None:
         callback = self._on_quorum_change
         if callback is not None:
             is_quorate, ring_id, nodes = bool(quorate), RingId(ring.nodeid, ring.seq), _ids(members, count)
             self._queue(lambda: callback(is_quorate, ring_id, nodes))
-
-    def _nodes(
-        self, _h: int, ring: Any, n: int, members: Any, n_joined: int, joined: Any, n_left: int, left: Any
-    ) -> None:
-        callback = self._on_nodes_change
-        if callback is not None:
-            ring_id, member_ids = RingId(ring.nodeid, ring.seq), _ids(members, n)
-            joined_ids, left_ids = _ids(joined, n_joined), _ids(left, n_left)
-            self._queue(lambda: callback(ring_id, member_ids, joined_ids, left_ids))
 
 
 def _ids(entries: Any, count: int) -> tuple[int, ...]:

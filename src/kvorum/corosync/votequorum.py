@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from kvorum.corosync.cpg import RingId
 from kvorum.corosync.handle import Handle
 from kvorum.corosync.native.library import TRACK_CHANGES, TRACK_CURRENT, ffi
 
@@ -63,14 +62,6 @@ class VoteInfo(NamedTuple):
         return Flag.QUORATE in self.flags
 
 
-QuorumVotesChange = Callable[[bool, dict[int, NodeState]], None]
-"""Called with (quorate, state by node id) when the quorum changes. A QDevice has the node id 0."""
-NodelistChange = Callable[[RingId, tuple[int, ...]], None]
-"""Called with (ring id, members' node ids) when the membership changes."""
-ExpectedChange = Callable[[int], None]
-"""Called with the new number of expected votes."""
-
-
 class Votequorum(Handle):
     """A connection to Corosync's votequorum service.
 
@@ -80,21 +71,17 @@ class Votequorum(Handle):
     _service = "votequorum"
     _prefix = "votequorum"
 
-    def __init__(
-        self,
-        *,
-        on_quorum_change: QuorumVotesChange | None = None,
-        on_nodelist_change: NodelistChange | None = None,
-        on_expected_change: ExpectedChange | None = None,
-    ) -> None:
+    def __init__(self, on_change: Callable[[], None] = lambda: None) -> None:
+        """After ``track``, ``on_change`` tells of a change of quorum, members or expected votes."""
         super().__init__()
-        self._on_quorum_change = on_quorum_change
-        self._on_nodelist_change = on_nodelist_change
-        self._on_expected_change = on_expected_change
+
+        def notify(*_: object) -> None:
+            self._queue(on_change)
+
         callbacks = ffi.new("votequorum_callbacks_t *")
-        quorum = ffi.callback("votequorum_quorum_fn_t", self._quorum)
-        nodelist = ffi.callback("votequorum_nodelist_fn_t", self._nodelist)
-        expected = ffi.callback("votequorum_expected_fn_t", self._expected)
+        quorum = ffi.callback("votequorum_quorum_fn_t", notify)
+        nodelist = ffi.callback("votequorum_nodelist_fn_t", notify)
+        expected = ffi.callback("votequorum_expected_fn_t", notify)
         callbacks.quorum_fn, callbacks.nodelist_fn, callbacks.expected_fn = quorum, nodelist, expected
         self._callback_refs += [callbacks, quorum, nodelist, expected]
         self._open("votequorum_initialize", callbacks)
@@ -129,32 +116,5 @@ class Votequorum(Handle):
         self._call("votequorum_setvotes", nodeid, votes)
 
     def track(self) -> None:
-        """Report the current state, and then every change, to the callbacks."""
+        """Report the current state, and then every change, to the callback."""
         self._call("votequorum_trackstart", 0, TRACK_CURRENT | TRACK_CHANGES)
-
-    def track_stop(self) -> None:
-        """Stop reporting changes."""
-        self._call("votequorum_trackstop")
-
-    def _quorum(self, _h: int, _context: int, quorate: int, count: int, nodes: Any) -> None:
-        callback = self._on_quorum_change
-        if callback is not None:
-            states = {
-                nodes[i].nodeid: NodeState(nodes[i].state)
-                if nodes[i].state in (1, 2, 3)
-                else NodeState.UNKNOWN
-                for i in range(count)
-            }
-            is_quorate = bool(quorate)
-            self._queue(lambda: callback(is_quorate, states))
-
-    def _nodelist(self, _h: int, _context: int, ring: Any, count: int, nodes: Any) -> None:
-        callback = self._on_nodelist_change
-        if callback is not None:
-            ring_id, member_ids = RingId(ring.nodeid, ring.seq), tuple(nodes[i] for i in range(count))
-            self._queue(lambda: callback(ring_id, member_ids))
-
-    def _expected(self, _h: int, _context: int, votes: int) -> None:
-        callback = self._on_expected_change
-        if callback is not None:
-            self._queue(lambda: callback(votes))

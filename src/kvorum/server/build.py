@@ -523,7 +523,7 @@ def _node(
         network_problems.CHECK,
         lambda: network_problems.find(manager.registry, files, network, change),
         on=[kernel.changes, store.on_files(f"nodes/{store.node}/")],
-        every_s=60,  # also with an entry, because a node may lack a bridge for good
+        every_s=30,  # also with an entry, because a node may lack a bridge for good
     )
     control, realm_jobs = (
         add(ServiceControl, ServiceControl()),

@@ -76,7 +76,6 @@ async def test_every_member_gets_all_messages_in_one_order(ring: object) -> None
         await log.until(lambda log=log: log.changes and len(log.changes[-1][0]) == 3)
         await log.until(lambda log=log: log.rings)
         assert log.rings[0][1] == (1, 2, 3)
-    assert members[2].local_nodeid == 2
     assert [a.nodeid for a in members[1].members("kv-order")] == [1, 2, 3]
 
     async def send_all(number: int) -> None:
@@ -104,7 +103,6 @@ async def test_large_messages_arrive_whole_and_larger_ones_are_refused(ring: obj
         await sender_log.until(lambda: sender_log.changes and len(sender_log.changes[-1][0]) == 2)
         largest = sender.max_message_bytes
         assert 900_000 < largest <= 1 << 20
-        assert sender.flow_controlled is False
         data = bytes(range(256)) * (largest // 256)
         for _ in range(5):
             await sender.send(data)
@@ -196,7 +194,7 @@ async def test_quorum_follows_nodes_that_go_and_come(ring: object) -> None:
     with ring.inside(1):
         quorum = Quorum(on_quorum_change=lambda quorate, _ring, nodes: states.put_nowait((quorate, nodes)))
         votes = Votequorum()
-    assert quorum.has_provider and quorum.quorate
+    assert quorum.quorate
     quorum.attach(lambda _error: None)
     quorum.track()
 
@@ -224,11 +222,11 @@ async def test_quorum_follows_nodes_that_go_and_come(ring: object) -> None:
 def test_votequorum_reports_each_nodes_votes_and_changes(ring: object) -> None:
     changes: list[dict[int, int]] = []
     with ring.inside(1):
-        votes = Votequorum(on_quorum_change=lambda _yes, nodes: changes.append(dict(nodes)))
+        votes = Votequorum(lambda: changes.append({n: votes.info(n).state for n in ring.nodes}))
     with votes:
         votes.track()
         votes.dispatch()
-        assert changes == [{1: 1, 2: 1, 3: 1}]
+        assert changes == [{1: 1, 2: 1, 3: 1}] * 2, "once for the members, and once for the quorum"
         assert [votes.info(n).votes for n in (1, 2, 3)] == [1, 1, 1]
 
 
@@ -271,7 +269,6 @@ def test_a_reload_brings_new_votes_and_a_killed_node_leaves(ring: object) -> Non
     with ring.inside(1):
         cfg, votes = Cfg(), Votequorum()
     with cfg, votes:
-        assert cfg.local_nodeid == 1
         assert cfg.addresses(2) == ("10.77.0.2",)
         ring.nodes[2].votes = 2
         ring.config_version = 2

@@ -14,8 +14,6 @@ from kvorum.core.errors import KvorumError
 from kvorum.corosync import CorosyncError, Flag, Votequorum
 from kvorum.corosync.connection import connected
 
-APPLY_TIMEOUT_S = 15.0
-
 
 class CorosyncVote:
     """Queries this node's Corosync in a thread, because a frozen Corosync would block the event loop."""

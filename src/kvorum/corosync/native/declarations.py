@@ -33,8 +33,6 @@ int cpg_join(cpg_handle_t, const struct cpg_name *);
 int cpg_leave(cpg_handle_t, const struct cpg_name *);
 int cpg_mcast_joined(cpg_handle_t, int, const kv_iovec *, unsigned int);
 int cpg_membership_get(cpg_handle_t, struct cpg_name *, struct cpg_address *, int *);
-int cpg_local_get(cpg_handle_t, unsigned int *);
-int cpg_flow_control_state_get(cpg_handle_t, int *);
 
 typedef uint64_t quorum_handle_t;
 struct quorum_ring_id { uint32_t nodeid; uint64_t seq; };
@@ -53,7 +51,6 @@ int quorum_fd_get(quorum_handle_t, int *);
 int quorum_dispatch(quorum_handle_t, int);
 int quorum_getquorate(quorum_handle_t, int *);
 int quorum_trackstart(quorum_handle_t, unsigned int);
-int quorum_trackstop(quorum_handle_t);
 
 typedef uint64_t votequorum_handle_t;
 struct votequorum_info {
@@ -81,7 +78,6 @@ int votequorum_getinfo(votequorum_handle_t, unsigned int, struct votequorum_info
 int votequorum_setexpected(votequorum_handle_t, unsigned int);
 int votequorum_setvotes(votequorum_handle_t, unsigned int, unsigned int);
 int votequorum_trackstart(votequorum_handle_t, uint64_t, unsigned int);
-int votequorum_trackstop(votequorum_handle_t);
 
 typedef uint64_t cmap_handle_t;
 typedef uint64_t cmap_iter_handle_t;
@@ -112,6 +108,5 @@ int corosync_cfg_finalize(corosync_cfg_handle_t);
 int corosync_cfg_kill_node(corosync_cfg_handle_t, unsigned int, const char *);
 int corosync_cfg_get_node_addrs(corosync_cfg_handle_t, unsigned int, size_t, int *,
     corosync_cfg_node_address_t *);
-int corosync_cfg_local_get(corosync_cfg_handle_t, unsigned int *);
 int corosync_cfg_reload_config(corosync_cfg_handle_t);
 """

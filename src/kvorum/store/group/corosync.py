@@ -223,11 +223,7 @@ class CorosyncGroup:
 
     def _open_votes(self) -> Votequorum:
         with self._in_namespace():
-            return Votequorum(
-                on_quorum_change=lambda _quorate, _states: self._count_votes(),
-                on_nodelist_change=lambda _ring, _nodes: self._count_votes(),
-                on_expected_change=lambda _votes: self._count_votes(),
-            )
+            return Votequorum(self._count_votes)
 
     def _open_quorum(self) -> Quorum:
         with self._in_namespace():
