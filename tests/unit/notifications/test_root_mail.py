@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import pwd
 from email.message import EmailMessage
 from pathlib import Path
 
@@ -159,3 +160,13 @@ def test_a_second_attempt_does_not_pass_over_a_failed_newaliases(
     for _ in range(2):
         with pytest.raises(KvorumError, match="false failed"):
             setup.disable()
+
+
+def test_the_forwarding_outlives_the_daemons_copy_of_the_code(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.executable", "/usr/lib/kvorum-code.a1B2c3D4/bin/python")
+    monkeypatch.setattr(pwd, "getpwnam", lambda name: pwd.getpwuid(os.getuid()))
+    monkeypatch.setattr(setup, "_change", lambda edit: None)
+    setup.enable(tmp_path / "spool")
+    assert (tmp_path / ".forward").read_text().startswith('"|/usr/lib/kvorum/bin/python -I -m ')
