@@ -11,9 +11,11 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
 
+import kvorum.core.lean_aiohttp  # noqa: F401
+
+# isort: split
 from aiohttp import web
 
-import kvorum.core.lean_aiohttp  # noqa: F401
 from kvorum.access import AccessAuthority, Authentication, Keys, PamRealm, PveRealm, Realm, Realms
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
