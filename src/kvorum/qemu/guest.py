@@ -18,6 +18,7 @@ import msgspec
 from kvorum.blocks.block_set import BlockSet
 from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestError, QmpLost
+from kvorum.core.waiting import until_first
 from kvorum.guests.config import Disk, Nic
 from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu import block_nodes, dirty_bitmaps, io_errors
@@ -113,13 +114,8 @@ class RunningGuest:
 
     async def wait_until_responsive(self) -> bool:
         """Wait until QEMU answers. Returns false if the process ends first."""
-        waiters = [asyncio.create_task(event.wait()) for event in (self.responsive, self.process.ended)]
-        try:
-            await asyncio.wait(waiters, return_when=asyncio.FIRST_COMPLETED)
-            return self.responsive.is_set()
-        finally:
-            for task in waiters:
-                task.cancel()
+        await until_first(*(asyncio.create_task(e.wait()) for e in (self.responsive, self.process.ended)))
+        return self.responsive.is_set()
 
     def mark_unresponsive(self) -> None:
         """Record that QEMU has not answered for too long."""
@@ -307,8 +303,7 @@ class RunningGuest:
         names = ("SHUTDOWN", "BLOCK_IO_ERROR", "QUORUM_REPORT_BAD", *_STATUS_EVENTS)
         async with self.monitor.listen(*names) as events:
             with contextlib.suppress(QmpLost):
-                while True:
-                    event = await events.next()
+                while event := await events.next():
                     self.on_change()
                     self._has_run |= event.name == "RESUME"
                     match event.name:

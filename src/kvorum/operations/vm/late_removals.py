@@ -11,10 +11,10 @@ import asyncio
 import contextlib
 import logging
 
-from kvorum.core.background import start_task
+from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import QmpLost
-from kvorum.core.reconciler import until
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.vm.change import Changes
 from kvorum.qemu.guest import RunningGuest
@@ -33,7 +33,6 @@ class LateRemovals:
         self._changes = changes
         self._tasks: set[asyncio.Task[None]] = set()
         self._followed: dict[int, RunningGuest] = {}
-        self._closed = False
 
     def start(self) -> None:
         """Start watching the running guests, and those that start later, for completed hot-unplugs.
@@ -41,17 +40,13 @@ class LateRemovals:
         Whenever a guest releases a device, the guest's pending configuration changes are applied. This also
         covers devices that were released while the daemon was down.
         """
-        self._follow_new_guests()
-        start_task(self._watch_guests(), keep_in=self._tasks, name="late removals")
+        watch = Reconciler("late removals", self._follow_new_guests, on=[self._manager.changes])
+        start_task(watch.run(), keep_in=self._tasks, name=watch.name)
 
-    async def _watch_guests(self) -> None:
-        async for _ in self._manager.changes():
-            self._follow_new_guests()
-
-    def _follow_new_guests(self) -> None:
+    async def _follow_new_guests(self) -> None:
         before, self._followed = self._followed, {guest.vmid: guest for guest in self._manager.all_qemus()}
         for vmid, guest in self._followed.items():
-            if before.get(vmid) is not guest and not self._closed:
+            if before.get(vmid) is not guest:
                 start_task(self._follow(guest), keep_in=self._tasks, name=f"late removals of VM {vmid}")
 
     async def close(self) -> None:
@@ -59,19 +54,16 @@ class LateRemovals:
 
         If a hot-unplug is still pending, the daemon completes it after restarting.
         """
-        self._closed = True
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        async with cancelled_on_exit(*self._tasks):
+            pass
 
     async def _follow(self, guest: RunningGuest) -> None:
         while await guest.wait_until_responsive():
             with contextlib.suppress(QmpLost):
                 async with guest.monitor.listen("DEVICE_DELETED") as events:
-                    while True:
+                    await self._catch_up(guest)
+                    while await events.next():
                         await self._catch_up(guest)
-                        await events.next()
             # If QEMU keeps running, only the connection was lost, and the heartbeat will reconnect.
             if await guest.process.wait(RECONNECT_DELAY_S):
                 return
