@@ -46,6 +46,11 @@ class Files:
     """The files of which an earlier version counts. The node's own is called ``host.fw``."""
 
     @property
+    def filtered_guests(self) -> frozenset[int]:
+        """The guests whose own firewall is on."""
+        return frozenset(vmid for vmid, file in self.guests.items() if file.options.enable)
+
+    @property
     def strict(self) -> tuple[str, ...]:
         """The files that count in spite of an error, with the same names."""
         guests = {GUEST_FILE.format(vmid=vmid): file for vmid, file in self.guests.items()}

@@ -38,7 +38,7 @@ from kvorum.firewall.parse import parse_cluster
 from kvorum.firewall.plan import Compiler, Plan, running_ports
 from kvorum.guests.config import GuestConfig
 from kvorum.interface import Peers
-from kvorum.network.links.filter import Port
+from kvorum.network.links.filter import UNFILTERED, Filtering, Port
 from kvorum.store import Edit, Store
 
 log = logging.getLogger(__name__)
@@ -57,7 +57,6 @@ _SETTINGS = (
     "nf_conntrack_tcp_timeout_established",
     "nf_conntrack_tcp_timeout_syn_recv",
 )
-NO_BRIDGE_STATE = "this node's kernel can't track connections on a bridge (it lacks nf_conntrack_bridge)"
 
 
 class State(enum.StrEnum):
@@ -146,6 +145,12 @@ class Loader:
 
     # For guests
 
+    def filtering(self) -> Filtering:
+        """See ``CardFilter.filtering``."""
+        if self.files is None or self.state in (State.STOPPED, State.UNAVAILABLE):
+            return Filtering()
+        return Filtering(self.files.filtered_guests, self._filters_bridges is not False)
+
     async def admit(self, port: Port) -> None:
         """See ``CardFilter.admit``."""
         if not port.has_firewall:
@@ -157,18 +162,9 @@ class Loader:
         part = self.plan.cards.get(port.name)
         if part is None or self.state in (State.STOPPED, State.UNAVAILABLE):
             return
-        other_way = "remove 'firewall=1' from the card to use it unfiltered"
-        if port.is_behind_nat:
-            raise GuestError(
-                f"{port.key} can't be filtered without a bridge; add bridge=BRIDGE, or {other_way}"
-            )
-        if not self._filters_bridges:
-            raise GuestError(
-                f"{port.key} can't be filtered, because {NO_BRIDGE_STATE}; "
-                f"boot Debian's kernel, or {other_way}"
-            )
+        self.filtering().check(port.vmid, port.key, port.nic, is_behind_nat=port.is_behind_nat)
         if self._loaded_plan.cards.get(port.name) != part:
-            raise GuestError(f"{port.key}: its firewall rules can't be loaded: {self.error}; {other_way}")
+            raise GuestError(f"{port.key}: its firewall rules can't be loaded: {self.error}; {UNFILTERED}")
 
     async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
         """See ``CardFilter.hand_over``."""
@@ -348,7 +344,7 @@ class Loader:
         if kernel.is_stopped:
             self._loaded, self._loaded_plan, self._handles = {}, Plan(), present
             return False
-        if plan.cards and self._filters_bridges is None:
+        if self._filters_bridges is None and self.files and self.files.filtered_guests:  # one may come here
             self._filters_bridges = kernel.filters_bridges()
         if self._loaded is None or plan is not self._loaded_plan:
             tables = plan.tables(with_cards=bool(self._filters_bridges))

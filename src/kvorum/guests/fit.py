@@ -17,6 +17,9 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.obstacles import DeviceNeeds, Mapped
 from kvorum.guests.processor import Processor
+from kvorum.network.links.filter import Filtering
+from kvorum.network.links.nic import Nic
+from kvorum.network.links.vlan import Bridge, cable
 
 
 class Way(Enum):
@@ -132,6 +135,20 @@ class Offer(msgspec.Struct, frozen=True):
     """QEMU's newest machine type, such as ``pc-i440fx-10.0``."""
     cpu_models: Mapping[str, str] | None = None
     """The custom CPU models that the node can use (see ``cpu_models.parse``)."""
+
+    # The facts for a rehearsal. Kvorum 0.4 publishes none of them, and their defaults refuse nothing.
+    qemu_version: str = ""
+    machines: Mapping[str, str] = {}
+    machine_types: frozenset[str] = frozenset()
+    has_spice: bool = True
+    bridge_states: Mapping[str, Bridge] = {}
+    filtering: Filtering = Filtering()
+
+    def check_card(self, vmid: int, key: str, nic: Nic, *, is_behind_nat: bool) -> None:
+        """Raise the ``GuestError`` with which the node's firewall or bridge would refuse a network card."""
+        self.filtering.check(vmid, key, nic, is_behind_nat=is_behind_nat)
+        if bridge := self.bridge_states.get(nic.bridge or ""):
+            cable(key, nic, bridge)
 
 
 class ReplicaDisk(NamedTuple):

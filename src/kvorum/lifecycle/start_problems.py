@@ -1,7 +1,7 @@
 """Adds each stopped guest that can't start on its own node to the list of problems.
 
 It asks the checks that a start and a failover ask, starts no QEMU, and lists each storage once. A missing
-bridge, device or package has an entry of its own.
+bridge, device or package has an entry of its own, and so has a container's faulty line.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from pathlib import Path
 from kvorum.container import obstacles
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.findings import Finding
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.drives import content_type_error, is_cloudinit
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.fit import Code, Node
 from kvorum.guests.gate import Gate
@@ -27,16 +27,14 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.placement import offers
 from kvorum.placement.guest import Guest
+from kvorum.placement.rehearsal import finding_in, rehearse
 from kvorum.placement.rules import start_obstacles
 from kvorum.storage import Storages, names
-from kvorum.vm.cloudinit.drive import check_type
-from kvorum.vm.machine.commandline import refuse_unsupported
 from kvorum.vm.machine.devices.base import missing_path
 from kvorum.vm.machine.firmware import check_installed
-from kvorum.vm.machine.starter import how_to_convert
 
 CHECK, CHECK_EVERY_S = "stopped-guests", 60.0
-_LISTED_ELSEWHERE = (Code.BRIDGE, Code.MAPPING)
+_LISTED_ELSEWHERE = (Code.BRIDGE, Code.MAPPING, "package-missing")
 _BEFORE_HOOK = (Code.STORAGE, Code.VOLUME)
 """What a hook script may provide before the start, for example by mounting a storage."""
 _HARDWARE = re.compile(r"/dev/(?:disk/(?!by-id/(?:dm|md|lvm)-)|sd|nvme|sr|serial/|tty)")
@@ -58,14 +56,12 @@ async def find(manager: GuestManager) -> list[Problem]:
     here = Node(node, offers.own(starter), storage_errors=errors, volumes=volumes)
     of_files = await asyncio.to_thread(lambda: [list(each) for each in map(_missing_files, guests)])
     problems = []
-    for config, guest, reasons in zip(configs, guests, of_files, strict=True):
+    for config, guest, missing in zip(configs, guests, of_files, strict=True):
         await clock.pass_turn()  # there may be thousands of guests
+        reasons = [*_refusals(config, here), *(finding_in(config, text) for text in missing)]
         reasons += _misfits(manager.gate, guest, here)
-        if isinstance(config, ContainerConfig):
-            reasons = [*obstacles.refused_settings(config), *reasons]
-        elif isinstance(config, VmConfig):
-            reasons = [*_refused_settings(config), *reasons]
-            reasons += (f"{key}: {each}" for key, each in (await starter.obstacles(config)).items())
+        if isinstance(config, VmConfig):
+            reasons += (each.about(each.code, key) for key, each in (await starter.obstacles(config)).items())
         if reasons and _is_idle(manager, config.vmid) and _is_current(manager, config):
             problems += [_problem(config, reason) for reason in dict.fromkeys(reasons)]
     return problems
@@ -129,17 +125,11 @@ async def _exists(storages: Storages, volume: VolumeId) -> bool:
         return False
 
 
-def _refused_settings(config: VmConfig) -> Iterator[str]:
-    try:
-        refuse_unsupported(config)
-        check_type(config)
-    except KvorumError as error:
-        yield str(error)
-    for key, disk in config.disks.items():
-        if error_text := content_type_error(disk):
-            yield f"{key}: {error_text}"
-        elif disk.volume is not None and names.extension(disk.volume) == "vmdk" and not is_cloudinit(disk):
-            yield f"{key}: {how_to_convert(config.vmid, key, disk, disk.volume)}"
+def _refusals(config: GuestConfig, node: Node) -> Iterator[Finding]:
+    listed = [str(fault) for fault in config.faults] if isinstance(config, ContainerConfig) else []
+    for found in rehearse(config, node.offer):
+        if found.code not in _LISTED_ELSEWHERE and not any(fault in str(found) for fault in listed):
+            yield found
 
 
 def _missing_files(guest: Guest) -> Iterator[str]:
@@ -160,24 +150,15 @@ def _missing_files(guest: Guest) -> Iterator[str]:
                     yield missing_path(config.vmid, key, path)
 
 
-def _misfits(gate: Gate, guest: Guest, node: Node) -> Iterator[str]:
+def _misfits(gate: Gate, guest: Guest, node: Node) -> Iterator[Finding]:
     skipped = (*_LISTED_ELSEWHERE, *(_BEFORE_HOOK if "hookscript" in guest.config.settings else ()))
     for finding in start_obstacles(guest, node):
         if finding.code not in skipped:
             copies = gate.other_copies(guest.config.vmid) if finding.code is Code.VOLUME else []
-            yield "; ".join((finding.message, *(copies or [finding.remedy])))
+            yield finding_in(guest.config, "; ".join((finding.message, *(copies or [finding.remedy]))))
 
 
-def _problem(config: GuestConfig, text: str) -> Problem:
-    """``text`` is an error message, whose remedy follows a semicolon."""
-    vmid, label = config.vmid, config.label
-    reason, _, remedy = text.removeprefix(f"{label} can't start: ").removeprefix(f"{label}: ").partition("; ")
-    remedy = remedy.rstrip(".") or f"change the setting with '{config.type.command} set {vmid}'"
-    return Problem(
-        code="guest-cannot-start",
-        severity=Severity.ERROR if config.flag("onboot") else Severity.WARNING,
-        object=Object.guest(vmid),
-        message=f"{label} can't start: {reason}.",
-        remedy=f"{remedy[0].upper()}{remedy[1:]}.",
-        values={"vmid": vmid, "reason": reason, "remedy": remedy},
-    )
+def _problem(config: GuestConfig, found: Finding) -> Problem:
+    severity = Severity.ERROR if config.flag("onboot") else Severity.WARNING
+    guest, effect = Object.guest(config.vmid), f"{config.label} can't start"
+    return Problem.because("guest-cannot-start", severity, guest, effect, found, vmid=config.vmid)

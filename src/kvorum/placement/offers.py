@@ -59,11 +59,14 @@ def of_node(store: Store, node: str) -> Offer:
 
 
 def own(starter: QemuStarter) -> Offer:
-    """Returns this node's accelerator, processor, bridges, machine version and custom CPU models."""
+    """Returns this node's offer, without its files and mappings."""
     facts = starter.facts
     return Offer(
         facts.accelerator, facts.reason, facts.processor, starter.resources.bridges(), has_layouts=True,
         newest_machine=facts.machines.get("pc", ""), cpu_models=starter.cpu_models(),
+        qemu_version=facts.version, machines=facts.machines, machine_types=facts.machine_types,
+        has_spice=facts.has_spice, bridge_states=starter.resources.bridge_states(),
+        filtering=starter.card_filter.filtering(),
     )  # fmt: skip
 
 

@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 import os
 import re
-from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from kvorum.core.guest_errors import GuestError, QmpError
@@ -42,12 +41,6 @@ def open_one(vmid: int, key: str, disk: Disk, drive: Drive) -> int:
         raise GuestError(
             f"VM {vmid}: {key}: '{drive.path}' can't be opened: {error.strerror}{hint and f'; {hint}'}"
         ) from error
-
-
-def arguments(fds: Mapping[str, int]) -> Iterator[str]:
-    """Returns the ``-add-fd`` arguments that pass the opened drive files to QEMU."""
-    for key, descriptor in fds.items():
-        yield from ("-add-fd", f"fd={descriptor},set={fd_set(key)},opaque={key}")
 
 
 async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Drive) -> None:

@@ -10,12 +10,12 @@ There are two implementations:
 
 from __future__ import annotations
 
+import contextlib
 import grp
 import os
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,6 +24,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links import tap
+from kvorum.network.links.vlan import Bridge, check_unbridged
+from kvorum.qemu.arguments import Link
 from kvorum.qemu.kvm_host import device_groups
 from kvorum.qemu.process import Identity, control_groups, find_by_uid_range
 from kvorum.storage.names import owner
@@ -49,20 +51,6 @@ DEFAULT_WEIGHT = 100
 """The default ``CPUWeight`` of systemd."""
 BACKGROUND_WEIGHT = 10
 """The ``CPUWeight`` and ``IOWeight`` of background processes that must not slow down guests."""
-
-
-@dataclass(frozen=True, slots=True)
-class Link:
-    """The host's side of a network card: the descriptors of its tap.
-
-    A card without descriptors uses QEMU's built-in NAT.
-    """
-
-    fds: tuple[int, ...] = ()
-    """The tap's descriptors, one for each queue."""
-    vhost_fds: tuple[int, ...] = ()
-    mtu: int = 0
-    """The bridge's MTU, which a card with ``mtu=1`` inherits."""
 
 
 def guest_uid(vmid: int) -> int:
@@ -98,6 +86,14 @@ class HostResources(ABC):
     @abstractmethod
     def bridges(self) -> frozenset[str] | None:
         """Returns the bridges that a guest's network card can use, or ``None`` if cards need no bridge."""
+
+    def bridge_states(self) -> dict[str, Bridge]:
+        """Returns the settings of the ``bridges``. They don't change when a guest starts."""
+        states = {}
+        for name in self.bridges() or ():
+            with contextlib.suppress(GuestError, OSError):  # it has just been removed
+                states[name] = tap.read_bridge(name).without_guests()
+        return states
 
     def bridge_exists(self, bridge: str) -> bool:
         """Returns whether a guest's network card can use this bridge on this node."""
@@ -230,7 +226,7 @@ class SystemHostResources(HostResources):
 
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
         if nic.bridge is None:
-            self._refuse_vlans(key, nic)
+            check_unbridged(key, nic)
             return Link()
         taps = await tap.open_tap(vmid, key, nic)
         vhosts = [tap.open_vhost() for _ in taps.fds] if nic.model == "virtio" else []
@@ -239,13 +235,9 @@ class SystemHostResources(HostResources):
 
     async def change_link(self, vmid: int, key: str, old: Nic, new: Nic) -> None:
         if new.bridge is None:
-            self._refuse_vlans(key, new)
+            check_unbridged(key, new)
         elif await tap.change_tap(vmid, key, old, new):
             self._one_way = True
-
-    def _refuse_vlans(self, key: str, nic: Nic) -> None:
-        if "tag" in nic.options or "trunks" in nic.options:
-            raise GuestError(f"{key}: 'tag' and 'trunks' need a bridge; add bridge=BRIDGE, or remove them")
 
     async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         from dbus_fast import Variant  # imported late: pveproxy loads this module but starts no guests

@@ -26,14 +26,6 @@ import psutil
 from kvorum.core.guest_errors import GuestError, StartFailed
 from kvorum.core.programs import BlockingProcess
 
-SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
-"""The value of QEMU's ``-sandbox``."""
-AWAIT_DAEMON = "server=on,wait=on"
-"""The options of the listening QMP socket that the daemon connects to right after the start.
-
-QEMU accepts this first connection before it goes on. Otherwise, its main thread and its monitor's thread may
-both try to accept it. Then one of them blocks for good, or the handshake is garbled.
-"""
 _AWAITING = re.compile(r"^.*: info: QEMU waiting for connection on: .*\n?", re.MULTILINE)
 LAST_OUTPUT_BYTES = 4096
 TERM_DEADLINE_S = 3.0

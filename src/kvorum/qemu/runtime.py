@@ -13,7 +13,7 @@ For example, VM 100 has these files:
     100.tpm.log   the output of the guest's swtpm; each virtiofsd has such a log too
 
 pvedaemon creates the sockets before QEMU starts, and passes them to QEMU. So the sockets belong to root, and
-QEMU needs no permission to create them. QEMU waits for pvedaemon's connection (``process.AWAIT_DAEMON``).
+QEMU needs no permission to create them. QEMU waits for pvedaemon's connection (``AWAIT_DAEMON``).
 """
 
 from __future__ import annotations

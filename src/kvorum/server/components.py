@@ -25,7 +25,7 @@ from kvorum.interface import Caller, Router, Services
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network.host import NetworkHost
-from kvorum.network.links.filter import Port
+from kvorum.network.links.filter import Filtering, Port
 from kvorum.node.disks.tools import Tools
 from kvorum.node.services import ServiceControl
 from kvorum.node.updates.apt import Apt
@@ -371,6 +371,9 @@ class LateFilter:
 
     def __init__(self, services: Services) -> None:
         self._services, self._components = services, services.get(Components)
+
+    def filtering(self) -> Filtering:
+        return self._loader().filtering() if "firewall" in self._components.active else Filtering()
 
     async def admit(self, port: Port) -> None:
         if port.has_firewall or self._components.is_needed("firewall"):

@@ -20,7 +20,7 @@ from kvorum.core.guest_errors import GuestError, GuestLocked, StartFailed
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.status.statistics import read_records
 from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.qemu.host_resources import Link
+from kvorum.qemu.arguments import Link
 from kvorum.qemu.process import left_over
 from kvorum.storage import StorageError
 from kvorum.store import ClusterLog

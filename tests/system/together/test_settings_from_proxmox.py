@@ -14,6 +14,7 @@ from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
 from kvorum.guests.vm_config import cpu_models
 from kvorum.interface import Identity
+from kvorum.lifecycle import start_problems
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.placement import offers
 
@@ -49,7 +50,9 @@ async def test_a_newer_machine_and_a_custom_cpu_start_and_migrate(three_nodes: T
     record = manager.require_running(100).record
     assert (record.machine, record.cpu) == (cluster.facts.machines["q35"], "Nehalem,+aes")
     await cluster.run("POST", f"{cluster.vm(100)}/status/stop")
-    assert [*await manager.starter.obstacles(cluster.config(100))] == ["cpu"]
+    assert [str(each.values["reason"]).partition(":")[0] for each in await start_problems.find(manager)] == [
+        "cpu"
+    ]
     await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": "n1"})
     assert cluster.config(100).text("cpu") == "custom-avx"
     for text, error in (

@@ -19,7 +19,7 @@ from kvorum.firewall.loader import Loader, State
 from kvorum.firewall.plan import running_ports
 from kvorum.guests.config import Nic
 from kvorum.guests.vm_config import VmConfig
-from kvorum.network.links.filter import changing
+from kvorum.network.links.filter import Filtering, changing
 from kvorum.network.links.tap import tap_port
 from kvorum.store.memory import MemoryStore
 
@@ -113,6 +113,16 @@ async def test_a_kernel_that_cannot_filter_guests_still_filters_the_node(node: N
     assert "host-IN" in node.script and "bridge" not in node.script and await node.problems() == []
     monkeypatch.setattr("socket.if_nameindex", lambda: [(7, "tap100i0")])
     assert await node.problems() == ["firewall-kernel"]
+
+
+async def test_a_node_knows_before_a_guest_comes_that_it_could_not_filter_it(node: Node) -> None:
+    node.kernel.filters_bridges.return_value = False
+    await node.switch_on()
+    await node.loader.sync()
+    assert node.loader.filtering() == Filtering(frozenset({100}), tracks_bridges=False)
+    node.kernel.is_stopped = True
+    await node.loader.sync()
+    assert node.loader.filtering() == Filtering()
 
 
 async def test_a_card_stays_filtered_during_its_change_and_after_a_failed_one(node: Node) -> None:

@@ -18,7 +18,7 @@ from kvorum.network.kernel import _link
 from kvorum.network.links import wiring
 from kvorum.network.links.tap import read_bridge
 from kvorum.network.links.vlan import Bridge, Cable, Carrier, cable
-from kvorum.qemu.host_resources import Link
+from kvorum.qemu.arguments import Link
 from kvorum.vm.machine.cards import nic_device
 from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
 from kvorum.vm.machine.devices.plugging import properties

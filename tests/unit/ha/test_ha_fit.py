@@ -27,6 +27,8 @@ from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings import changes
 from kvorum.ha.status.reports import LRM, LrmReport, encode
+from kvorum.network.links.filter import Filtering
+from kvorum.network.links.vlan import Bridge
 from kvorum.operations.migration.request import Request, TargetFacts, problems
 from kvorum.placement import offers
 from kvorum.placement.affinity import Constraints
@@ -154,6 +156,48 @@ async def test_the_outlook_and_the_failover_follow_a_negative_node_rule(
     promised = cluster.outlook()
     assert promised in targets
     assert [each.target for each in (await cluster.lose_n1()).takeovers] == ([promised] if promised else [])
+
+
+FILTERED = NIC.replace("\n", ",firewall=1\n")
+POOR = msgspec.structs.replace(
+    offer(), filtering=Filtering(frozenset({100}), tracks_bridges=False), has_spice=False,
+    bridge_states={"vmbr1": Bridge("vmbr1")}, machines={"pc": "pc-i440fx-10.0"},
+    machine_types=frozenset({"pc-i440fx-10.0"}),
+)  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("pending", "reason"),
+    [
+        (FILTERED, "it lacks nf_conntrack_bridge"),
+        (FILTERED.replace(",bridge=vmbr1", ""), "can't be filtered without a bridge"),
+        (NIC.replace("\n", ",mtu=9000\n"), "larger than the MTU of bridge 'vmbr1'"),
+        ("vga: qxl\n", "has no SPICE"),
+        ("machine: pc-i440fx-2.4\n", "has no 'pc-i440fx-2.4'"),
+        ("hotplug: memory\nnuma: 1\nmemory: 1100\n", "not possible with memory hotplug"),
+        ("scsi1: nas:100/vm-100-disk-1.vmdk\n", "VMware's format"),
+    ],
+)
+async def test_the_outlook_knows_what_a_start_would_refuse(pending: str, reason: str) -> None:
+    cluster = Cluster()
+    await cluster.set_up(SHARED + NIC, dict.fromkeys(NODES, POOR))
+    prospects = Prospects(cluster)
+    assert not prospects.failover_shortages()
+    await cluster.write(config_path("n1", 100), f"{SHARED}{NIC}[PENDING]\n{pending}")
+    assert cluster.outlook() is None and reason in prospects.failover_shortages()[SID].message
+    assert not prospects.outlooks()[0].stays(SID), "a migration applies no pending change"
+    assert (await cluster.lose_n1()).takeovers, "on the dead node, nobody could mend the setting"
+
+
+async def test_the_outlook_follows_a_refused_start_to_the_next_node() -> None:
+    cluster = Cluster()
+    await cluster.set_up(SHARED + FILTERED, dict.fromkeys(NODES, POOR))
+    prospects = Prospects(cluster)
+    assert prospects.failover_shortages()
+    cluster.values[offers.KEY]["n3"] = offers.encode(offer())
+    assert prospects.outlooks()[0].moves == {SID: "n3"}
+    await cluster.write("ha/resources.cfg", "vm: 100\n\tmax_relocate 0\n")
+    assert cluster.outlook() is None
 
 
 async def test_a_local_cd_is_announced_as_lost_and_is_ejected() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -58,14 +57,6 @@ def compile_config(
     ]
     text = HEADER + "".join(_line(config, key, value) for key, value in lines)
     return Compiled(text, _seccomp(config), _hook(files), tuple(filter(None, _warnings(config, node))))
-
-
-def first_process(config: ContainerConfig) -> list[str]:
-    """Returns the words of ``entrypoint``, or [] for LXC's choice. Raises ``GuestConfigError``."""
-    try:
-        return shlex.split(config.text("entrypoint"))
-    except ValueError as error:
-        raise GuestConfigError(f"{config.label} can't start: entrypoint: {str(error).lower()}") from None
 
 
 def boots_a_system(config: ContainerConfig) -> bool:

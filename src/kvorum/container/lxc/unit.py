@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from kvorum.container.lxc import compiler, log, raw_lines
 from kvorum.container.lxc.files import Files, read
 from kvorum.container.lxc.host import CGROUPS
+from kvorum.container.start_checks import first_process
 from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, StartFailed
@@ -47,7 +48,7 @@ def start_command(files: Files, config: ContainerConfig) -> list[str]:
     """Returns the command that runs a container until it ends."""
     level = "DEBUG" if config.flag("debug") else "INFO"
     options = ("--logfile", str(files.log), "--logpriority", level, "--pidfile", str(files.monitor_pid))
-    words = compiler.first_process(config)
+    words = first_process(config)
     return ["/usr/bin/lxc-start", "--foreground", "--name", str(files.vmid), *options, "--", *words]
 
 

@@ -21,6 +21,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.container.start_checks import check_is_disk
 from kvorum.container.volumes import devices, ext4, kernel_nbd, model, mounts, programs
 from kvorum.container.volumes.model import Entry, Mounted, Purpose, Record, Tree, Way
 from kvorum.container.volumes.server import Server, disk_of
@@ -114,7 +115,7 @@ class Attachment:
         has_nbd = await in_own_thread(kernel_nbd.is_loaded)
         for mount in wanted:
             assert mount.volume is not None
-            model.check_is_disk(self.vmid, mount.key, mount.volume)
+            check_is_disk(self.vmid, mount.key, mount.volume)
             with self.explaining(mount.key, mount.disk.file):
                 opened = await self._node.volumes.open(self.vmid, mount.volume)
                 way = model.way_for(

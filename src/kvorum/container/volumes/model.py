@@ -9,10 +9,9 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container_config import DEFAULT_ID_MAP, IdMap, Mount
-from kvorum.storage import Capabilities, SnapshotBy, StorageKind, names
+from kvorum.storage import Capabilities, SnapshotBy, StorageKind
 from kvorum.storage.images.protocol import protocol_of
 from kvorum.storage.roles.allocation import Allocation
 
@@ -152,14 +151,3 @@ def can_reconnect(entries: tuple[Entry, ...], status: int | None) -> bool:
     served = [entry for entry in entries if entry.way.is_served]
     is_complete = status == 0 or all(entry.format == "raw" and entry.is_file for entry in served)
     return is_complete and all(entry.way is Way.NBD for entry in served)
-
-
-def check_is_disk(vmid: int, key: str, volume: VolumeId) -> None:
-    """Raise ``GuestError`` if a volume is a folder, as Proxmox VE makes them on ZFS and for the size 0."""
-    if names.is_subvolume(volume):
-        raise GuestError(
-            f"CT {vmid}: {key}: '{volume}' is a folder, but Kvorum keeps a container's files in volumes with "
-            f"ext4; copy it into one with 'pct convert {vmid}', or use the folder's path as a bind mount"
-        )
-    if names.content(volume) != "images":
-        raise GuestError(f"CT {vmid}: {key}: '{volume}' is not a guest's volume; choose another one")

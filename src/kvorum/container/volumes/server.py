@@ -17,10 +17,11 @@ from kvorum.blocks.block_set import BlockSet
 from kvorum.core.guest_errors import GuestError, QmpLost, StartFailed
 from kvorum.guests.config import Disk
 from kvorum.qemu import descriptors, dirty_bitmaps, nbd_server
+from kvorum.qemu.arguments import AWAIT_DAEMON, SANDBOX
 from kvorum.qemu.disk_host import Command
 from kvorum.qemu.disks import Drive, node_name
 from kvorum.qemu.heartbeat import NoMonitor
-from kvorum.qemu.process import AWAIT_DAEMON, SANDBOX, Identity, Process
+from kvorum.qemu.process import Identity, Process
 from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.runtime import RunFiles
 

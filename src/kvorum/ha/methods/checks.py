@@ -25,6 +25,7 @@ from kvorum.ha.settings.config import members
 from kvorum.ha.status.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.status.reports import ENABLE, daemons_run, lrm_reports
 from kvorum.placement.affinity import Constraints
+from kvorum.placement.rehearsal import refusal
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import File, Store
 
@@ -76,6 +77,8 @@ def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
         )
         warnings.append(CodedWarning(text, ErrorCode.HA_REPLICA_PENDING.cause(vmid=vmid)))
     warnings += preconditions.cautions(verdicts)
+    able = ((node, verdict.config) for node, verdict in verdicts.items() if not verdict.obstacles)
+    warnings += filter(None, (refusal(config, node, fits.cluster().offer(node)) for node, config in able))
     if type_of(sid) is GuestType.CONTAINER:  # a failover does not bring the data of its bind mounts
         found = (each for verdict in verdicts.values() for each in verdict.warnings)
         warnings += dict.fromkeys(each.sentence for each in found if each.code is Code.PATH)

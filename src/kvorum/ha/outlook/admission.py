@@ -9,7 +9,7 @@ The prediction uses the same placement code as a real failover (``placement.boar
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
@@ -17,12 +17,15 @@ from kvorum.core.findings import Finding
 from kvorum.ha.manager.decisions import survey
 from kvorum.ha.manager.round import UNFINISHED, Facts
 from kvorum.ha.manager.transitions import NO_FIT, NO_REPLICA
-from kvorum.ha.model import ManagerStatus, Request, State, Status
+from kvorum.ha.model import ManagerStatus, Request, Resource, State, Status
 from kvorum.placement.board import Board, Prefer
 
 _UNTOUCHED_STATES = frozenset({State.ERROR, State.FREEZE})
 _RECOVERED_REQUESTS = frozenset({Request.STARTED, Request.STOPPED})
 _GIB = 1 << 30
+
+Refusal = Callable[[str, str], str]
+"""Returns why the start of a resource on a node would fail, or ""."""
 
 
 class Cause(StrEnum):
@@ -83,20 +86,20 @@ def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
     return tuple(prediction for prediction in outlooks(status, facts) if prediction.shortages)
 
 
-def outlooks(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
+def outlooks(
+    status: ManagerStatus, facts: Facts, refusal: Refusal = lambda sid, node: ""
+) -> tuple[Outlook, ...]:
     """Returns an ``Outlook`` for the failure of each node that is online or has resources."""
     board, statuses = _survey(status, facts)
     on_node: dict[str, list[str]] = {name: [] for name in board.nodes}
     for sid in sorted(statuses):
         on_node.setdefault(statuses[sid].node, []).append(sid)
-    return tuple(_outlook(board, statuses, facts, node, on_node[node]) for node in sorted(on_node))
+    return tuple(_outlook(board, statuses, facts, node, on_node[node], refusal) for node in sorted(on_node))
 
 
 def outlook(status: ManagerStatus, facts: Facts, node: str) -> Outlook:
     """Returns what happens if a node fails now."""
-    board, statuses = _survey(status, facts)
-    sids = sorted(sid for sid, entry in statuses.items() if entry.node == node)
-    return _outlook(board, statuses, facts, node, sids)
+    return next((each for each in outlooks(status, facts) if each.node == node), Outlook(node, {}, {}))
 
 
 def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
@@ -113,7 +116,12 @@ def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, St
 
 
 def _outlook(
-    board: Board, statuses: Mapping[str, Status], facts: Facts, node: str, sids: Iterable[str]
+    board: Board,
+    statuses: Mapping[str, Status],
+    facts: Facts,
+    node: str,
+    sids: Iterable[str],
+    refusal: Refusal,
 ) -> Outlook:
     whole, board = board, board.without(node)
     shortages, left_behind = dict[str, Finding](), dict[str, Finding]()
@@ -144,10 +152,25 @@ def _outlook(
                 last_resorts[sid] = spare
         if runs and (reason := whole.immovable(sid, node)):
             immovable[sid] = reason
+        if runs and target is not None and (reason := refusal(sid, target)):
+            migrations.setdefault(sid, target)  # a migration is no start
+            if (target := _relocation(board, resource, target, refusal)) is None:
+                shortages[sid] = Finding(Cause.FIT, reason)
         if target is not None:
             moves[sid] = target
             board.place(sid, Status(State.STARTED if runs else State.REQUEST_STOP, target))
     return Outlook(node, moves, shortages, left_behind, immovable, last_resorts, migrations)
+
+
+def _relocation(board: Board, resource: Resource, first: str, refusal: Refusal) -> str | None:
+    """Returns the node on which HA would start a resource in the end, after a failed start on ``first``."""
+    failed: tuple[str, ...] = (first,)
+    for _ in range(resource.max_relocate):
+        node = board.choose(resource.sid, Status(State.STARTED, failed[-1], failed_nodes=failed), Prefer.NEXT)
+        if node is None or not refusal(resource.sid, node):
+            return node
+        failed += (node,)
+    return None
 
 
 def _find_shortage(board: Board, sid: str) -> Finding:

@@ -13,10 +13,14 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+import msgspec
+
 from kvorum.cluster.quorum import Device, Shape, Voter
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.findings import Finding
-from kvorum.guests.fit import Code
+from kvorum.core.memo import MemoEach
+from kvorum.guests.configs import parse_config
+from kvorum.guests.fit import Code, Offer
 from kvorum.guests.registry import containers, owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha.agent import Policy
@@ -31,10 +35,11 @@ from kvorum.ha.outlook.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.settings import changes
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
+from kvorum.placement import rehearsal
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import announcement
-from kvorum.store import Store
+from kvorum.store import File, Store
 
 DEVICE_KEY = "ha-qdevice"
 """The key under which a node publishes whether it has the QDevice's vote, as ``1`` or ``0``."""
@@ -65,6 +70,7 @@ class Prospects:
         self._guests = GuestFacts(store)
         self._freshness = FreshnessReader(store)
         self._facts = Facts({}, {})
+        self._rehearsed = MemoEach(_rehearse)
         self._cache: tuple[_CacheKey, tuple[Outlook, ...]] | None = None
 
     def outlooks(self) -> tuple[Outlook, ...]:
@@ -88,8 +94,20 @@ class Prospects:
             record = read_status(self._store)
             resources = self._guests.resources(record=record)
             self._facts = Facts(nodes, resources, constraints, self._guests.scheduler())
-            self._cache = key, outlooks(record, self._facts)
+            self._cache = key, self._predict(record, key.cluster)
         return self._cache[1]
+
+    def _predict(self, record: ManagerStatus, cluster: Cluster) -> tuple[Outlook, ...]:
+        configs, asked = self._guests.configs(self._facts.resources), set[tuple[str, str]]()
+
+        def refusal(sid: str, node: str) -> str:
+            asked.add((sid, node))
+            offer = msgspec.structs.replace(cluster.offer(node), files={}, mappings=None)  # both change often
+            return self._rehearsed.of((sid, node), (configs[sid][1], offer)) if sid in configs else ""
+
+        predicted = outlooks(record, self._facts, refusal)
+        self._rehearsed.keep_only(asked)
+        return predicted
 
     def facts(self) -> Facts:
         """Returns the nodes, resources and rules by which HA chooses. Raises like ``outlooks``."""
@@ -235,3 +253,8 @@ class Prospects:
                 )
             nodes[member.name] = node
         return nodes
+
+
+def _rehearse(start: tuple[str, str], inputs: tuple[File, Offer]) -> str:
+    (sid, node), (file, offer) = start, inputs
+    return rehearsal.refusal(parse_config(vmid_of(sid), file.text, file.path), node, offer)

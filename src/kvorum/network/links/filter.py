@@ -11,6 +11,8 @@ from kvorum.core import property_string
 from kvorum.core.guest_errors import GuestError
 from kvorum.network.links.nic import Nic
 
+UNFILTERED = "remove 'firewall=1' from the card to use it unfiltered"
+
 
 @dataclass(frozen=True, slots=True)
 class Port:
@@ -27,7 +29,7 @@ class Port:
     @property
     def has_firewall(self) -> bool:
         """Whether the card has ``firewall=1``."""
-        return property_string.boolean(self.nic.options.get("firewall", "0"))
+        return _has_firewall(self.nic)
 
     @property
     def is_behind_nat(self) -> bool:
@@ -35,8 +37,36 @@ class Port:
         return self.nic.bridge is None and self.name.startswith("tap")
 
 
+@dataclass(frozen=True, slots=True)
+class Filtering:
+    """Which cards a node must filter, and whether it can. Nodes publish it, so fields may only be added."""
+
+    guests: frozenset[int] = frozenset()
+    """The cluster's guests whose rules would be in force on the node."""
+    tracks_bridges: bool = True
+
+    def check(self, vmid: int, key: str, nic: Nic, *, is_behind_nat: bool) -> None:
+        """Raise ``GuestError`` if a card should be filtered, but can't be."""
+        if vmid not in self.guests or not _has_firewall(nic):
+            return
+        if is_behind_nat:
+            raise GuestError(f"{key} can't be filtered without a bridge; add bridge=BRIDGE, or {UNFILTERED}")
+        if not self.tracks_bridges:
+            raise GuestError(
+                f"{key} can't be filtered, because this node's kernel can't track connections on a bridge "
+                f"(it lacks nf_conntrack_bridge); boot Debian's kernel, or {UNFILTERED}"
+            )
+
+
+def _has_firewall(nic: Nic) -> bool:
+    return property_string.boolean(nic.options.get("firewall", "0"))
+
+
 class CardFilter(Protocol):
     """Filters the cards of this node's guests."""
+
+    def filtering(self) -> Filtering:
+        """Returns the facts by which ``admit`` refuses a card."""
 
     async def admit(self, port: Port) -> None:
         """Put a card's rules in force. Call this before its interface is created or connected.

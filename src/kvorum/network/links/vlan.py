@@ -32,12 +32,16 @@ _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
 
 @dataclass(frozen=True, slots=True)
 class Bridge:
-    """The current state of a bridge on this node."""
+    """The current state of a bridge on this node. Nodes publish it, so fields may only be added."""
 
     name: str
     vlan_aware: bool = False
     mtu: int = 1500
     ports: tuple[str, ...] = ()
+
+    def without_guests(self) -> Bridge:
+        """Returns the bridge with only the node's own ports."""
+        return replace(self, ports=tuple(port for port in self.ports if not _GUEST_INTERFACE.fullmatch(port)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +106,7 @@ def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
     if not tag:
         return plan
     vlan_bridge = f"{bridge.name}v{tag}"
-    carriers = tuple(Carrier(port, tag) for port in bridge.ports if not _GUEST_INTERFACE.fullmatch(port))
+    carriers = tuple(Carrier(port, tag) for port in bridge.without_guests().ports)
     for name in (vlan_bridge, *(carrier.name for carrier in carriers)):
         if len(name) > NAME_MAX:
             raise GuestError(
@@ -110,6 +114,12 @@ def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
                 f"characters; make bridge '{bridge.name}' VLAN-aware"
             )
     return replace(plan, bridge=vlan_bridge, carriers=carriers)
+
+
+def check_unbridged(key: str, nic: Nic) -> None:
+    """Raise ``GuestError`` if a VM's card without a bridge has VLANs."""
+    if "tag" in nic.options or "trunks" in nic.options:
+        raise GuestError(f"{key}: 'tag' and 'trunks' need a bridge; add bridge=BRIDGE, or remove them")
 
 
 def _tap_address(mac: str) -> str:

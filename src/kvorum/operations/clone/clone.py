@@ -15,7 +15,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from kvorum.access import put_in_pool
-from kvorum.container.volumes.model import check_is_disk, new_format
+from kvorum.container.start_checks import check_is_disk
+from kvorum.container.volumes.model import new_format
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, unknown_node
 from kvorum.core.guest_errors import GuestError

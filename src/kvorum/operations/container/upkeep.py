@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 from typing import TypedDict
 
+from kvorum.container.start_checks import check_is_disk
 from kvorum.container.volumes import ContainerVolumes, ext4, programs
 from kvorum.container.volumes.attachment import Attachment
-from kvorum.container.volumes.model import Purpose, Way, check_is_disk
+from kvorum.container.volumes.model import Purpose, Way
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError, WritesLost
 from kvorum.core.ids import VolumeId

@@ -19,7 +19,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from kvorum.container.volumes.model import check_is_disk, new_format
+from kvorum.container.start_checks import check_is_disk
+from kvorum.container.volumes.model import new_format
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType

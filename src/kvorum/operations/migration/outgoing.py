@@ -6,7 +6,7 @@ import asyncio
 
 import msgspec
 
-from kvorum.container.volumes.model import check_is_disk
+from kvorum.container.start_checks import check_is_disk
 from kvorum.core import plain_text
 from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestError

@@ -19,7 +19,7 @@ from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.sections import Section
 from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import local_disks
+from kvorum.guests.fit import Verdict, local_disks
 from kvorum.guests.registry import config_file, owners
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
@@ -30,6 +30,7 @@ from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
 from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.node import record
+from kvorum.placement.rehearsal import rehearse
 from kvorum.protection.methods.verdicts import VerdictRow, row_of
 from kvorum.protection.setup.model import Choices, Obstacle, Part, Plan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, backup_storage, plan
@@ -41,7 +42,7 @@ from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import StorageEntry, Storages, statistics
 from kvorum.storage.backups_only import BackupStorage
-from kvorum.store import Store
+from kvorum.store import File, Store
 from kvorum.store.file_checks import FileChecks
 from kvorum.tasks import scheduler
 from kvorum.tasks.schedule import enabled
@@ -195,7 +196,7 @@ class _Reader:
             ),
             jobs=jobs,
             has_replica=any(replica is not None and replica.usable for replica in replicas),
-            failovers={other: self._fits.failover(vmid, file, other, replicated=True) for other in others},
+            failovers={other: self._failover(vmid, file, other) for other in others},
             ha_state=resource.options.get("state", "started") if resource is not None else None,
             leaves_majority=has_majority(self._shape, without={node}),
             backup_job=backup_job,
@@ -203,6 +204,11 @@ class _Reader:
             backup_failed=last is not None and bool(last.last_failure),
             storages=self._backup_storages(node),
         )  # fmt: skip
+
+    def _failover(self, vmid: int, file: File, node: str) -> Verdict:
+        verdict = self._fits.failover(vmid, file, node, replicated=True)
+        refusals = rehearse(verdict.config, self._fits.cluster().offer(node))
+        return replace(verdict, obstacles=verdict.obstacles or tuple(refusals))
 
     def _has_snapshots(self, storage: str) -> bool:
         try:

@@ -46,6 +46,7 @@ from kvorum.vm.cloudinit.settings import (
     current_settings,
     written_settings,
 )
+from kvorum.vm.start_checks import check_cloudinit
 
 _MAX_SNIPPET_BYTES = 1 << 20
 _DEADLINE_S = 20.0
@@ -111,7 +112,7 @@ class CloudInit:
         Returns the configuration to save, which records what is now on the drive.
         """
         cloud = Cloud.of(config)
-        check_type(config)
+        check_cloudinit(config)
         volume = config.disks[key].volume
         assert volume is not None
         snippets, node = await self._snippets(cloud), await asyncio.to_thread(node_dns)
@@ -255,12 +256,6 @@ def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
     return Allocation.of(kind).volume_for(
         vmid, f"vm-{vmid}-cloudinit", preferred if preferred in formats else "raw"
     )
-
-
-def check_type(config: VmConfig) -> None:
-    """Raise ``GuestError`` if the guest has a cloud-init drive in a format that Kvorum can't write."""
-    if config.text("citype") == "opennebula" and _drives(config):
-        raise GuestError("citype: 'opennebula' is not supported; choose nocloud or configdrive2")
 
 
 def new_drive_storage(disk: Disk) -> str | None:

@@ -17,8 +17,8 @@ from collections.abc import Mapping
 from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
+from kvorum.qemu.arguments import Link
 from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.host_resources import Link
 
 REPEAT_AFTER_S = 0.4
 """How long ``repeat`` waits before it announces a migrated guest's MAC addresses again.

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from kvorum.guests.config import Nic
 from kvorum.guests.config.devices import NIC_MODELS
 from kvorum.guests.vm_config import VmConfig
-from kvorum.qemu.host_resources import Link
+from kvorum.qemu.arguments import Link
 from kvorum.vm.machine import layout
 
 _ISA = ((0x300, 9), (0x320, 10), (0x340, 11), (0x360, 3), (0x280, 4), (0x380, 5))

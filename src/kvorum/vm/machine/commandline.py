@@ -19,10 +19,8 @@ from kvorum.core.guest_errors import GuestConfigError
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.options import unsupported
-from kvorum.qemu import descriptors
+from kvorum.qemu.arguments import AWAIT_DAEMON, SANDBOX, Link, fd_arguments
 from kvorum.qemu.disks import Drive, blockdev
-from kvorum.qemu.host_resources import Link
-from kvorum.qemu.process import AWAIT_DAEMON, SANDBOX
 from kvorum.vm.machine import cards as cards
 from kvorum.vm.machine import drives, layout, spice, usb
 from kvorum.vm.machine.cpu import cpu_argument
@@ -197,7 +195,7 @@ def command_line(
     arguments += ["-smp", f"{config.cpus},sockets={config.sockets},cores={config.cores},"
                   f"maxcpus={config.cores * config.sockets}"]  # fmt: skip
     arguments += [*memory(config, cpu, shared=wiring.shares_memory), "-msg", "timestamp=on"]
-    arguments += descriptors.arguments(wiring.drive_fds)
+    arguments += fd_arguments(wiring.drive_fds)
     arguments += [*platform(config, accel), *uefi(config, _uefi_variables(config, wiring))]
     arguments += iommu(config, accel)
     for device in (*layout.board(config), *_display(config), *_balloon(config)):

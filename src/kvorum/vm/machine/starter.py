@@ -22,9 +22,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
 from kvorum.core.guest_types import GuestType
-from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
-from kvorum.guests.config.drives import content_type_error
 from kvorum.guests.obstacles import Unavailable
 from kvorum.guests.vm_config import VmConfig, cpu_models
 from kvorum.network.links.filter import CardFilter
@@ -55,7 +53,6 @@ from kvorum.vm.machine.commandline import (
     Wiring,
     accelerator,
     command_line,
-    machine_obstacle,
     machine_type,
     refuse_unsupported,
     socket_names,
@@ -66,6 +63,7 @@ from kvorum.vm.machine.devices.base import missing_path
 from kvorum.vm.machine.firmware import check_disk, check_installed, guest_visible_bytes
 from kvorum.vm.machine.limits import missing_features, unknown_cpu, with_vhost_hint
 from kvorum.vm.passthrough.host_devices import HostDevices
+from kvorum.vm.start_checks import check_drive
 
 log = logging.getLogger(__name__)
 
@@ -161,10 +159,8 @@ class QemuStarter:
         return f"VM {guest.vmid} is running without KVM, about ten times slower: {cause}"
 
     async def obstacles(self, config: VmConfig) -> dict[str, Finding]:
-        """Returns why a start would fail because of ``machine``, ``cpu``, ``args`` or ``vmstate``, by key."""
-        found = {"machine": machine_obstacle(config, self.facts)}
-        if cpu_models.resolve(config.cpu, self.cpu_models()) is None:
-            found["cpu"] = cpu_models.missing(config.cpu.type)
+        """Returns why a start would fail because of ``args`` or ``vmstate``, by key."""
+        found: dict[str, Finding | None] = {}
         if "/" in config.text("args") and "hookscript" not in config.settings:  # a script may make the files
             identity = self.resources.identity(config.vmid)
             found["args"] = await asyncio.to_thread(extra_arguments.file_obstacle, config, identity)
@@ -443,8 +439,7 @@ class QemuStarter:
         """
         if disk.file in ("none", "cdrom"):
             return None
-        if type_error := content_type_error(disk):
-            raise GuestError(f"VM {vmid}: {key}: {type_error}")
+        check_drive(vmid, key, disk)
         volume = disk.volume
         format = self.storages.of(volume).format(volume) if volume else disk.options.get("format", "raw")
         holds = contents.with_doubt(holds, disk, format)
@@ -477,8 +472,6 @@ class QemuStarter:
         return replace(drive, size_bytes=visible_bytes) if visible_bytes < volume_bytes else drive
 
     async def _drive_of_volume(self, vmid: int, key: str, disk: Disk, opened: OpenVolume) -> Drive:
-        if opened.format == "vmdk":
-            raise GuestError(f"VM {vmid}: {key}: {how_to_convert(vmid, key, disk, opened.id)}")
         if key != "tpmstate0" or has_file(opened.path):
             return await self.drives.prepare(vmid, key, disk, opened)
         await self.drives.check(vmid, key, disk, opened)
@@ -524,16 +517,6 @@ def _lockable_bytes(config: VmConfig) -> int:
 async def _kill(processes: Sequence[Process]) -> None:
     for process in processes:
         await process.kill()
-
-
-def how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
-    """Returns an error message for a disk in VMware's format, with the command that converts it."""
-    options = {name: value for name, value in disk.options.items() if name not in ("size", "format")}
-    new = Disk(f"{volume.storage}:0", {"import-from": str(volume), "format": "qcow2", **options})
-    return (
-        f"'{volume}' is in VMware's format, which VMs can't use here; convert it: qm set {vmid} --{key} "
-        f"'{new}'"
-    )
 
 
 def _drive_of_path(vmid: int, key: str, disk: Disk, format: str, holds: Holds) -> Drive:

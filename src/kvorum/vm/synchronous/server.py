@@ -20,8 +20,9 @@ from kvorum.blocks import storage_daemon
 from kvorum.core import durable
 from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.qemu import secret
+from kvorum.qemu.arguments import AWAIT_DAEMON
 from kvorum.qemu.host_resources import HostResources, PlainHostResources
-from kvorum.qemu.process import AWAIT_DAEMON, Process, start_time
+from kvorum.qemu.process import Process, start_time
 from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.sync_nodes import Endpoint, export_name
 from kvorum.storage import Source, has_file, supports_guest_direct_io

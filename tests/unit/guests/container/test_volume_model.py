@@ -10,6 +10,7 @@ import pytest
 
 from kvorum.cli.output import Presentation
 from kvorum.cli.output.storages import container_space
+from kvorum.container.start_checks import check_is_disk
 from kvorum.container.volumes import ext4, model
 from kvorum.container.volumes.model import Entry, Purpose, Way
 from kvorum.container.volumes.problems import full_percent
@@ -74,7 +75,7 @@ def test_a_stopped_containers_volume_is_writable_and_grants_nothing() -> None:
 @pytest.mark.parametrize("name", ["tank:subvol-100-disk-0", "local:100/subvol-100-disk-0.subvol"])
 def test_a_folder_is_refused_with_a_remedy(name: str) -> None:
     with pytest.raises(GuestError, match=r"CT 100: rootfs: .* is a folder.*pct convert"):
-        model.check_is_disk(100, "rootfs", VolumeId.parse(name))
+        check_is_disk(100, "rootfs", VolumeId.parse(name))
 
 
 def test_a_volume_is_as_full_as_its_blocks_or_its_inodes() -> None:

@@ -54,8 +54,8 @@ from kvorum.operations.volumes.creation import VolumeCreator, new_identity, with
 from kvorum.operations.volumes.preconditions import check_drives
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.placement import offers
+from kvorum.qemu.arguments import Link
 from kvorum.qemu.disks import Drive
-from kvorum.qemu.host_resources import Link
 from kvorum.storage import Storages
 from kvorum.vm.cloudinit import given_passwords
 from kvorum.vm.cloudinit.settings import MASK

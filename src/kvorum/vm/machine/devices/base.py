@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, ClassVar
 from kvorum.core.findings import Finding
 from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm_config import VmConfig
+from kvorum.qemu.arguments import Link
 from kvorum.qemu.disks import Drive
-from kvorum.qemu.host_resources import Link
 from kvorum.qemu.process import Process
 from kvorum.vm.device_needs import NEEDS, family
 from kvorum.vm.machine import layout

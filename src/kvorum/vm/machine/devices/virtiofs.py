@@ -13,7 +13,7 @@ import socket
 from functools import partial
 from pathlib import Path
 
-from kvorum.core.guest_errors import GuestConfigError, StartFailed
+from kvorum.core.guest_errors import StartFailed
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.passthrough import Virtiofs
 from kvorum.qemu.process import Process
@@ -22,8 +22,8 @@ from kvorum.storage.host.probe import Probe
 from kvorum.vm.machine.devices.base import Device, Extras, Launch
 from kvorum.vm.passthrough.host_devices import HostDevices
 from kvorum.vm.passthrough.model import Directory
+from kvorum.vm.start_checks import check_virtiofs
 
-MAX_TAG_BYTES = 36
 _SANDBOX, _SANDBOX_DEADLINE_S = "--sandbox=namespace", 30.0
 _CAP_DAC_READ_SEARCH = 2
 
@@ -40,7 +40,7 @@ class VirtiofsDevice(Device):
         if launch.only_disks:
             return
         config, setting, starter = launch.config, Virtiofs.parse(self.value), launch.starter
-        self._check_machine(config, setting)
+        check_virtiofs(config, self.key, setting)
         directory = await starter.host_devices.directory(setting.mapping)
         # virtiofsd takes only a listening socket. QEMU's end is connected at once, and the file is removed.
         path = starter.files.path(config.vmid, self.key)
@@ -55,26 +55,12 @@ class VirtiofsDevice(Device):
 
     def preview(self, config: VmConfig, host: HostDevices, extras: Extras) -> None:
         setting = Virtiofs.parse(self.value)
-        self._check_machine(config, setting)
+        check_virtiofs(config, self.key, setting)
         self._add(extras, config, setting, 200 + self._number)
 
     @property
     def _number(self) -> int:
         return int(self.key.removeprefix("virtiofs"))
-
-    def _check_machine(self, config: VmConfig, setting: Virtiofs) -> None:
-        start = f"VM {config.vmid}: {self.key}:"
-        if "memory" in config.hotplug:
-            raise GuestConfigError(f"{start} virtiofs does not work with memory hotplug; remove one of them")
-        if len(setting.mapping) > MAX_TAG_BYTES:
-            raise GuestConfigError(
-                f"{start} the name '{setting.mapping}' is too long for the tag of a mount; use a "
-                f"mapping whose name has at most {MAX_TAG_BYTES} characters"
-            )
-        if setting.acl and config.windows:
-            raise GuestConfigError(
-                f"{start} Windows can't use a directory with expose-acl=1; remove that option"
-            )
 
     def _add(self, extras: Extras, config: VmConfig, setting: Virtiofs, descriptor: int) -> None:
         place = extras.place(config, self.key)

@@ -1,0 +1,46 @@
+"""Rehearses a guest's start on a node, by the node's offer. Does no I/O.
+
+A rehearsal has no rules of its own. It calls the functions that a start calls, such as the one that builds
+QEMU's command line, and collects their errors. So HA's forecast and the list of problems know each refusal.
+
+HA's manager does not rehearse. It takes a guest away from a dead node even if the start will fail, because
+nobody could change the guest's settings there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvorum.container import start_checks as container
+from kvorum.core.errors import KvorumError
+from kvorum.core.findings import Finding
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.fit import Offer
+from kvorum.guests.vm_config import VmConfig
+from kvorum.vm import start_checks as vm
+
+
+def rehearse(config: GuestConfig, offer: Offer) -> Iterator[Finding]:
+    """Yields why the guest's next start would fail. A finding has the code of its error, if there is one."""
+    if not offer.accelerator:
+        return  # the node has published nothing, which ``judge`` reports
+    config = config.applied() if config.pending else config
+    assert isinstance(config, VmConfig | ContainerConfig)
+    for step in vm.steps(config, offer) if isinstance(config, VmConfig) else container.steps(config, offer):
+        try:
+            step()
+        except KvorumError as error:
+            yield finding_in(config, str(error), error.cause["code"] if error.cause else "")
+
+
+def refusal(config: GuestConfig, node: str, offer: Offer) -> str:
+    """Returns the sentence that says why the guest's next start on a node would fail, or ""."""
+    return next((f"Its start on {node} would fail: {found}." for found in rehearse(config, offer)), "")
+
+
+def finding_in(config: GuestConfig, text: str, code: str = "") -> Finding:
+    """Returns the finding in the error message of a start, whose remedy follows a semicolon."""
+    label, change = config.label, f"change the setting with '{config.type.command} set {config.vmid}'"
+    reason, _, remedy = text.removeprefix(f"{label} can't start: ").removeprefix(f"{label}: ").partition("; ")
+    return Finding(code, reason, remedy.rstrip(".") or change)
