@@ -20,7 +20,7 @@ from kvorum.operations.migration.fit import verdicts
 from kvorum.rolling.facts import GuestReport, NodeReport
 from kvorum.rolling.packages import NodePackages
 from kvorum.storage import Storages, statistics
-from kvorum.storage.problems import unsettled_ceph
+from kvorum.storage.problems import fragility
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
@@ -93,7 +93,7 @@ class LocalNode:
         """Returns this node's report. Raises ``KvorumError``."""
         services = await self.host.services()
         records = await statistics.collect(self._storages, self._store.node)
-        trouble = await unsettled_ceph(self._storages, self._store.node) if full else ""
+        trouble = await fragility(self._storages, self._store.node) if full else ""
         packages = await self.packages.state() if full else None
         (shape, _), configuration = await present_shape(self._store), configuration_of(self._store)
         is_installing = await self.packages.is_installing()

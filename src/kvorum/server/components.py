@@ -189,14 +189,11 @@ def migrations(base: Base) -> None:
 
 @component(storages=["cifs", "lvm", "lvmthin", "nfs", "pbs", "rbd"])
 def storage_checks(base: Base) -> None:
-    from kvorum.storage.problems import ceph_pools, missing_keys, unsafe_mounts, volume_groups
+    from kvorum.storage.problems import CHECKS, find_problems
 
-    services, store, storages = base.services, base.store, base.storages
-    services.checks.add("ceph-pools", lambda: ceph_pools(storages, store.node), every_s=120.0)
-    on = [store.on_files("storage.cfg")]
-    services.checks.add("backup-keys", lambda: missing_keys(storages, store.node), on=on, every_s=900.0)
-    services.checks.add("thin-pools", lambda: volume_groups(storages, store.node), every_s=TICK_S)
-    services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node), every_s=TICK_S)
+    for name, every_s in CHECKS.items():
+        find = partial(find_problems, name, base.storages, base.store.node)
+        base.services.checks.add(name, find, on=[base.store.on_files("storage.cfg")], every_s=every_s)
 
 
 @component(records=["{guests}/ceph"])

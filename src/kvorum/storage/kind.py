@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.problems import Problem
 from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.images import formats
@@ -60,6 +61,13 @@ class Leases(Protocol):
     def node(self) -> str: ...
     async def hold(self, name: str, owner: str, seconds: float) -> float: ...
     async def release_lease(self, name: str, owner: str) -> None: ...
+
+
+class Probes(Protocol):
+    """The methods of ``Storages`` that ask a storage with a deadline."""
+
+    async def status(self, storage: str, deadline_s: float) -> StorageStatus | None: ...
+    async def content(self, storage: str, vmid: int | None, content: Sequence[str]) -> list[Volume]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +111,10 @@ class StorageKind(KindDeclaration, ABC):
     """The types of content that the kind supports."""
     command_deadline_s: ClassVar[float] = 0.0
     """How long one of the kind's commands may take on a busy storage. Opening a volume may take as long."""
+    check_name: ClassVar[str] = ""
+    """The check in ``problems.CHECKS`` that calls ``problems``."""
+    cluster_noun: ClassVar[str] = ""
+    """What the storage's servers are called, if they may run on the nodes. An update asks ``fragility``."""
 
     @classmethod
     def of(cls, kind: StorageKind) -> Self:
@@ -184,6 +196,14 @@ class StorageKind(KindDeclaration, ABC):
         It is called if a new storage is not saved after its test. Mounts and ``cache`` need no undoing.
         """
         return lambda: None
+
+    async def problems(self, node: str, probes: Probes) -> list[Problem]:
+        """Returns the entries for the list of problems that only this kind knows. Raises ``KvorumError``."""
+        return []
+
+    async def fragility(self) -> str:
+        """Returns why the storage can't spare one of its servers now, or "". Raises ``KvorumError``."""
+        return ""
 
     async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
         """Await ``work`` and return its result. Use this when an external program accesses the storage.

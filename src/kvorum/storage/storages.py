@@ -73,7 +73,7 @@ class Storages:
             partial(guest_devices.attached, store),
         )  # fmt: skip
         self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants)
-        self.space = Space(lambda: store.node, self._status)
+        self.space = Space(lambda: store.node, self.status)
         self._release_probe = Probe("the mounts", self._release)
         self._in_test: list[StorageEntry] = []
 
@@ -268,8 +268,9 @@ class Storages:
             keys = {(_key(entry), self._resources.cache.get(entry.id)) for entry in self.config().entries}
             self._probes = {key: each for key, each in self._probes.items() if key in keys or each.is_running}
 
-    async def _status(self, storage: str) -> StorageStatus | None:
-        state = await self.state(self.config().get(storage), CONTENT_DEADLINE_S)
+    async def status(self, storage: str, deadline_s: float = CONTENT_DEADLINE_S) -> StorageStatus | None:
+        """Returns a storage's present space, or ``None`` if it does not answer."""
+        state = await self.state(self.config().get(storage), deadline_s)
         return None if state.error else state.status
 
     async def content(

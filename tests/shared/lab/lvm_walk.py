@@ -24,7 +24,7 @@ from kvorum.storage.kinds.lvm import archive, commands, remedies
 from kvorum.storage.kinds.lvm.base import LogicalStorage
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.registry import entry_of
-from kvorum.storage.problems import volume_groups
+from kvorum.storage.problems import find_problems
 from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
@@ -68,11 +68,11 @@ def new_disk(name: str, mib: int = 96) -> str:
 
 async def follow_remedy(code: str, disk: str = "") -> None:
     """Run the commands of the only problem, as they stand there."""
-    (problem,) = await volume_groups(STORAGES, "n1")
+    (problem,) = await find_problems("thin-pools", STORAGES, "n1")
     command = problem.remedy.partition("run on n1: ")[2]
     assert problem.code == code and (remedies.NEW_DISK in command) == bool(disk), problem
     sh(command.replace(remedies.NEW_DISK, disk))
-    assert await volume_groups(STORAGES, "n1") == []
+    assert await find_problems("thin-pools", STORAGES, "n1") == []
 
 
 async def refused(words: str, operation: Awaitable[object]) -> None:
@@ -220,18 +220,22 @@ async def full_pool() -> None:
     path = kind.path(disk)
     os.chown(path, 12345, 12345)
     await kind.snapshot(disk, "one")  # udev must not take the device back
-    assert await volume_groups(STORAGES, "n1") == []
+    assert await find_problems("thin-pools", STORAGES, "n1") == []
     fill = ["qemu-io", "-f", "raw", "-t", "none", "-c", "write -P 7 0 20M", str(path)]
     written = subprocess.run(fill, user=12345, capture_output=True, text=True, check=False)
     assert "No space left" in written.stdout + written.stderr, written
-    assert [problem.code for problem in await volume_groups(STORAGES, "n1")] == ["thin-pool-filling"]
+    assert [problem.code for problem in await find_problems("thin-pools", STORAGES, "n1")] == [
+        "thin-pool-filling"
+    ]
     await refused("is full", kind.allocate(101, MIB))
     sh(f"lvextend -L 32M {GROUP}/data")
     subprocess.run(fill, user=12345, check=True)
     assert kind.status_blocking().used == 20 * MIB
     sh(f"blkdiscard -f {path}; lvchange --zero n {GROUP}/data")
     assert kind.status_blocking().used == 0
-    assert [problem.code for problem in await volume_groups(STORAGES, "n1")] == ["thin-pool-unzeroed"]
+    assert [problem.code for problem in await find_problems("thin-pools", STORAGES, "n1")] == [
+        "thin-pool-unzeroed"
+    ]
     await refused("lvchange --zero y", kind.allocate(101, MIB))
 
 
@@ -334,7 +338,7 @@ async def full_area() -> None:
     await follow_remedy("lvm-metadata-filling", new_disk("more"))
     fill(range(480, 1100))
     await kind.snapshot(disk, "one")
-    assert read(kind.path(disk)) == "mine" and await volume_groups(STORAGES, "n1") == []
+    assert read(kind.path(disk)) == "mine" and await find_problems("thin-pools", STORAGES, "n1") == []
 
 
 async def own_pool() -> None:

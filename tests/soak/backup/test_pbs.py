@@ -38,7 +38,7 @@ from kvorum.storage.kinds.pbs import server as connection
 from kvorum.storage.kinds.pbs import settings
 from kvorum.storage.kinds.pbs.keys import KeyFile
 from kvorum.storage.methods.encryption import KeyChange
-from kvorum.storage.problems import missing_keys
+from kvorum.storage.problems import find_problems
 
 pytestmark = needs_qemu
 KEEP_ONE = {"prune-backups": "keep-last=1"}
@@ -418,7 +418,7 @@ async def test_a_backup_waits_for_a_lock_and_is_good_even_without_notes_and_prot
 
 async def test_encrypted_backups_on_a_storage_without_a_key_are_a_problem(site):
     async def codes():
-        return [problem.code for problem in await missing_keys(site.node.storages, "n1")]
+        return [problem.code for problem in await find_problems("backup-keys", site.node.storages, "n1")]
 
     assert await codes() == []
     await site.use_key(KEY)

@@ -20,7 +20,7 @@ from kvorum.qemu import block_nodes
 from kvorum.storage import Storages
 from kvorum.storage.images.protocol import RbdAddress
 from kvorum.storage.kinds.rbd import client
-from kvorum.storage.problems import ceph_pools, unsettled_ceph
+from kvorum.storage.problems import find_problems, fragility
 
 pytestmark = pytest.mark.timeout(1200)  # the first test with Ceph builds a Debian root for its daemons
 DISK = f"ceph:{1 / 256}"
@@ -215,7 +215,7 @@ async def test_a_user_that_may_create_no_keys_works_and_is_reported(
     storages = cluster["n2"].service(Storages)
     for entry in storages.config().entries:
         await storages.state(entry, 60)
-    assert [(each.code, each.object.id) for each in await ceph_pools(storages, "n2")] == [
+    assert [(each.code, each.object.id) for each in await find_problems("ceph-pools", storages, "n2")] == [
         ("ceph-key-shared", "team")
     ]
     await cluster["n1"].kill()
@@ -246,10 +246,10 @@ async def test_a_guest_that_gets_no_readable_key_runs_and_is_reported(cluster: T
     await cluster.create(100, scsi0=DISK, start=1)
     await cluster.write(100, 7)
     await storages.state(storages.get("ceph").entry, 60)
-    [problem] = await ceph_pools(storages, "n1")
+    [problem] = await find_problems("ceph-pools", storages, "n1")
     assert (problem.code, problem.values["guests"]) == ("ceph-key-type", "100")
     await cluster.run("POST", f"{cluster.vm(100)}/status/stop")
-    assert await ceph_pools(storages, "n1") == [] and await read(cluster, 100) == 7
+    assert await find_problems("ceph-pools", storages, "n1") == [] and await read(cluster, 100) == 7
 
 
 async def test_the_manual_s_user_makes_keys_and_uses_a_data_pool(cluster: ThreeNodes, ceph: Ceph, pool: str):
@@ -384,11 +384,11 @@ async def test_a_plain_user_sees_that_ceph_can_spare_no_server(cluster: ThreeNod
     await cluster.call("DELETE", "/storage/ceph")
     await add(cluster, "plain", monhost=ceph.address, pool=pool, username="plain", keyring=user["key"])
     storages = cluster["n1"].service(Storages)
-    assert await unsettled_ceph(storages, "n1") == ""
+    assert await fragility(storages, "n1") == ""
     ceph.command("osd set", key="noup")
     try:
         ceph.command("osd down", ids=["0"])
-        assert "storage 'plain' reports OSD_DOWN (1 osds down)" in await unsettled_ceph(storages, "n1")
+        assert "storage 'plain' reports OSD_DOWN (1 osds down)" in await fragility(storages, "n1")
     finally:
         ceph.command("osd unset", key="noup")
 

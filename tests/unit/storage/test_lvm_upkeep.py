@@ -15,7 +15,7 @@ from kvorum.storage import StorageError, StorageKind, Storages, service
 from kvorum.storage.host import guest_devices
 from kvorum.storage.kinds.lvm import archive, commands, health, remedies, reporter
 from kvorum.storage.kinds.lvm.report import Logical, Report
-from kvorum.storage.problems import volume_groups
+from kvorum.storage.problems import find_problems
 from kvorum.store.memory import MemoryStore
 
 GIB = 1 << 30
@@ -188,7 +188,7 @@ async def test_a_filling_metadata_area_is_a_problem_of_both_kinds(
 ) -> None:
     monkeypatch.setattr(reporter, "RECENT_S", 1e6)
     lvm.area_free = int(free * MIB)
-    problems = await volume_groups(Storages(store, Paths.under(tmp_path), ()), "n1")
+    problems = await find_problems("thin-pools", Storages(store, Paths.under(tmp_path), ()), "n1")
     assert [problem.severity for problem in problems] == severities
 
 

@@ -30,7 +30,7 @@ from kvorum.storage.kinds.network import directory as network
 from kvorum.storage.kinds.network import scan
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.mounts import Mounts
-from kvorum.storage.problems import unsafe_mounts
+from kvorum.storage.problems import find_problems
 from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
@@ -88,10 +88,10 @@ async def test_mount_options_that_endanger_disks_are_a_problem(
     storages = Storages(
         store, Paths.under(tmp_path), (), Mounts(tmp_path / "notes", lambda storage: "", table=server.table)
     )
-    assert await unsafe_mounts(storages, "n1") == []
+    assert await find_problems("mounts", storages, "n1") == []
     kind.status_blocking()
     server.table.write_text(f"{server.table.read_text().rstrip()},{in_use}\n")
-    problems = await unsafe_mounts(storages, "n1")
+    problems = await find_problems("mounts", storages, "n1")
     assert " ".join(f"{problem.code} {problem.values['options']}" for problem in problems) == expected
 
 

@@ -19,9 +19,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.kind import OnReserve, Probes, ignore_reservation
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.network.directory import NetworkStorage
 from kvorum.storage.kinds.network.settings import MOUNT_SETTINGS, SERVER, host, options_error, server_error
@@ -45,6 +46,7 @@ class CifsStorage(NetworkStorage):
     """A share of an SMB server."""
 
     type = "cifs"
+    check_name = "mounts"
     title = "SMB/CIFS"
     place = "//{server}/{share}"
     settings = (
@@ -109,10 +111,10 @@ class CifsStorage(NetworkStorage):
         await asyncio.to_thread(self._mounts.ensure, mount)
         return path / self.path(volume).relative_to(self.root)
 
-    def missing_disk_options(self) -> list[str]:
-        """Returns the ``DISK_OPTIONS`` that this node's mount needs and lacks. This call blocks."""
-        in_use = self._mounts.options_in_use(self.mount) if self.entry.holds_disks else None
-        return [] if in_use is None else [option for option in DISK_OPTIONS if option not in in_use]
+    async def problems(self, node: str, probes: Probes) -> list[Problem]:
+        in_use = await self._options_under_disks()
+        missing = ",".join(option for option in DISK_OPTIONS if in_use is not None and option not in in_use)
+        return [_unsafe_smb(node, self.id, missing)] if missing else []
 
     @property
     def mount(self) -> Mount:
@@ -144,3 +146,20 @@ class CifsStorage(NetworkStorage):
             program="mount.cifs",
             has_password=bool(user),
         )
+
+
+def _unsafe_smb(node: str, storage: str, missing: str) -> Problem:
+    return Problem(
+        code="smb-mount-unsafe",
+        severity=Severity.WARNING,
+        object=Object.storage(storage),
+        message=(
+            f"Node {node} has mounted storage {storage} without {missing}, so its VMs can lose "
+            "write access to their disks and fail over late."
+        ),
+        remedy=(
+            f"Shut down all VMs on {node} that use the storage, and start them again when this "
+            "entry has vanished. Remove 'brl' from the storage's options, if it is there."
+        ),
+        values={"node": node, "storage": storage, "options": missing},
+    )

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.kinds.lvm import remedies
 from kvorum.storage.kinds.lvm.report import Logical, Report
-from kvorum.storage.kinds.lvm.thin import METADATA_LIMIT_PERCENT
 
+METADATA_LIMIT_PERCENT = 90
+"""From this usage of its metadata, a pool gets no new disks or snapshots. Full metadata stops all writes."""
 WARNING_PERCENT = 80
 AREA_WARNING_PERCENT, AREA_ERROR_PERCENT = 60, 90
 """The warning comes early, because the remedy needs a disk, and some room in the old area."""

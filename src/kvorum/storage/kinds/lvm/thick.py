@@ -11,14 +11,15 @@ from __future__ import annotations
 import contextlib
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.problems import Problem
 from kvorum.storage import names
 from kvorum.storage.activation import Activation
 from kvorum.storage.disks import DiskStorage
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
-from kvorum.storage.kind import StorageKind
-from kvorum.storage.kinds.lvm import commands, erasing
+from kvorum.storage.kind import Probes, StorageKind
+from kvorum.storage.kinds.lvm import commands, erasing, health
 from kvorum.storage.kinds.lvm.base import VGNAME, LogicalStorage, name_error, owner_tag, tag_options
 from kvorum.storage.kinds.lvm.group import DEADLINE_S
 from kvorum.storage.kinds.lvm.locator import NoGroup
@@ -33,6 +34,7 @@ class LvmStorage(LogicalStorage):
     """A volume group, on a local disk or on a LUN that all nodes see."""
 
     type = "lvm"
+    check_name = "thin-pools"
     title = "LVM"
     settings = (
         VGNAME,
@@ -100,6 +102,11 @@ class LvmStorage(LogicalStorage):
         if isinstance(kind, Activation):
             await kind.activate_volume(lun)
         return kind
+
+    async def problems(self, node: str, probes: Probes) -> list[Problem]:
+        # A LUN that is away must not hold up the check, so the status's last report has to do.
+        recent = self.group.reporter.recent()
+        return list(health.group_problems(node, self.id, self.group.name, recent)) if recent else []
 
     def status_blocking(self) -> StorageStatus:
         report = self.read_blocking()

@@ -12,12 +12,13 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.problems import Problem
 from kvorum.storage.disks import not_a_base_error
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.host import device_stamps
-from kvorum.storage.kind import OnReserve, ignore_reservation
-from kvorum.storage.kinds.lvm import remedies, thin_devices
+from kvorum.storage.kind import OnReserve, Probes, ignore_reservation
+from kvorum.storage.kinds.lvm import health, remedies, thin_devices
 from kvorum.storage.kinds.lvm.base import MARK, VGNAME, LogicalStorage, name_error, tag_options
 from kvorum.storage.kinds.lvm.report import ROLLBACK, Logical, Report, snapshot_volume
 from kvorum.storage.model import (
@@ -36,14 +37,12 @@ from kvorum.storage.roles.snapshots import Snapshots
 
 log = logging.getLogger(__name__)
 
-METADATA_LIMIT_PERCENT = 90
-"""From this usage of its metadata, a pool gets no new disks or snapshots. Full metadata stops all writes."""
-
 
 class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
     """A thin pool."""
 
     type = "lvmthin"
+    check_name = "thin-pools"
     title = "LVM-thin"
     settings = (
         VGNAME,
@@ -86,6 +85,13 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
     def _activate_pool(self) -> None:
         with self._explained():
             self.group.run_without_turn(("lvchange", "--activate", "y", self.group.of(self.pool)))
+
+    async def problems(self, node: str, probes: Probes) -> list[Problem]:
+        report, group = await self.read(), self.group.name
+        found = list(health.group_problems(node, self.id, group, report))
+        with contextlib.suppress(StorageError):  # the pool is missing
+            found += health.pool_problems(node, self.id, group, report, self.pool_in(report))
+        return found
 
     def status_blocking(self) -> StorageStatus:
         pool = self.pool_in(self.read_blocking())
@@ -283,7 +289,7 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
 
     def _check_room(self, report: Report) -> None:
         pool, name = self.pool_in(report), self.group.of(self.pool)
-        if (pool.metadata_percent or 0) >= METADATA_LIMIT_PERCENT:
+        if (pool.metadata_percent or 0) >= health.METADATA_LIMIT_PERCENT:
             raise NoSpace(
                 f"the metadata of thin pool '{name}' is {pool.metadata_percent:.0f} % full; delete "
                 f"snapshots, or run: {remedies.larger_pool_metadata(self.group.name, report, pool)}"

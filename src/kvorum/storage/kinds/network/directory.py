@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import time
 from abc import abstractmethod
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self, TypeVar, cast
@@ -74,6 +74,12 @@ class NetworkStorage(DirectoryStorage):
     @property
     def timeout_message(self) -> str:
         return self.mount.timeout_message
+
+    async def _options_under_disks(self) -> Collection[str] | None:
+        """Returns the options of this node's mount, if it is for disks. A mount in use keeps its old ones."""
+        if not self.entry.holds_disks:
+            return None
+        return await asyncio.to_thread(self._mounts.options_in_use, self.mount)
 
     async def activate(self) -> None:
         await self._check()

@@ -6,7 +6,9 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
+from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.entry import StorageEntry
+from kvorum.storage.kind import Probes
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.network.directory import NetworkStorage
 from kvorum.storage.kinds.network.settings import MOUNT_SETTINGS, SERVER, host, options_error, server_error
@@ -25,6 +27,7 @@ class NfsStorage(NetworkStorage):
     """An export of an NFS server."""
 
     type = "nfs"
+    check_name = "mounts"
     title = "NFS"
     place = "{server}:{export}"
     settings = (
@@ -49,10 +52,10 @@ class NfsStorage(NetworkStorage):
             )
         return server_error(entry) or options_error(entry, ()) or DirectoryStorage.find_invalid_setting(entry)
 
-    def unsafe_disk_options(self) -> list[str]:
-        """Returns the ``UNSAFE_OPTIONS`` of this node's mount, if it is for guests' disks. Blocks."""
-        in_use = self._mounts.options_in_use(self.mount) if self.entry.holds_disks else None
-        return [option for option in UNSAFE_OPTIONS if option in (in_use or ())]
+    async def problems(self, node: str, probes: Probes) -> list[Problem]:
+        in_use = await self._options_under_disks() or ()
+        unsafe = ",".join(option for option in UNSAFE_OPTIONS if option in in_use)
+        return [_unsafe_nfs(node, self.id, unsafe)] if unsafe else []
 
     @property
     def mount(self) -> Mount:
@@ -71,3 +74,20 @@ class NfsStorage(NetworkStorage):
             options=",".join(filter(None, mount_options)),
             program="mount.nfs",
         )
+
+
+def _unsafe_nfs(node: str, storage: str, options: str) -> Problem:
+    return Problem(
+        code="nfs-mount-unsafe",
+        severity=Severity.WARNING,
+        object=Object.storage(storage),
+        message=(
+            f"Node {node} has mounted storage {storage} with {options}, so its VMs' disks can be damaged by "
+            "a second writer or by a slow server."
+        ),
+        remedy=(
+            "Remove nolock, local_lock, soft and softerr from the storage's options. Then shut down all VMs "
+            f"on {node} that use the storage, and start them again when this entry has vanished."
+        ),
+        values={"node": node, "storage": storage, "options": options},
+    )

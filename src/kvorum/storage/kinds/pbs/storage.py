@@ -8,10 +8,11 @@ from typing import Self
 import msgspec
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import NodeResources
+from kvorum.storage.kind import NodeResources, Probes
 from kvorum.storage.kinds.pbs.catalog import Name, Row, Snapshot, join_notes, parse_name, split_notes
 from kvorum.storage.kinds.pbs.datastore import Datastore, in_own_thread
 from kvorum.storage.kinds.pbs.keyring import Keyring
@@ -24,6 +25,7 @@ class PbsStorage(BackupStorage[Snapshot]):
     """A storage that keeps backups on a Proxmox Backup Server."""
 
     type = "pbs"
+    check_name = "backup-keys"
     title = "Proxmox Backup Server"
     place = "{server}:{datastore}"
     settings = SETTINGS
@@ -84,6 +86,10 @@ class PbsStorage(BackupStorage[Snapshot]):
         if result is None or listed.verification is None or result.time != listed.verification.time:
             result = listed.verification
         return msgspec.structs.replace(listed, notes=notes or None, verification=result)
+
+    async def problems(self, node: str, probes: Probes) -> list[Problem]:
+        backups = await probes.content(self.id, None, ("backup",)) if self.keyring.present is None else []
+        return [_no_key(self.id)] if any(each.encrypted for each in backups) else []
 
     def status_blocking(self) -> StorageStatus:
         self._datastore.check()
@@ -149,3 +155,17 @@ def _server(entry: StorageEntry, resources: NodeResources, password: str) -> Ser
     if not password:
         raise StorageError(f"storage '{entry.id}' has no password; enter it with the option --password")
     return server_of(entry.options, password, entry.id, str(resources.state_dir / "pbs"))
+
+
+def _no_key(storage: str) -> Problem:
+    return Problem(
+        code="backup-key-missing",
+        severity=Severity.WARNING,
+        object=Object.storage(storage),
+        message=f"Storage {storage} has encrypted backups, but no key, so its new backups are not encrypted.",
+        remedy=(
+            f"Run 'pvesm set {storage} --encryption-key FILE'. The keys that this cluster has used are in "
+            "/etc/pve/priv/storage/old-keys."
+        ),
+        values={"storage": storage},
+    )

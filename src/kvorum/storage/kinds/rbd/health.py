@@ -8,6 +8,7 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.model import StorageStatus
 
 WARNING_PERCENT, ERROR_PERCENT = 80, 95
+DEADLINE_S = 20.0
 _FRAGILE = ("MON_DOWN", "OSD_DOWN", "PG_AVAILABILITY", "PG_DEGRADED", "PG_DAMAGED", "OBJECT_UNFOUND")
 """Ceph's health checks during which the loss of a further server may stall the pool."""
 

@@ -20,6 +20,7 @@ from typing import Any, Self
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
+from kvorum.core.problems import Problem
 from kvorum.storage import names
 from kvorum.storage.activation import Activation
 from kvorum.storage.disks import (
@@ -34,8 +35,8 @@ from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.images.formats import Head, Holds
 from kvorum.storage.images.protocol import RbdAddress
-from kvorum.storage.kind import NodeResources, OnReserve, ignore_reservation
-from kvorum.storage.kinds.rbd import client, exports, settings
+from kvorum.storage.kind import NodeResources, OnReserve, Probes, ignore_reservation
+from kvorum.storage.kinds.rbd import client, exports, health, settings
 from kvorum.storage.kinds.rbd.client import Client, ImageExists
 from kvorum.storage.kinds.rbd.worker import BASE
 from kvorum.storage.model import (
@@ -66,6 +67,8 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     """A pool, or a namespace in a pool."""
 
     type = "rbd"
+    check_name = "ceph-pools"
+    cluster_noun = "Ceph cluster"
     supported_content = ("images", "rootdir")
     default_content = "images"
     command_deadline_s = client.DEADLINE_S
@@ -181,6 +184,17 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     async def prepare_test(self) -> Callable[[], None]:
         self._is_saved = False  # an untested key must not reach the file that storages share
         return lambda: None
+
+    async def problems(self, node: str, probes: Probes) -> list[Problem]:
+        if (status := await probes.status(self.id, deadline_s=2.0)) is None:
+            return []
+        found = list(health.ceph_problems(self.id, status, makes_keys=await self.client.call("makes_keys")))
+        with contextlib.suppress(StorageError):
+            found += health.key_type_problems(node, self.id, await self.guests_with_shared_key())
+        return found
+
+    async def fragility(self) -> str:
+        return health.fragility(await self.client.call("health", deadline_s=health.DEADLINE_S))
 
     def status_blocking(self) -> StorageStatus:
         self._write_own_conf()
