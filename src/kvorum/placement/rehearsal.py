@@ -32,6 +32,8 @@ def rehearse(config: GuestConfig, offer: Offer) -> Iterator[Finding]:
             step()
         except KvorumError as error:
             yield finding_in(config, str(error), error.cause["code"] if error.cause else "")
+        except (ValueError, LookupError) as error:  # one guest must not cost the whole forecast
+            yield finding_in(config, f"a setting can't be used ({error})")
 
 
 def refusal(config: GuestConfig, node: str, offer: Offer) -> str:

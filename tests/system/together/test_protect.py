@@ -187,6 +187,14 @@ async def test_existing_backups_are_pruned_only_with_consent_and_other_jobs_stay
     assert unchanged == old and new["vmid"] == "100,101"
 
 
+async def test_the_plan_follows_a_strict_rule(three_nodes: ThreeNodes) -> None:
+    await create_filled(three_nodes, 100, "n1")
+    rule = "node-affinity: rack\n\tresources vm:100\n\tnodes n1,n3\n\tstrict 1\n"
+    await three_nodes.store.write("ha/rules.cfg", rule)
+    (guest,) = (await three_nodes.call("GET", PATH, {"vms": 100}))["guests"]
+    assert guest["targets"] == ["n3"]
+
+
 async def test_a_job_that_cant_reach_its_storage_does_not_count_as_done(three_nodes: ThreeNodes) -> None:
     nodes, request = three_nodes, {"vms": 100, "replica": 0, "ha": 0}
     await nodes.create(100, "n1", scsi0="local:0.01")

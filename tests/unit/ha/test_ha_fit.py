@@ -172,6 +172,7 @@ POOR = msgspec.structs.replace(
         (FILTERED, "it lacks nf_conntrack_bridge"),
         (FILTERED.replace(",bridge=vmbr1", ""), "can't be filtered without a bridge"),
         (NIC.replace("\n", ",mtu=9000\n"), "larger than the MTU of bridge 'vmbr1'"),
+        ("args: -name 'open\n", "No closing quotation"),
         ("vga: qxl\n", "has no SPICE"),
         ("machine: pc-i440fx-2.4\n", "has no 'pc-i440fx-2.4'"),
         ("hotplug: memory\nnuma: 1\nmemory: 1100\n", "not possible with memory hotplug"),
